@@ -47,7 +47,7 @@ class IpamClaims:
         """Works until cancelled. A cluster without claims costs one small request in `LOOK_S`."""
         while True:
             try:
-                self._definition = await definition_of(self._client, IPAM_CLAIMS)
+                self._definition = await self._read_definition()
             except (ApiError, ConfigError) as error:
                 self._diary.api_failed(error)
             if self._definition:
@@ -70,9 +70,14 @@ class IpamClaims:
     async def _is_defined(self) -> bool:
         """Whether the definition is the same. If it was deleted, nobody wanted to delete each claim."""
         try:
-            return await definition_of(self._client, IPAM_CLAIMS) == self._definition
+            return await self._read_definition() == self._definition
         except (ApiError, ConfigError):
             return True
+
+    async def _read_definition(self) -> str:
+        """The UID of the claims' definition; empty if there is none."""
+        definition = await definition_of(self._client, IPAM_CLAIMS)
+        return str(definition["metadata"]["uid"]) if definition else ""
 
     async def _look(self) -> None:
         """Finds the names whose claims were deleted while nobody was watching."""

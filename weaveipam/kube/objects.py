@@ -53,13 +53,13 @@ def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]
     return list(written.values())
 
 
-async def definition_of(client: Client, kind: Kind) -> str:
-    """The UID of the CustomResourceDefinition of a kind. It is empty if it is missing or being deleted."""
+async def definition_of(client: Client, kind: Kind) -> Object | None:
+    """The CustomResourceDefinition of a kind. None: it is missing or being deleted."""
     try:
-        about = (await client.get(DEFINITIONS, f"{kind.plural}.{kind.group}"))["metadata"]
+        definition = await client.get(DEFINITIONS, f"{kind.plural}.{kind.group}")
     except NotFoundError:
-        return ""
-    return "" if "deletionTimestamp" in about else str(about["uid"])
+        return None
+    return None if "deletionTimestamp" in definition["metadata"] else definition
 
 
 async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:
@@ -68,11 +68,10 @@ async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:
 
     Then nobody wanted to delete what the object describes.
     """
-    try:
-        about = (await client.get(DEFINITIONS, f"{kind.plural}.{kind.group}"))["metadata"]
-    except NotFoundError:
+    definition = await definition_of(client, kind)
+    if definition is None:
         return True
-    return "deletionTimestamp" in about or about["creationTimestamp"] > item["metadata"]["creationTimestamp"]
+    return bool(definition["metadata"]["creationTimestamp"] > item["metadata"]["creationTimestamp"])
 
 
 async def write_status(client: Client, kind: Kind, item: Object, status: Mapping[str, Any]) -> Object:

@@ -8,8 +8,8 @@ now and then.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, TypeAlias
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, NamedTuple
 
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, UnreachableError
@@ -23,13 +23,10 @@ from weaveipam.controller.claims.pool_objects import PoolObjects
 from weaveipam.controller.claims.pools import Claimant, Pool, Pools
 from weaveipam.controller.claims.shared import Shared, always
 from weaveipam.controller.diary import Diary
+from weaveipam.controller.installed import Found, Installed
 from weaveipam.controller.reconciling import Key, Reconciler
-from weaveipam.errors import ConfigError
-from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
-from weaveipam.kube.objects import DEFINITIONS
+from weaveipam.kube.client import Client, Kind, Object
 
-LOOK_S = 60.0
-"""Seconds between two looks at the definitions."""
 COMPARE_S = 300.0
 """Seconds between two comparisons of all objects with all allocations."""
 RETRY_S = 5.0
@@ -37,29 +34,15 @@ RETRY_S = 5.0
 
 CLUSTERS = Kind("clusters", "cluster.x-k8s.io", "v1beta2", "Cluster")
 CLUSTER_VERSIONS = ("v1beta2", "v1beta1")
+POOLS = (*cluster_api.POOLS, metal3.Metal3Pool())
 
 
-Found: TypeAlias = tuple[list[ClaimFormat], list[PoolFormat], Kind | None]
-"""The kinds of claims, pools and Clusters that are installed."""
+class Contracts(NamedTuple):
+    """The kinds of claims, pools and Clusters that are installed."""
 
-
-class Definitions:
-    """The kinds that the API server has, and that this controller may read."""
-
-    def __init__(self, client: Client) -> None:
-        """Does not ask anything yet."""
-        self._client = client
-
-    async def version(self, kind: Kind, versions: Iterable[str]) -> str:
-        """The first of these versions that the API server has; empty if there is none."""
-        try:
-            item = await self._client.get(DEFINITIONS, f"{kind.plural}.{kind.group}")
-        except (NotFoundError, ForbiddenError):
-            return ""
-        if "deletionTimestamp" in item["metadata"]:
-            return ""
-        served = {version["name"] for version in item["spec"]["versions"] if version["served"]}
-        return next((version for version in versions if version in served), "")
+    claims: list[ClaimFormat]
+    pools: list[PoolFormat]
+    clusters: Kind | None
 
 
 class MachineClaims:
@@ -90,56 +73,27 @@ class MachineClaims:
         self._diary = diary
 
     async def run(self) -> None:
-        """Works until cancelled. A cluster without claims costs some small requests in `LOOK_S`."""
-        while True:
-            found = await self._find()
-            if not found[0] or not found[1]:
-                await asyncio.sleep(LOOK_S)
-                continue
-            serving = Serving(
-                self._client, self._daemon, self._announcer, self._diary, found, self._still_leads
-            )
-            running = asyncio.ensure_future(serving.run())
-            try:
-                while not running.done() and not await self._has_changed(found):
-                    await asyncio.wait([running], timeout=LOOK_S)
-            finally:
-                running.cancel()
-                await asyncio.wait([running])
-            if not running.cancelled():
-                running.result()
+        """Works until cancelled. A cluster without claims costs some small requests in a minute."""
+        claims = {cluster_api.CLAIMS: cluster_api.VERSIONS, metal3.CLAIMS: (metal3.VERSION,)}
+        others = {CLUSTERS: CLUSTER_VERSIONS, **{form.kind: (form.kind.version,) for form in POOLS}}
+        await Installed(self._client, self._diary, claims, others).run(self._serve)
 
-    async def _has_changed(self, before: Found) -> bool:
-        """Whether other contracts are installed than before. If the API server is away, they are the same."""
-        try:
-            return _names(await self._find()) != _names(before)
-        except (ApiError, ConfigError) as error:
-            self._diary.api_failed(error)
-            return False
-
-    async def _find(self) -> Found:
-        """The contracts whose definitions are here."""
-        definitions = Definitions(self._client)
-        claims: list[ClaimFormat] = []
-        if version := await definitions.version(cluster_api.CLAIMS, cluster_api.VERSIONS):
-            claims.append(cluster_api.ClusterApiClaims(version))
-        if await definitions.version(metal3.CLAIMS, (metal3.VERSION,)):
-            claims.append(metal3.Metal3Claims())
-        if not claims:
-            return [], [], None
-        pools: list[PoolFormat] = [
-            form
-            for form in (*cluster_api.POOLS, metal3.Metal3Pool())
-            if await definitions.version(form.kind, (form.kind.version,))
-        ]
-        version = await definitions.version(CLUSTERS, CLUSTER_VERSIONS)
-        clusters = Kind(CLUSTERS.plural, CLUSTERS.group, version, CLUSTERS.name) if version else None
-        return claims, pools, clusters
+    async def _serve(self, found: Found) -> None:
+        contracts = _contracts(found)
+        if contracts.pools:
+            await Serving(
+                self._client, self._daemon, self._announcer, self._diary, contracts, self._still_leads
+            ).run()
 
 
-def _names(found: Found) -> tuple[object, ...]:
-    claims, pools, clusters = found
-    return tuple(form.claims for form in claims), tuple(form.kind for form in pools), clusters
+def _contracts(found: Found) -> Contracts:
+    """The contracts whose definitions are installed."""
+    claims: list[ClaimFormat] = []
+    if kind := found.get(cluster_api.CLAIMS):
+        claims.append(cluster_api.ClusterApiClaims(kind.version))
+    if metal3.CLAIMS in found:
+        claims.append(metal3.Metal3Claims())
+    return Contracts(claims, [form for form in POOLS if form.kind in found], found.get(CLUSTERS))
 
 
 class Serving:
@@ -151,7 +105,7 @@ class Serving:
         daemon: Daemon,
         announcer: Announcer,
         diary: Diary,
-        found: Found,
+        found: Contracts,
         still_leads: Callable[[], Awaitable[bool]],
     ) -> None:
         """

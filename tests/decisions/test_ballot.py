@@ -232,6 +232,17 @@ def test_the_proposer_owns_new_addresses() -> None:
     assert (RingRuns(RING, (Run(100, 108, Token(1, 0), A, A),)),) == found.statements
 
 
+def test_a_new_manual_pool_is_divided() -> None:
+    """So its addresses can be allocated while the proposer is away."""
+    pool = Pool("q", "default", (PoolRange(Family.V4, Range(96, 128), 27),), manual=True)
+    wanted = DecisionRequest(put=(pool,), new_space=(RingRanges(RING, (Range(96, 128),)),))
+    (statement,) = command_of(told_by(begun(wanted=wanted), B, ring())).statements
+
+    shares = [(run.start, run.stop, run.owner.name) for run in statement.runs]
+    assert [(96, 106, "a"), (106, 117, "b"), (117, 128, "x")] == shares
+    assert {Token(1, 0)} == {run.token for run in statement.runs}
+
+
 def test_addresses_without_a_known_owner_are_taken() -> None:
     """All members that knew the owner are gone. A member that knows it counts first."""
     grown = Pool("p", "default", (PoolRange(Family.V4, Range(0, 32), 27),))

@@ -36,7 +36,7 @@ def test_remaining_members_get_the_addresses() -> None:
 def test_an_address_in_use_goes_to_the_member_that_uses_it() -> None:
     """So no other member can give it out.  The same holds for addresses that are new in a pool."""
     taken = takeover(a=Range(9, 10), b=Range(10, 11)).removed_space(RING, SPLIT)
-    new = takeover(b=Range(21, 22)).new_space(RingRanges(RING, (Range(20, 23),)), A)
+    new = takeover(b=Range(21, 22)).new_space(RingRanges(RING, (Range(20, 23),)), [A])
 
     assert ("a", "b") == (owners(taken)[9], owners(taken)[10])
     assert {20: "a", 21: "b", 22: "a"} == owners(new)

@@ -27,6 +27,9 @@ from weaveipam.protocol.values import Pool, RingId, RingRuns
 from weaveipam.rules import RULES, Rules
 from weaveipam.state.extent import merge_spans, removed_ranges, without_owner
 
+FIRST_OWNERS_MAX = 5
+"""Among how many members the addresses of a new manual pool are divided."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DecisionRequest:
@@ -322,4 +325,16 @@ class Proposal:
                 taken = merge(Ring.of(last), taken).ring
             yield RingRuns(ring, tuple(taken))
         for span in self.request.new_space:
-            yield RingRuns(span.ring, tuple(takeover.new_space(span, self.state.me)))
+            yield RingRuns(span.ring, tuple(takeover.new_space(span, self._first_owners())))
+
+    def _first_owners(self) -> list[Peer]:
+        """
+        The members that get addresses which were in no pool before.
+
+        Those of manual pools are mostly allocated by a controller, which moves to another node if this one is
+        lost. So several members get a share, and at most `FIRST_OWNERS_MAX`, to keep the ring small.
+        """
+        me, put = self.state.me, self.request.put
+        if not put or not all(pool.manual for pool in put):
+            return [me]
+        return [me, *sorted(peer for peer in self.quorum if peer != me)][:FIRST_OWNERS_MAX]

@@ -10,7 +10,7 @@ The new owner gives an address out after the cooldown, see `LocalState.apply_dec
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from ring.address import Range, union
@@ -20,6 +20,8 @@ from ring.ring import EMPTY, Peer, Ring, Run, Token
 from weaveipam.protocol.decisions import RingRanges
 from weaveipam.protocol.values import Pool, RingId
 from weaveipam.state.extent import without_owner
+
+_NOBODY = Peer("", 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,11 +41,10 @@ class Takeover:
         """The new owners of all addresses that removed members own in a ring."""
         return self._left_to_users(ring, take_over(known, self.removed, sorted(self.remaining), self.number))
 
-    def new_space(self, span: RingRanges, owner: Peer) -> Ring:
-        """The first owners of addresses that were in no pool before: mostly `owner`."""
-        token = Token(self.number, 0)
-        runs = (Run(part.start, part.stop, token, owner, owner) for part in span.ranges)
-        return self._left_to_users(span.ring, Ring.of(runs))
+    def new_space(self, span: RingRanges, owners: Sequence[Peer]) -> Ring:
+        """The first owners of addresses that were in no pool before: mostly `owners`, in similar shares."""
+        new = Ring.of(Run(part.start, part.stop, Token(0, 0), _NOBODY, _NOBODY) for part in span.ranges)
+        return self._left_to_users(span.ring, take_over(new, [_NOBODY], owners, self.number))
 
     def _left_to_users(self, ring: RingId, taken: Ring) -> Ring:
         for member, spans in sorted(self.foreign_uses.items()):

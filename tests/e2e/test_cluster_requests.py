@@ -26,6 +26,9 @@ def test_any_daemon_finds_and_releases(trio: Cluster) -> None:
         assert keys == [row["key"] for row in listed["allocations"]]
     listed = ask("GET", "/v1/cluster/allocations?namespace=db")
     assert [("a", given["addresses"])] == [(row["node"], row["addresses"]) for row in listed["allocations"]]
+    for label, keys in (("pod%3Dweb-0", ["web/eth0"]), ("pod%3Dweb", [])):
+        listed = ask("GET", f"/v1/cluster/allocations?label={label}")
+        assert keys == [row["key"] for row in listed["allocations"]]
     released = ask("DELETE", "/v1/cluster/allocations/web/eth0?node=a")
     assert ["web/eth0"] == [row["key"] for row in released["released"]]
 

@@ -94,7 +94,7 @@ class _Handlers:
 
     async def allocations(self, request: web.Request) -> web.StreamResponse:
         """Lists the allocations of all members. The list is sent while it is being read, page by page."""
-        asked = parameters(request, "pool", "network", "namespace", "node", "range", "wait")
+        asked = parameters(request, "pool", "network", "namespace", "label", "node", "range", "wait")
         query = replace(schema.list_request(asked), limit=PAGE)
         if query.pool is not None:
             await self._answer(replace(query, limit=1), Allocations)  # refused if there is no such pool

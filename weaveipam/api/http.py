@@ -11,7 +11,7 @@ import hmac
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
@@ -106,7 +106,7 @@ def application(
         [
             web.get("/v1/ring", handlers.ring),
             web.get("/v1/allocations", handlers.allocations),
-            web.post("/v1/allocations", _taking(schema.allocate_request, ask)),
+            web.post("/v1/allocations", handlers.allocate),
             web.delete("/v1/allocations", handlers.release),
             web.delete("/v1/allocations/{key:.+}", handlers.release),
             web.get("/v1/lookup/{subject:.+}", handlers.lookup),
@@ -258,6 +258,11 @@ class _Handlers:
     async def allocations(self, request: web.Request) -> web.Response:
         pool = schema.name_of("pool", parameters(request, "pool").get("pool"))
         return await reply(await self.ask(GetAllocations(pool)))
+
+    async def allocate(self, request: web.Request) -> web.Response:
+        wait_s = seconds(parameters(request, "wait").get("wait"))
+        wanted = schema.allocate_request(schema.parse_body(await request.read()))
+        return await reply(await self.ask(replace(wanted, wait_s=wait_s)))
 
     async def release(self, request: web.Request) -> web.Response:
         query = parameters(request, "address", "network")

@@ -190,7 +190,7 @@ def lookup_request(subject: str, network: str | None) -> Lookup:
 
 def list_request(asked: Mapping[str, str]) -> GetAllocations:
     """
-    The request for allocations with the parameters `pool`, `network`, `namespace` and `range` of a URL.
+    The request for allocations with the parameters of a URL: `pool`, `network`, `namespace`, `label`, `range`.
 
     Raises:
         InvalidError: a parameter has no valid text, or `range` is no range.
@@ -198,6 +198,11 @@ def list_request(asked: Mapping[str, str]) -> GetAllocations:
     fields = Fields(asked, asked)
     within = fields.parse("range", asked["range"], parse_range) if "range" in asked else None
     labels = (("namespace", fields.line("namespace", LABEL_BYTES_MAX)),) if "namespace" in asked else ()
+    if "label" in asked:
+        name, equals, value = fields.line("label", 2 * LABEL_BYTES_MAX).partition("=")
+        if not name or not equals:
+            raise InvalidError(f"label: write it as NAME=VALUE, not {asked['label']!r}")
+        labels = (*labels, (name, value))
     return GetAllocations(
         fields.line("pool") or None, fields.line("network") or None, labels=labels, within=within
     )

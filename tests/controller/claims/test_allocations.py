@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -13,10 +15,18 @@ from simulations.hosts.cluster import plan_cluster
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.hosts.relay import Relay
 from support.loopback import own_place
+from support.management import until
 from weaveipam.api.client import Client, RefusedError
-from weaveipam.controller.claims.allocations import Allocations, TakenError, claim_for, key_for
+from weaveipam.controller.claims.allocations import (
+    ANSWER_S,
+    Allocations,
+    AwayError,
+    TakenError,
+    claim_for,
+    key_for,
+)
 from weaveipam.controller.claims.book import Place
-from weaveipam.controller.pool_spec import Places, places_of
+from weaveipam.controller.pool_spec import Places, places_of, without
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
 
@@ -125,3 +135,32 @@ async def test_a_leader_on_another_host(pair: list[Daemon]) -> None:
 def test_keys() -> None:
     """A key names its claim."""
     assert [("cluster-api", ("default", name)) for name in "abc"] == [claim_for(key) for key in KEYS]
+
+
+@pytest.mark.slow
+async def test_allocations_while_a_daemon_is_away(pair: list[Daemon]) -> None:
+    """Keys whose daemon is away get other addresses. When it is back, each key keeps one."""
+    wanted = places_of(["10.1.0.0/24"])
+    last, leader = (Allocations(Client(str(daemon.socket)), lambda: wanted) for daemon in pair)
+    await last.cover()
+    await last.allocate(KEYS[0], Place.of("10.1.0.1"))
+    pair[0].kill()
+    await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 1)
+
+    began = time.monotonic()
+    with pytest.raises(AwayError, match="owned by a") as raised:
+        await leader.allocate(KEYS[1], Place.of("10.1.0.2"))
+    assert not without(places_of(["10.1.0.0/26"]), raised.value.places)
+    for _ in range(2):
+        await leader.allocate(KEYS[0], Place.of("10.1.0.200"))
+    assert time.monotonic() - began < ANSWER_S, "nothing has waited for the daemon"
+
+    pair[0].start()
+    pair[0].wait_ready()
+    await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 2)
+    assert await leader.look()
+    assert not leader.has_only(KEYS[0], Place.of("10.1.0.200"))
+    await leader.keep(KEYS[0], Place.of("10.1.0.200"))
+    await leader.allocate(KEYS[0], Place.of("10.1.0.200"))
+    assert await last.look()
+    assert last.has_only(KEYS[0], Place.of("10.1.0.200"))

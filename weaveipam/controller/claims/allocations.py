@@ -3,17 +3,20 @@ The addresses of claims at the daemons.
 
 Each claim has a key that is the same one at every daemon. So nobody else gets its address: no pod, no virtual
 machine, and no claim that another controller serves at the same time.
+
+While the daemon that may have a key is away, the key is allocated at the daemon on this host only. So a key
+can have several allocations for a while, until `keep` or `release` is called for it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ring.address import Family, format_range
+from ring.address import Family
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, path_of, query_of
 from weaveipam.controller.claims.book import Place
@@ -32,10 +35,21 @@ PREFIX = "claim/"
 """Of the keys of claims."""
 ANSWER_S = 8.0
 """Seconds that the members have to answer."""
+KEY_S = 0.5
+"""Seconds to wait for the daemon that may have a key. After that, it is allocated on this host only."""
 
 
 class TakenError(Exception):
     """The address cannot be had. Another one may be free."""
+
+
+class AwayError(TakenError):
+    """The owner of the address cannot be reached."""
+
+    def __init__(self, message: str, places: Places) -> None:
+        super().__init__(message)
+        self.places = places
+        """All addresses of this owner."""
 
 
 class Held(NamedTuple):
@@ -70,6 +84,8 @@ class Allocations:
         """
         self.held: dict[str, Held] = {}
         """By key. Until the first `look`, it is empty."""
+        self._more: dict[str, list[Held]] = {}
+        """Further allocations of the keys in `held`, at other daemons."""
         self._is_complete = False
         """Whether `held` has all that earlier controllers have allocated."""
         self._changed: set[str] = set()
@@ -125,26 +141,31 @@ class Allocations:
         """Reads the allocations of all claims. Returns whether all members have answered."""
         await self._read_pools()
         self._changed.clear()
-        found: dict[str, Held] = {}
-        is_complete = True
-        if self._has_names():  # otherwise no key can be the same one at every daemon
-            query = query_of(range=format_range(Family.V6, NAMES), wait=f"{ANSWER_S:g}")
-            answer = await self._ask("GET", "/v1/cluster/allocations" + query)
-            is_complete = not answer["unanswered"]
-            found = {
-                allocation["key"]: _held(allocation)
-                for allocation in answer["allocations"]
-                if allocation["key"].startswith(PREFIX) and allocation["cluster_key"]
-            }
-        self._is_complete |= is_complete
-        if not is_complete:
-            found = {**self.held, **found}
-        for key in self._changed:  # the answer may be older
-            found.pop(key, None)
-            if key in self.held:
-                found[key] = self.held[key]
-        self.held = found
-        return is_complete
+        query = query_of(network=DEFAULT_NETWORK, label=_LABEL, wait=f"{ANSWER_S:g}")
+        answer = await self._ask("GET", "/v1/cluster/allocations" + query)
+        silent = {member["name"] for member in answer["unanswered"]}
+        self._is_complete |= not silent
+        found: dict[str, list[Held]] = {}
+        for allocation in answer["allocations"]:
+            key = allocation["key"]
+            if key.startswith(PREFIX) and key not in self._changed:  # otherwise the answer may be older
+                found.setdefault(key, []).append(_held(allocation))
+        for key in self.held:
+            if known := [held for held in self._all(key) if key in self._changed or held.node in silent]:
+                found.setdefault(key, []).extend(known)
+        self.held, self._more = {}, {}
+        for key, allocations in found.items():
+            self._note(key, allocations)
+        return not silent
+
+    def has_only(self, key: str, place: Place) -> bool:
+        """Whether a key has this address, and no other one."""
+        return [held.place for held in self._all(key)] == [place]
+
+    async def keep(self, key: str, place: Place) -> None:
+        """Makes this the only address of a key. Raises as `allocate` and `release`."""
+        await self._release(key, [held for held in self._all(key) if held.place != place])
+        await self.allocate(key, place)
 
     async def allocate(self, key: str, place: Place) -> None:
         """
@@ -154,35 +175,57 @@ class Allocations:
             TakenError: somebody else has it, its owner cannot be reached, or its pool never gives it.
             RefusedError: the daemon cannot allocate any address for this key now.
         """
-        body: dict[str, Any] = {"key": key, "address": place.address, "cluster_key": True, "durable": True}
+        if any(held.place == place for held in self._all(key)):
+            return
+        body: dict[str, Any] = {"key": key, "address": place.address, "durable": True, "labels": _LABELS}
         if place.addresses.size > 1:
             body["prefix_length"] = place.family.bits - place.addresses.size.bit_length() + 1
         try:
-            allocation = await self._allocate(body)
+            held = _held(await self._allocate(body))
         except RefusedError as error:
             reason, _, detail = str(error).partition(": ")
             if reason == Reason.CONFLICT:
                 await self._find(key)  # the key has another address, which the caller did not know
+            elif reason == Reason.NOT_OWNER:
+                raise AwayError(detail, await self._beside(place)) from None
             elif reason in _TAKEN or (reason == Reason.INVALID and detail.startswith(place.address)):
                 raise TakenError(detail) from None
             raise
-        self.held[key] = _held(allocation)
+        self._note(key, [held, *self._all(key)])
         self._changed.add(key)
 
-    async def _allocate(self, body: object) -> Any:
+    async def _allocate(self, body: Mapping[str, Any]) -> Any:
         try:
-            return await self._ask("POST", "/v1/allocations", body)
+            return await self._allocate_anywhere(body)
         except RefusedError as error:
             if not str(error).startswith((Reason.NOT_FOUND, Reason.NO_SUCH_POOL)):
                 raise
         await self.cover()  # somebody has changed the pool
-        return await self._ask("POST", "/v1/allocations", body)
+        return await self._allocate_anywhere(body)
+
+    async def _allocate_anywhere(self, body: Mapping[str, Any]) -> Any:
+        try:
+            target = "/v1/allocations" + query_of(wait=f"{KEY_S:g}")
+            return await self._ask("POST", target, {**body, "cluster_key": True})
+        except RefusedError as error:
+            if not str(error).startswith(Reason.NOT_READY):
+                raise
+        return await self._ask("POST", "/v1/allocations", body)  # the daemon that may have the key is away
+
+    async def _beside(self, place: Place) -> Places:
+        """All addresses of the member that owns this one."""
+        owner = (await self._ask("GET", path_of("v1", "lookup", place.address)))["owner"]
+        runs = await self._ask("GET", "/v1/ring" + query_of(network=DEFAULT_NETWORK))
+        return places_of([str(place), *(run["range"] for run in runs if run["owner"] == owner)])
 
     async def release(self, key: str) -> None:
         """Releases the address of a key, if it has one. Raises RefusedError if its daemon does not answer."""
         if key not in self.held and not self._is_complete:
             await self._find(key)
-        if held := self.held.get(key):
+        await self._release(key, self._all(key))
+
+    async def _release(self, key: str, allocations: Iterable[Held]) -> None:
+        for held in allocations:
             if held.node:
                 query = query_of(node=held.node, wait=f"{ANSWER_S:g}")
                 answer = await self._ask("DELETE", path_of("v1", "cluster", "allocations", key) + query)
@@ -190,24 +233,37 @@ class Allocations:
                     raise RefusedError({"type": Reason.NOT_READY, "detail": f"{held.node} does not answer"})
             else:
                 await self._ask("DELETE", path_of("v1", "allocations", key))
-            self.held.pop(key, None)
+            self._note(key, [other for other in self._all(key) if other.place != held.place])
             self._changed.add(key)
 
     async def _find(self, key: str) -> None:
         """Asks all members for a key."""
         target = path_of("v1", "cluster", "lookup", key) + query_of(wait=f"{ANSWER_S:g}")
-        for allocation in (await self._ask("GET", target))["found"]:
-            if allocation["key"] == key:
-                self.held[key] = _held(allocation)
+        allocations = (await self._ask("GET", target))["found"]
+        if found := [_held(allocation) for allocation in allocations if allocation["key"] == key]:
+            self._note(key, found)
+
+    def _all(self, key: str) -> list[Held]:
+        return [self.held[key], *self._more.get(key, ())] if key in self.held else []
+
+    def _note(self, key: str, allocations: Sequence[Held]) -> None:
+        """Notes all allocations of a key."""
+        self.held.pop(key, None)
+        self._more.pop(key, None)
+        if allocations:
+            self.held[key] = allocations[0]
+        if allocations[1:]:
+            self._more[key] = list(allocations[1:])
 
     async def _ask(self, method: str, target: str, body: object = None) -> Any:
         return await asyncio.to_thread(self._daemon.ask, method, target, body, ANSWER_S)
 
 
-_TAKEN = (Reason.IN_USE, Reason.NOT_OWNER, Reason.EXHAUSTED)
+_TAKEN = (Reason.IN_USE, Reason.EXHAUSTED)
 _DEFAULTS = {"network": DEFAULT_NETWORK}
 _LABELS = {"weaveipam.io/managed-by": "claims"}
-"""By which the controller recognises its pool."""
+"""By which the controller recognises its pool and its allocations."""
+_LABEL = "=".join(*_LABELS.items())
 
 
 def _held(allocation: Mapping[str, Any]) -> Held:

@@ -190,7 +190,7 @@ def lookup_request(subject: str, network: str | None) -> Lookup:
 
 def list_request(asked: Mapping[str, str]) -> GetAllocations:
     """
-    The request for allocations with the parameters of a URL: `pool`, `network`, `namespace`, `label`, `range`.
+    The request for allocations with `pool`, `network`, `namespace`, `label` and `range` of a URL.
 
     Raises:
         InvalidError: a parameter has no valid text, or `range` is no range.

@@ -26,7 +26,7 @@ from weaveipam.controller.claims.reviews import Reviews
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.shared_certificate import CONFIGURATIONS, NAME, SECRETS, SharedCertificate
 from weaveipam.controller.webhook import Webhook
-from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import ApiError, Client, ExistsError, Kind, NotFoundError, Object
 from weaveipam.kube.objects import DEFINITIONS
 from weaveipam.protocol.effects import Report
@@ -272,3 +272,31 @@ async def test_pools_are_stored_while_no_controller_runs(kubeconfig: Path, tmp_p
         await cluster.until_refused()
     async with Client(from_kubeconfig([kubeconfig])) as client:
         assert not await Cluster(client, 0).is_refused()
+
+
+async def test_the_webhook_outlasts_an_outage(kubeconfig: Path, tmp_path: Path) -> None:
+    """The port stays open while the controller cannot read the certificate from the API server."""
+    async with (
+        controlled(kubeconfig, tmp_path / "kubeconfig", count=0) as cluster,
+        Client(from_kubeconfig([kubeconfig])) as client,
+    ):
+        reports: asyncio.Queue[Report] = asyncio.Queue()
+        certificate, diary = SharedCertificate(client, NAMESPACE), Diary(reports.put_nowait)
+        webhook = Webhook(certificate, Reviews(client).decide, diary, cluster.port, "127.0.0.1", LOOK_S)
+        running = asyncio.ensure_future(webhook.run())
+        reported = asyncio.ensure_future(reports.get())
+        try:
+            await cluster.until_refused()
+            with socket.socket() as closed:
+                closed.bind(("127.0.0.1", 0))
+                client.access = Access(f"http://127.0.0.1:{closed.getsockname()[1]}")
+                either = (running, reported)
+                await asyncio.wait(either, timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+
+                assert not running.done()
+                assert reported.done()
+                assert await cluster.is_refused()
+        finally:
+            for task in (running, reported):
+                task.cancel()
+            await asyncio.gather(running, reported, return_exceptions=True)

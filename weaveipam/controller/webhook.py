@@ -19,6 +19,8 @@ from aiohttp import web
 from weaveipam.controller.certificates import Certificate
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.shared_certificate import SharedCertificate
+from weaveipam.errors import ConfigError
+from weaveipam.kube.client import ApiError
 
 PORT = 6787
 LOOK_S = 60.0
@@ -86,7 +88,11 @@ class Webhook:
         async with self._listening(context):
             while True:
                 await asyncio.sleep(self._look_s)
-                newest = await self._certificate.look()
+                try:
+                    newest = await self._certificate.look()
+                except (ApiError, ConfigError) as error:
+                    self._diary.api_failed(error)
+                    continue  # the certificate in use stays valid
                 if newest is None:
                     return
                 if newest != used:

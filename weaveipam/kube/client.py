@@ -270,7 +270,18 @@ class GoneError(ApiError):
     """The server no longer has the changes since this version. List all objects again."""
 
 
-_BY_STATUS = {403: ForbiddenError, 404: NotFoundError, 409: ConflictError, 410: GoneError}
+class InvalidError(ApiError):
+    """The server or an admission webhook does not accept the request. The message says why."""
+
+
+_BY_STATUS = {
+    400: InvalidError,
+    403: ForbiddenError,
+    404: NotFoundError,
+    409: ConflictError,
+    410: GoneError,
+    422: InvalidError,
+}
 
 
 def refusal(asked: str, status: int, reason: str, message: str) -> ApiError:

@@ -81,6 +81,11 @@ async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path
             move_from_metal3,
             pool_of_a_cluster,
             wrong_settings,
+            deleted_while_waiting,
+            pre_allocated_while_waiting,
+            label_without_cluster,
+            refused_object,
+            restored_before_claims,
         ):
             await scene(cluster)
             for kind in (CLAIMS, cluster_api.CLAIMS, POOLS):
@@ -228,7 +233,72 @@ async def pool_of_a_cluster(cluster: ClaimCluster) -> None:
     assert "10.6.0.1" == await served(cluster, "a")
     assert [made["metadata"]["uid"]] == [owner["uid"] for owner in item["metadata"]["ownerReferences"]]
     assert "prod" == item["metadata"]["labels"]["cluster.x-k8s.io/cluster-name"]
+    await cluster.delete(CLAIMS, "a")
+    await cluster.delete(POOLS, "owned")  # otherwise the garbage collector deletes it at any time
     await cluster.delete(CLUSTERS, "prod")
+
+
+async def deleted_while_waiting(cluster: ClaimCluster) -> None:
+    """A claim that is deleted while the pool is full does not keep the next one from a free address."""
+    await pool(cluster, "one", {"start": "10.10.0.1", "end": "10.10.0.1"})
+    await claim(cluster, "a", "one")
+    await served(cluster, "a")
+    for name in "bc":
+        await claim(cluster, name, "one")
+        await refused(cluster, name, "Exhausted IP Pools: ")
+    await cluster.delete(CLAIMS, "b")
+    await cluster.delete(CLAIMS, "a")
+
+    assert "10.10.0.1" == await served(cluster, "c")
+
+
+async def pre_allocated_while_waiting(cluster: ClaimCluster) -> None:
+    """Claims that wait for an address get one that the pool keeps for them from now on."""
+    kept: Object = {"spare": "10.11.0.2", "other": "10.11.0.3"}
+    await pool(cluster, "few", {"start": "10.11.0.1", "end": "10.11.0.3"}, preAllocations=kept)
+    await claim(cluster, "a", "few")
+    await served(cluster, "a")
+    await cluster.change(POOLS, "few", spec={"preAllocations": {"c": "10.11.0.1"}})
+    await cluster.until(POOLS, "few", lambda item: condition_of(item, "Ready").get("observedGeneration") == 2)
+    for name, error in (("b", "Exhausted IP Pools: "), ("c", "10.11.0.1 is in use")):
+        await claim(cluster, name, "few")
+        await refused(cluster, name, error)
+    kept = {"spare": None, "other": None, "b": "10.11.0.2", "c": "10.11.0.3"}
+    await cluster.change(POOLS, "few", spec={"preAllocations": kept})
+
+    assert ["10.11.0.2", "10.11.0.3"] == [await served(cluster, name) for name in "bc"]
+
+
+async def label_without_cluster(cluster: ClaimCluster) -> None:
+    """As in Metal3, an IPClaim needs no Cluster unless its pool names one."""
+    await pool(cluster, "free", {"subnet": "10.12.0.0/24"})
+    await claim(cluster, "a", "free", labels={"cluster.x-k8s.io/cluster-name": "elsewhere"})
+
+    assert "10.12.0.1" == await served(cluster, "a")
+
+
+async def refused_object(cluster: ClaimCluster) -> None:
+    """If the API server refuses the address object, the claim shows the reason."""
+    await pool(cluster, "named", {"subnet": "10.13.0.0/24"}, namePrefix="My_Pool")
+    await claim(cluster, "a", "named")
+
+    await refused(cluster, "a", "Failed to create associated IPAddress object: ")
+    await refused(cluster, "a", "My_Pool-10-13-0-1")
+
+
+async def restored_before_claims(cluster: ClaimCluster) -> None:
+    """A backup can be restored in the order of the alphabet: addresses without owners, claims, pools."""
+    reference = {"name": "saved", "namespace": cluster.namespace}
+    for name, address in (("a", "10.14.0.7"), ("gone", "10.14.0.8")):
+        spec = {"address": address, "pool": reference, "claim": {**reference, "name": name}}
+        await cluster.make(ADDRESSES, f"saved-{name}", spec, finalizers=["ipaddress.ipam.metal3.io"])
+    await asyncio.sleep(0.5)
+    await claim(cluster, "a", "saved")
+    assert "10.14.0.7" == await served(cluster, "a")
+    await pool(cluster, "saved", {"subnet": "10.14.0.0/24"})
+
+    await cluster.until(ADDRESSES, "saved-a", lambda item: item["metadata"].get("ownerReferences"))
+    await cluster.delete(ADDRESSES, "saved-gone")
 
 
 async def wrong_settings(cluster: ClaimCluster) -> None:

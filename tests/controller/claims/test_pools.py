@@ -155,3 +155,15 @@ def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]
         costs.append(steps(serve))
 
     assert costs[0] == costs[1]
+
+
+def test_claims_are_called_when_settings_come_into_force_late() -> None:
+    """The daemons can take the addresses of a changed pool long after the change of its object."""
+    books = Books()
+    pool = books.pool("p", "10.0.0.5")
+    books.pool("p", "10.0.0.5", generation=2)
+    books.pools.wait(claim("a"), pool.key)
+
+    books.pool("p", "10.0.0.5-10.0.0.6", generation=2)
+
+    assert ["a"] == books.take_called()

@@ -153,7 +153,10 @@ class Addresses:
         self._see(key)
         await self._shared.ready.wait()
         item, noted = self.objects.objects.get(key), self._noted.get(key)
-        if item is None or noted is None or "deletionTimestamp" in item["metadata"]:
+        if item is None or noted is None:
+            return None
+        if "deletionTimestamp" in item["metadata"]:
+            self._shared.again(Claimant(self.form.name, noted.claim))  # it can go if there is no claim
             return None
         if self.of(noted.claim) is not item:
             return None  # the claim has another one, and this one ends with it
@@ -252,8 +255,14 @@ class Addresses:
         return item
 
     def is_own(self, item: Object, form: PoolFormat) -> bool:
-        """Whether a controller has created or completed this object."""
-        return form.address_finalizers[self.form.name] in (item["metadata"].get("finalizers") or ())
+        """
+        Whether this controller may delete an object that has no claim.
+
+        An object from a backup has the finalizer and no owners. Its claim may be restored later.
+        """
+        about = item["metadata"]
+        has_finalizer = form.address_finalizers[self.form.name] in (about.get("finalizers") or ())
+        return has_finalizer and bool(about.get("ownerReferences") or "deletionTimestamp" in about)
 
     async def delete(self, item: Object, form: PoolFormat) -> bool:
         """Deletes an object. Returns whether it is gone. Otherwise another program keeps it for now."""

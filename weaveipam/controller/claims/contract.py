@@ -52,6 +52,8 @@ class Problem(Enum):
     """As above: the address is not in the pool."""
     NAME_TAKEN = auto()
     """The name of the address object."""
+    OBJECT_REFUSED = auto()
+    """The API server does not accept the address object, for example because of its name or of a quota."""
     FAILED = auto()
     """The daemon has refused."""
 
@@ -104,6 +106,8 @@ class ClaimFormat(ABC):
     """A part of the daemon's keys. It never changes."""
     claims: Kind
     addresses: Kind
+    needs_cluster: bool = True
+    """Whether a claim waits while the Cluster that it names does not exist."""
 
     @abstractmethod
     def pool_of(self, item: Object) -> PoolKey:

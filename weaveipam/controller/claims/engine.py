@@ -22,7 +22,7 @@ from weaveipam.controller.claims.pools import Claimant, Pool
 from weaveipam.controller.claims.shared import Shared
 from weaveipam.controller.deletion import Finding
 from weaveipam.controller.reconciling import Key, Reconciler, RepeatError, key_of
-from weaveipam.kube.client import NotFoundError, Object
+from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
 from weaveipam.kube.objects import write_finalizer, write_status
 
 AT_ONCE = 8
@@ -33,6 +33,7 @@ SOON_S, LATER_S = 5.0, 60.0
 """Seconds until a claim is tried again that the daemon refused, or whose obstacle nobody watches."""
 POOL_S = 2.0
 """Seconds until a claim says that its pool is missing or not ready. People often create both together."""
+_AGAIN_S = {Problem.FAILED: SOON_S, Problem.NAME_TAKEN: LATER_S, Problem.OBJECT_REFUSED: LATER_S}
 _NO_POOL = (Problem.POOL_MISSING, Problem.POOL_NOT_READY)
 _OF_KUBERNETES = ("foregroundDeletion", "orphan")
 """Finalizers that wait for the address object itself."""
@@ -62,14 +63,14 @@ class Engine:
 
     async def _handle(self, key: Key) -> float | None:
         await self._shared.ready.wait()
-        claim = self.claims.objects.get(key)
+        claimant, claim = Claimant(self._form.name, key), self.claims.objects.get(key)
+        pool = self._shared.pools.find(self._form.pool_of(claim)) if claim else None
+        self._shared.pools.leave(claimant, pool)
         if claim is None:
-            self._poolless.pop(Claimant(self._form.name, key), None)
+            self._poolless.pop(claimant, None)
             return await self._clear(key)
-        pool = self._shared.pools.find(self._form.pool_of(claim))
         if pool is None or self._form.name not in pool.form.claim_finalizers:
             return None  # another program serves it
-        claimant = Claimant(self._form.name, key)
         try:
             if self._is_stopped(claimant, claim, pool):
                 return None
@@ -84,11 +85,12 @@ class Engine:
         if is_paused(claim):
             return True
         pools, namespace = self._shared.pools, claim["metadata"]["namespace"]
-        names = {self._form.cluster_of(claim), pool.form.cluster_of(pool.item) if pool.item else ""} - {""}
-        for name in sorted(names):
+        own, of_pool = self._form.cluster_of(claim), pool.form.cluster_of(pool.item) if pool.item else ""
+        for name in sorted({own, of_pool} - {""}):
             cluster = self._clusters.get((namespace, name))
+            is_needed = name == of_pool or self._form.needs_cluster
             # Clusters can be gone before their claims.
-            is_missing = cluster is None and "deletionTimestamp" not in claim["metadata"]
+            is_missing = is_needed and cluster is None and "deletionTimestamp" not in claim["metadata"]
             if is_missing or (cluster is not None and is_cluster_paused(cluster)):
                 pools.wait(claimant, topic_of(namespace, name))
                 return True
@@ -114,11 +116,13 @@ class Engine:
                     if now < since + POOL_S:
                         return since + POOL_S - now
                 await self._tell(claim, outcome)
-                return {Problem.FAILED: SOON_S, Problem.NAME_TAKEN: LATER_S}.get(outcome.problem)
+                return _AGAIN_S.get(outcome.problem)
             address = outcome
             self._poolless.pop(claimant, None)
         elif pool.item is not None:
             address = await self._addresses.complete(address, claim, pool)
+        else:
+            self._shared.pools.wait(claimant, pool.key)  # the address object needs the pool as an owner
         return await self._publish(claim, address)
 
     async def _publish(self, claim: Object, address: Object) -> float | None:
@@ -151,14 +155,12 @@ class Engine:
     async def _allocate(self, claimant: Claimant, claim: Object, pool: Pool) -> Object | Failure:
         """Allocates an address and creates its object. After a failure, the claim waits for a change."""
         pools = self._shared.pools
-        wanted = self._wanted(claim, pool)
+        wanted = refusals.wanted(self._form, claim, pool)
         if isinstance(wanted, Failure):
             pools.wait(claimant, pool.key)
             return wanted
         key = key_for(self._form.name, claimant.key)
-        if held := self._shared.allocations.held.get(
-            key
-        ):  # a controller stopped before it created the object
+        if held := self._shared.allocations.held.get(key):  # an earlier try did not create the object
             place = held.place
             if wanted in (None, place) and pool.book.span_of(place) and not pool.book.is_held(place):
                 wanted = place
@@ -177,6 +179,7 @@ class Engine:
                 )
             if wanted and pool.book.is_held(wanted):
                 pools.wait(claimant, (pool.key, wanted))
+                pools.wait(claimant, pool.key)  # it may keep another address for the claim later
                 return Failure(Problem.IN_USE, f"{wanted} is in use. The claim gets it as soon as it is free")
             if address := await self._take(claimant, claim, pool, next_place):
                 return address
@@ -196,6 +199,8 @@ class Engine:
             return None
         except RefusedError as error:
             return Failure(Problem.FAILED, f"the daemon cannot allocate {place}: {error}")
+        except (InvalidError, ForbiddenError) as error:
+            return Failure(Problem.OBJECT_REFUSED, str(error))
         finally:
             pools.settle(pool, claimant)
         if address is None:
@@ -203,28 +208,6 @@ class Engine:
             message = f"another claim has the {self._form.addresses.name} {name}. Delete that object"
             return Failure(Problem.NAME_TAKEN, f"{message}, so that this claim can get {place}")
         return address
-
-    def _wanted(self, claim: Object, pool: Pool) -> Place | Failure | None:
-        """The address that a claim must get. None: any."""
-        name = f"{pool.key.kind} {pool.key.name}"
-        if pool.item is None:
-            return Failure(Problem.POOL_MISSING, f"there is no {name}. Create it")
-        if not pool.is_open:
-            return Failure(Problem.POOL_NOT_READY, pool.error or f"{name} is being deleted")
-        kept = pool.offer.kept.get(claim["metadata"]["name"])
-        try:
-            requested = refusals.requested(self._form, claim)
-        except ValueError as error:
-            return Failure(Problem.INVALID_REQUEST, str(error))
-        if kept and requested and kept != requested:
-            message = f"the claim asks for {requested}, but {name} keeps {kept} for it"
-            return Failure(Problem.REQUEST_CONFLICT, message)
-        wanted = kept or requested
-        if wanted and pool.book.span_of(wanted) is None:
-            return Failure(Problem.OUT_OF_RANGE, f"{wanted} is not in {name}")
-        if wanted and not kept and pool.book.is_kept(wanted):
-            return Failure(Problem.IN_USE, f"{name} keeps {wanted} for another claim")
-        return wanted
 
     async def _end(self, claim: Object, pool: Pool) -> float | None:
         """Frees the address of a deleted claim, and lets the claim go."""
@@ -272,7 +255,7 @@ class Engine:
         if item is not None:
             pool = self._shared.pools.find(self._form.pool_of(item))
             if pool is None or not self._addresses.is_own(item, pool.form):
-                return None  # somebody has created it by hand, to keep the address
+                return None  # somebody has created it by hand, or restores a backup
             name = label_of(item, CLUSTER_LABEL)
             cluster = self._clusters.get((key[0], name))
             if cluster is not None and is_cluster_paused(cluster):

@@ -51,6 +51,7 @@ _MESSAGES = {
     Problem.IN_USE: "Requested IP not available",
     Problem.OUT_OF_RANGE: "Pre-allocated IP out of bounds",
     Problem.FAILED: "Failed to create associated IPAddress object",
+    Problem.OBJECT_REFUSED: "Failed to create associated IPAddress object",
 }
 """What Metal3 writes. Programs of its users may look for it."""
 
@@ -61,6 +62,7 @@ class Metal3Claims(ClaimFormat):
     name = "metal3"
     claims = CLAIMS
     addresses = ADDRESSES
+    needs_cluster = False
 
     def pool_of(self, item: Object) -> PoolKey:
         """The pool in the object's own namespace. Metal3 also ignores another namespace in the reference."""

@@ -111,6 +111,8 @@ class Pools:
         self._blocked: dict[Place, dict[PoolKey, None]] = {}
         """The pools in which each address is blocked."""
         self._waiting: dict[Hashable, dict[Claimant, None]] = {}
+        self._queued: dict[Claimant, Pool] = {}
+        """The pool in whose queue each claim was last."""
 
     def find(self, reference: PoolKey) -> Pool | None:
         """The pool that a claim or an address refers to. None: another program serves pools of this kind."""
@@ -141,7 +143,8 @@ class Pools:
             pool.queue.clear()
         if offer is not None and offer != pool.offer:
             self._open(pool, offer)
-        if _state(pool) != before:
+            self.wake(pool.key)
+        elif _state(pool) != before:
             self.wake(pool.key)
         self.call(pool)
 
@@ -156,6 +159,9 @@ class Pools:
         for place in (*places, *pool.taking.values()):
             pool.book.hold(place)
         pool.outside = sum(pool.book.span_of(place) is None for place in places)
+        for claimant in [claimant for claimant in pool.queue if claimant.key[1] in offer.kept]:
+            del pool.queue[claimant]  # it needs no free address
+            self._again(claimant)
 
     def places(self) -> Places:
         """All addresses of pools, and those of objects that are in no pool."""
@@ -241,7 +247,22 @@ class Pools:
         """Tries a claim again as soon as the pool has a free address."""
         pool.called.discard(claimant)
         pool.queue[claimant] = None
+        self._queued[claimant] = pool
         self.call(pool)
+
+    def leave(self, claimant: Claimant, own: Pool | None) -> None:
+        """
+        Takes a claim out of the queue of a pool that it no longer refers to, so that the next one is called.
+
+        Args:
+            claimant: The claim. It may have been deleted, or created anew for another pool.
+            own: The pool that it refers to now, if any.
+        """
+        pool = self._queued.get(claimant)
+        if pool is not None and pool is not own:
+            del self._queued[claimant]
+            pool.queue.pop(claimant, None)
+            self.handled(pool, claimant)
 
     def handled(self, pool: Pool, claimant: Claimant) -> None:
         """Notes that a claim was tried. If it needed no address, the next one in the queue can get it."""

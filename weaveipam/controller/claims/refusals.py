@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from weaveipam.controller.claims.book import Book, Place
-from weaveipam.controller.claims.contract import ClaimFormat, Offer, PoolFormat
+from weaveipam.controller.claims.contract import ClaimFormat, Failure, Offer, PoolFormat, Problem
+from weaveipam.controller.claims.pools import Pool
 from weaveipam.kube.client import Object
 
 
@@ -33,6 +34,29 @@ def requested(form: ClaimFormat, claim: Object) -> Place | None:
         return Place.of(text) if text else None
     except ValueError as error:
         raise ValueError(f"the claim asks for an invalid address: {error}") from None
+
+
+def wanted(form: ClaimFormat, claim: Object, pool: Pool) -> Place | Failure | None:
+    """The address that a claim must get. None: any."""
+    name = f"{pool.key.kind} {pool.key.name}"
+    if pool.item is None:
+        return Failure(Problem.POOL_MISSING, f"there is no {name}. Create it")
+    if not pool.is_open:
+        return Failure(Problem.POOL_NOT_READY, pool.error or f"{name} is being deleted")
+    kept = pool.offer.kept.get(claim["metadata"]["name"])
+    try:
+        asked = requested(form, claim)
+    except ValueError as error:
+        return Failure(Problem.INVALID_REQUEST, str(error))
+    if kept and asked and kept != asked:
+        message = f"the claim asks for {asked}, but {name} keeps {kept} for it"
+        return Failure(Problem.REQUEST_CONFLICT, message)
+    place = kept or asked
+    if place and pool.book.span_of(place) is None:
+        return Failure(Problem.OUT_OF_RANGE, f"{place} is not in {name}")
+    if place and not kept and pool.book.is_kept(place):
+        return Failure(Problem.IN_USE, f"{name} keeps {place} for another claim")
+    return place
 
 
 def outside(offer: Offer, places: Iterable[Place]) -> tuple[Place, ...]:

@@ -1,0 +1,110 @@
+"""Answers that a real API server gives only under load or after hours: 401, 410 and 429."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+
+from weaveipam.kube.access import Access
+from weaveipam.kube.client import NODES, ApiError, Client, Object
+from weaveipam.kube.watch import follow
+
+EXPIRED = {"kind": "Status", "code": 410, "reason": "Expired", "message": "too old resource version"}
+
+
+def node(name: str) -> Object:
+    """An object."""
+    return {"metadata": {"name": name, "resourceVersion": "1"}}
+
+
+def page(version: str, name: str, rest: str = "") -> web.Response:
+    """A part of a list, with one object."""
+    metadata = {"resourceVersion": version, "continue": rest}
+    return web.json_response({"metadata": metadata, "items": [node(name)]})
+
+
+def busy(wait_s: int) -> web.Response:
+    """The answer of a server that limits the rate of requests."""
+    return web.Response(status=429, text="Too many requests", headers={"Retry-After": str(wait_s)})
+
+
+@asynccontextmanager
+async def answering(
+    *answers: web.Response, token: Path | None = None
+) -> AsyncIterator[tuple[Access, list[web.BaseRequest]]]:
+    """Runs a server that gives these answers in turn. Yields its access, and the requests that it got."""
+    requests: list[web.BaseRequest] = []
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        requests.append(request)
+        return answers[len(requests) - 1]
+
+    async with RawTestServer(answer, host="127.0.0.1") as server:
+        yield Access(f"http://127.0.0.1:{server.port}", token=token), requests
+
+
+async def test_a_busy_server_is_asked_again_when_it_says() -> None:
+    """If the wait is longer than a request may take, the error has the server's reason."""
+    async with answering(busy(1), web.json_response(node("a")), busy(600)) as (access, requests):
+        began = time.monotonic()
+        async with Client(access) as client:
+            assert node("a") == await client.get(NODES, "a")
+        assert time.monotonic() - began >= 1
+        async with Client(access, timeout_s=2) as client:
+            with pytest.raises(ApiError, match=r"\(429\): Too many requests"):
+                await client.get(NODES, "a")
+
+    assert 3 == len(requests)
+
+
+async def test_a_list_starts_again_when_its_pages_expire() -> None:
+    """The result has no object of the expired pages."""
+    answers = page("1", "old", rest="next"), web.json_response(EXPIRED, status=410), page("2", "new")
+    async with answering(*answers) as (access, requests), Client(access) as client:
+        listing = await client.listing(NODES)
+
+    assert ([node("new")], "2") == (listing.items, listing.version)
+    assert "continue" not in requests[-1].query
+
+
+@pytest.mark.parametrize("is_event", [False, True])
+async def test_an_expired_watch_leads_to_a_new_list(*, is_event: bool) -> None:
+    """The server says so with the status of its answer, or with an event. It is no failure."""
+    event = web.json_response({"type": "ERROR", "object": EXPIRED})
+    event.text = f"{event.text}\n"
+    gone = event if is_event else web.json_response(EXPIRED, status=410)
+    failures: list[Exception] = []
+    async with (
+        answering(page("1", "old"), gone, page("9", "new")) as (access, _),
+        Client(access) as client,
+        aclosing(follow(client, NODES, failed=failures.append)) as changes,
+    ):
+        lists = [await anext(changes), await anext(changes)]
+
+    assert [([node("old")], "1"), ([node("new")], "9")] == [(seen.items, seen.version) for seen in lists]
+    assert not failures
+
+
+async def test_a_watch_goes_on_with_a_renewed_token(tmp_path: Path) -> None:
+    """The kubelet replaces the file with the token."""
+    token = tmp_path / "token"
+    token.write_text("expired")
+    refusal = web.json_response({"reason": "Unauthorized"}, status=401)
+
+    def renew(_: Exception) -> None:
+        token.write_text("renewed")
+
+    async with (
+        answering(refusal, page("1", "a"), token=token) as (access, requests),
+        Client(access) as client,
+        aclosing(follow(client, NODES, failed=renew)) as changes,
+    ):
+        assert [node("a")] == (await anext(changes)).items
+
+    assert ["Bearer expired", "Bearer renewed"] == [request.headers["Authorization"] for request in requests]

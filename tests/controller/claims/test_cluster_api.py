@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.controller.claims.book import Book, Place
+from weaveipam.controller.book import Book, Place
 from weaveipam.controller.claims.cluster_api import COUNT_MAX, AddressPool, ClusterApiClaims, PrefixPool
 from weaveipam.controller.claims.contract import Counts, Failure, Problem
 from weaveipam.kube.client import Object

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.controller.claims.book import Book, Place
+from weaveipam.controller.book import Book, Place
 from weaveipam.controller.claims.contract import Counts, Failure, Problem
 from weaveipam.controller.claims.metal3 import CLAIMS, Metal3Claims, Metal3Pool
 from weaveipam.kube.client import Object

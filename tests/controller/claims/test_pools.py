@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from weaveipam.controller.claims.book import Place
+from weaveipam.controller.book import Place
 from weaveipam.controller.claims.cluster_api import GROUP, AddressPool
 from weaveipam.controller.claims.contract import PoolKey
 from weaveipam.controller.claims.pools import Claimant, Pool, Pools, Use

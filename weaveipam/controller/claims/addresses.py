@@ -7,9 +7,9 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaveipam.api.client import RefusedError
-from weaveipam.controller.claims.allocations import TakenError, key_for
-from weaveipam.controller.claims.book import Place
-from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat
+from weaveipam.controller.allocations import TakenError
+from weaveipam.controller.book import Place
+from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat, key_for
 from weaveipam.controller.claims.pools import Claimant, Pool, Use
 from weaveipam.controller.claims.shared import Shared
 from weaveipam.controller.deletion import Finding

@@ -19,7 +19,7 @@ from ring.address import (
     subtract,
     union,
 )
-from weaveipam.controller.claims.book import Place, Span
+from weaveipam.controller.book import Place, Span
 from weaveipam.controller.claims.contract import (
     ClaimFormat,
     Counts,

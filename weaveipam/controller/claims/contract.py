@@ -13,13 +13,16 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
-from weaveipam.controller.claims.book import Place, Span
+from weaveipam.controller.book import Place, Span
 from weaveipam.controller.reconciling import Key
 from weaveipam.kube.client import Kind, Object
 
 CLUSTER_LABEL = "cluster.x-k8s.io/cluster-name"
 PAUSED = "cluster.x-k8s.io/paused"
 """An annotation. Its value has no meaning."""
+
+_PREFIX = "claim/"
+"""Of the daemon's keys for claims."""
 
 REQUESTED = "ipAddress"
 """The annotation of Metal3 for claims that need a certain address."""
@@ -213,6 +216,17 @@ class PoolFormat(ABC):
     def key_of(self, key: Key) -> PoolKey:
         """How claims refer to a pool object, which is given by its namespace and name."""
         return PoolKey(self.kind.group, self.kind.name, *key)
+
+
+def key_for(contract: str, claim: Key) -> str:
+    """The key for a claim, given by its namespace and name."""
+    return f"{_PREFIX}{contract}/{claim[0]}/{claim[1]}"
+
+
+def claim_for(key: str) -> tuple[str, Key]:
+    """The reverse of `key_for`."""
+    contract, namespace, name = key.removeprefix(_PREFIX).split("/")
+    return contract, (namespace, name)
 
 
 def label_of(item: Object, name: str) -> str:

@@ -13,11 +13,11 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from weaveipam.api.client import RefusedError
+from weaveipam.controller.allocations import TakenError
+from weaveipam.controller.book import Place
 from weaveipam.controller.claims import refusals
 from weaveipam.controller.claims.addresses import Addresses
-from weaveipam.controller.claims.allocations import TakenError, key_for
-from weaveipam.controller.claims.book import Place
-from weaveipam.controller.claims.contract import CLUSTER_LABEL, Failure, Problem, is_paused, label_of
+from weaveipam.controller.claims.contract import CLUSTER_LABEL, Failure, Problem, is_paused, key_for, label_of
 from weaveipam.controller.claims.pools import Claimant, Pool
 from weaveipam.controller.claims.shared import Shared
 from weaveipam.controller.deletion import Finding

@@ -13,11 +13,11 @@ from typing import Any, NamedTuple
 
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, UnreachableError
+from weaveipam.controller.allocations import Allocations
 from weaveipam.controller.announcing import Announcer
 from weaveipam.controller.claims import cluster_api, metal3
 from weaveipam.controller.claims.addresses import Addresses
-from weaveipam.controller.claims.allocations import Allocations, claim_for
-from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat, owner
+from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat, claim_for, owner
 from weaveipam.controller.claims.engine import Engine, topic_of
 from weaveipam.controller.claims.pool_objects import PoolObjects
 from weaveipam.controller.claims.pools import Claimant, Pool, Pools
@@ -124,7 +124,7 @@ class Serving:
         self._clusters = Reconciler(client, clusters or CLUSTERS, self._note_cluster, diary, keep=_reduced)
         self._cluster_kind = clusters
         books = Pools(pools, self._again, self._count)
-        allocations = Allocations(daemon, books.places)
+        allocations = Allocations(daemon, "claims", books.places)
         self._shared = Shared(client, announcer, diary, allocations, books, self._again, still_leads)
         self._pools = {form.kind.name: PoolObjects(self._shared, form, self._owner) for form in pools}
         self._addresses = {form.name: Addresses(self._shared, form) for form in claims}

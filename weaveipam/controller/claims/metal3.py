@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.controller.claims.book import Place, Span
+from weaveipam.controller.book import Place, Span
 from weaveipam.controller.claims.contract import (
     CLUSTER_LABEL,
     ClaimFormat,

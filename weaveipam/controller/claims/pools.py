@@ -13,7 +13,7 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Family, Range, union
-from weaveipam.controller.claims.book import Book, Place
+from weaveipam.controller.book import Book, Place
 from weaveipam.controller.claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
 from weaveipam.controller.pool_spec import Places
 from weaveipam.controller.reconciling import Key

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaveipam.controller.claims.book import Book, Place
+from weaveipam.controller.book import Book, Place
 from weaveipam.controller.claims.contract import ClaimFormat, Failure, Offer, PoolFormat, Problem
 from weaveipam.controller.claims.pools import Pool
 from weaveipam.kube.client import Object

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from weaveipam.controller.book import Place
 from weaveipam.controller.claims import refusals
-from weaveipam.controller.claims.book import Place
 from weaveipam.controller.claims.cluster_api import POOLS, VERSIONS, ClusterApiClaims
 from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat
 from weaveipam.controller.claims.metal3 import Metal3Claims, Metal3Pool

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+from weaveipam.controller.allocations import Allocations
 from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.claims.allocations import Allocations
 from weaveipam.controller.claims.pools import Claimant, Pools
 from weaveipam.controller.diary import Diary
 from weaveipam.kube.client import Client

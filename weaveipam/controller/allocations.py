@@ -1,8 +1,8 @@
 """
-The addresses of claims at the daemons.
+The addresses that one part of the controller has allocated at the daemons, for example those of claims.
 
-Each claim has a key that is the same one at every daemon. So nobody else gets its address: no pod, no virtual
-machine, and no claim that another controller serves at the same time.
+Each user has a key that is the same one at every daemon. So nobody else gets its address: no pod, no virtual
+machine, and no object that another controller serves at the same time.
 
 While the daemon that may have a key is away, the key is allocated at the daemon on this host only. So a key
 can have several allocations for a while, until `keep` or `release` is called for it.
@@ -19,20 +19,17 @@ from typing import Any, NamedTuple
 from ring.address import Family
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, path_of, query_of
-from weaveipam.controller.claims.book import Place
+from weaveipam.controller.book import Place
 from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.pool_spec import Places, Table, places_of, texts_of, without
-from weaveipam.controller.reconciling import Key
 from weaveipam.protocol.requests import Reason
 from weaveipam.protocol.values import DEFAULT_NETWORK, NAMES
 
-POOL = "claims"
-"""The name of the pool with the addresses that no other pool has."""
 NAMES_POOL = "names"
 """The pool for names, if there is none yet."""
 NAMES_RANGE = "100::/64"
-PREFIX = "claim/"
-"""Of the keys of claims."""
+MANAGED_BY = "weaveipam.io/managed-by"
+"""The label by which a part of the controller recognises its pool and its allocations."""
 ANSWER_S = 8.0
 """Seconds that the members have to answer."""
 KEY_S = 0.5
@@ -53,33 +50,23 @@ class AwayError(TakenError):
 
 
 class Held(NamedTuple):
-    """The allocation of a claim."""
+    """The allocation of a key."""
 
     place: Place
     node: str
     """The daemon that has it; empty for the one on this host."""
 
 
-def key_for(contract: str, claim: Key) -> str:
-    """The key for a claim, given by its namespace and name."""
-    return f"{PREFIX}{contract}/{claim[0]}/{claim[1]}"
-
-
-def claim_for(key: str) -> tuple[str, Key]:
-    """The reverse of `key_for`."""
-    contract, namespace, name = key.removeprefix(PREFIX).split("/")
-    return contract, (namespace, name)
-
-
 class Allocations:
-    """The allocations of all claims, as they were last seen."""
+    """The allocations of one part of the controller, as they were last seen."""
 
-    def __init__(self, daemon: Daemon, wanted: Callable[[], Places]) -> None:
+    def __init__(self, daemon: Daemon, part: str, wanted: Callable[[], Places]) -> None:
         """
         Does not ask anything yet.
 
         Args:
             daemon: On this host.
+            part: Such as `claims`. It is also the name of the pool for addresses that no other pool has.
             wanted: Returns the addresses of all pool objects.
         """
         self.held: dict[str, Held] = {}
@@ -91,13 +78,14 @@ class Allocations:
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `look` began."""
         self._daemon = daemon
+        self._part = part
         self._wanted = wanted
         self._pools = ClusterPools(daemon)
         self._covering = asyncio.Lock()
 
     async def cover(self) -> None:
         """
-        Creates or changes the pool for claims, so that the addresses of all pool objects can be allocated.
+        Creates or changes this part's pool, so that the addresses of all pool objects can be allocated.
 
         Addresses that another pool has stay there. Raises RefusedError if the members do not agree.
         """
@@ -107,7 +95,9 @@ class Allocations:
             if left and not self._has_names():
                 name = next(name for name in _names(NAMES_POOL) if name not in tables)
                 await self._pools.put(name, {"name": name, "ranges": [NAMES_RANGE], **_DEFAULTS})
-            own = next(name for name in _names(POOL) if name not in tables or _is_own(tables[name]))
+            own = next(
+                name for name in _names(self._part) if name not in tables or self._is_own(tables[name])
+            )
             for name, table in tables.items():
                 if name != own and table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK:
                     left = without(left, _places(table))
@@ -118,37 +108,41 @@ class Allocations:
         if not self._pools.cluster:
             raise RefusedError({"type": Reason.NOT_READY, "detail": "the daemon is starting"})
 
+    def _is_own(self, table: Table) -> bool:
+        """Whether a controller has created this pool for this part."""
+        return bool((table.get("labels") or {}).get(MANAGED_BY) == self._part)
+
     def _has_names(self) -> bool:
         """Whether the cluster has a pool for names."""
         places = [_places(table).get(Family.V6, ()) for table in self._pools.tables.values()]
         return any(NAMES.meet(addresses) for ranges in places for addresses in ranges)
 
     async def _set(self, name: str, places: Places) -> None:
-        """Gives the pool for claims these addresses. It keeps others that are in use."""
+        """Gives this part's pool these addresses. It keeps others that are in use."""
         before = self._pools.tables.get(name)
         old = _places(before) if before else {}
         if without(places, old):
             both = places_of([*texts_of(places), *texts_of(old)])
-            await self._pools.put(name, _table(name, both))
+            await self._pools.put(name, _table(name, both, self._part))
         if without(old, places):
             with suppress(RefusedError):  # an address is in use. The next call tries again
                 if places:
-                    await self._pools.put(name, _table(name, places))
+                    await self._pools.put(name, _table(name, places, self._part))
                 else:
                     await self._pools.delete(name)
 
     async def look(self) -> bool:
-        """Reads the allocations of all claims. Returns whether all members have answered."""
+        """Reads all allocations of this part. Returns whether all members have answered."""
         await self._read_pools()
         self._changed.clear()
-        query = query_of(network=DEFAULT_NETWORK, label=_LABEL, wait=f"{ANSWER_S:g}")
+        query = query_of(network=DEFAULT_NETWORK, label=f"{MANAGED_BY}={self._part}", wait=f"{ANSWER_S:g}")
         answer = await self._ask("GET", "/v1/cluster/allocations" + query)
         silent = {member["name"] for member in answer["unanswered"]}
         self._is_complete |= not silent
         found: dict[str, list[Held]] = {}
         for allocation in answer["allocations"]:
             key = allocation["key"]
-            if key.startswith(PREFIX) and key not in self._changed:  # otherwise the answer may be older
+            if key not in self._changed:  # otherwise the answer may be older
                 found.setdefault(key, []).append(_held(allocation))
         for key in self.held:
             if known := [held for held in self._all(key) if key in self._changed or held.node in silent]:
@@ -177,7 +171,8 @@ class Allocations:
         """
         if any(held.place == place for held in self._all(key)):
             return
-        body: dict[str, Any] = {"key": key, "address": place.address, "durable": True, "labels": _LABELS}
+        body: dict[str, Any] = {"key": key, "address": place.address, "durable": True}
+        body["labels"] = {MANAGED_BY: self._part}
         if place.addresses.size > 1:
             body["prefix_length"] = place.family.bits - place.addresses.size.bit_length() + 1
         try:
@@ -261,9 +256,6 @@ class Allocations:
 
 _TAKEN = (Reason.IN_USE, Reason.EXHAUSTED)
 _DEFAULTS = {"network": DEFAULT_NETWORK}
-_LABELS = {"weaveipam.io/managed-by": "claims"}
-"""By which the controller recognises its pool and its allocations."""
-_LABEL = "=".join(*_LABELS.items())
 
 
 def _held(allocation: Mapping[str, Any]) -> Held:
@@ -283,17 +275,12 @@ def _names(wanted: str) -> Iterator[str]:
         yield f"{wanted}-{number}"
 
 
-def _is_own(table: Table) -> bool:
-    """Whether a controller has created this pool for claims."""
-    return (table.get("labels") or {}).items() >= _LABELS.items()
-
-
-def _table(name: str, places: Places) -> Table:
-    """The pool for claims: only requests for exactly one address get it, and none is set aside."""
+def _table(name: str, places: Places, part: str) -> Table:
+    """The pool of a part: only requests for exactly one address get it, and none is set aside."""
     return {
         "name": name,
         "ranges": texts_of(places),
-        "labels": _LABELS,
+        "labels": {MANAGED_BY: part},
         "manual": True,
         "gateway": "none",
         "set_aside": False,

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range
-from weaveipam.controller.claims.book import Book, Place, Span
+from weaveipam.controller.book import Book, Place, Span
 
 
 def span(*texts: str, length: int = 24) -> Span:

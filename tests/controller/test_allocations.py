@@ -17,7 +17,7 @@ from simulations.hosts.relay import Relay
 from support.loopback import own_place
 from support.management import until
 from weaveipam.api.client import Client, RefusedError
-from weaveipam.controller.claims.allocations import (
+from weaveipam.controller.allocations import (
     ANSWER_S,
     Allocations,
     AwayError,
@@ -25,7 +25,7 @@ from weaveipam.controller.claims.allocations import (
     claim_for,
     key_for,
 )
-from weaveipam.controller.claims.book import Place
+from weaveipam.controller.book import Place
 from weaveipam.controller.pool_spec import Places, places_of, without
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
@@ -51,7 +51,7 @@ def ranges(daemon: Daemon) -> dict[str, Any]:
 async def test_allocations(daemon: Daemon) -> None:
     """The pool follows the objects, and each address has one user."""
     wanted: Places = {}
-    allocations = Allocations(Client(str(daemon.socket)), lambda: wanted)
+    allocations = Allocations(Client(str(daemon.socket)), "claims", lambda: wanted)
     await allocations.cover()
     assert await allocations.look()
     assert {"pods"} == ranges(daemon).keys()
@@ -72,7 +72,7 @@ async def test_allocations(daemon: Daemon) -> None:
     wanted.clear()
     await allocations.cover()
     assert "claims" in ranges(daemon), "it is in use"
-    other = Allocations(Client(str(daemon.socket)), lambda: wanted)
+    other = Allocations(Client(str(daemon.socket)), "claims", lambda: wanted)
     await other.cover()
     assert await other.look()
     assert ["10.1.0.0", "10.32.0.200", "fd00::/64"] == [str(other.held[key].place) for key in KEYS]
@@ -88,7 +88,7 @@ async def test_pools_of_others(daemon: Daemon) -> None:
     for name, addresses in (("claims", "10.5.0.0/24"), ("names", "10.6.0.0/24")):
         daemon.ask("POST", "/v1/pools", {"name": name, "ranges": [addresses]})
     before = ranges(daemon)
-    allocations = Allocations(Client(str(daemon.socket)), lambda: places_of(["10.5.0.0-10.5.1.5"]))
+    allocations = Allocations(Client(str(daemon.socket)), "claims", lambda: places_of(["10.5.0.0-10.5.1.5"]))
     for _ in range(2):
         await allocations.cover()
     await allocations.allocate(KEYS[0], Place.of("10.5.0.9"))
@@ -113,7 +113,7 @@ def pair(tmp_path: Path) -> Iterator[list[Daemon]]:
 async def test_a_leader_on_another_host(pair: list[Daemon]) -> None:
     """It can release what the last one has allocated, and gets no address whose owner is away."""
     wanted = places_of(["10.1.0.0/24"])
-    last, leader = (Allocations(Client(str(daemon.socket)), lambda: wanted) for daemon in pair)
+    last, leader = (Allocations(Client(str(daemon.socket)), "claims", lambda: wanted) for daemon in pair)
     await last.cover()
     for key, place in zip(KEYS[:2], ("10.1.0.1", "10.1.0.200"), strict=True):
         await last.allocate(key, Place.of(place))
@@ -141,7 +141,7 @@ def test_keys() -> None:
 async def test_allocations_while_a_daemon_is_away(pair: list[Daemon]) -> None:
     """Keys whose daemon is away get other addresses. When it is back, each key keeps one."""
     wanted = places_of(["10.1.0.0/24"])
-    last, leader = (Allocations(Client(str(daemon.socket)), lambda: wanted) for daemon in pair)
+    last, leader = (Allocations(Client(str(daemon.socket)), "claims", lambda: wanted) for daemon in pair)
     await last.cover()
     await last.allocate(KEYS[0], Place.of("10.1.0.1"))
     pair[0].kill()

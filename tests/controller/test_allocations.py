@@ -5,15 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import plan_cluster
 from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.hosts.relay import Relay
 from support.loopback import own_place
 from support.management import until
 from weaveipam.api.client import Client, RefusedError
@@ -22,10 +19,9 @@ from weaveipam.controller.allocations import (
     Allocations,
     AwayError,
     TakenError,
-    claim_for,
-    key_for,
 )
 from weaveipam.controller.book import Place
+from weaveipam.controller.claims.contract import claim_for, key_for
 from weaveipam.controller.pool_spec import Places, places_of, without
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
@@ -96,19 +92,6 @@ async def test_pools_of_others(daemon: Daemon) -> None:
     assert before | {"claims-2": ["10.5.1.0-10.5.1.5"], "names-2": ["100::/64"]} == ranges(daemon)
 
 
-@pytest.fixture
-def pair(tmp_path: Path) -> Iterator[list[Daemon]]:
-    """A cluster of two daemons."""
-    with Relay(["a", "b"]) as relay, ExitStack() as stack:
-        daemons = [Daemon(plan) for plan in plan_cluster(("a", "b"), relay, tmp_path, ("pods=10.32.0.0/24",))]
-        for made in daemons:
-            stack.callback(made.close)
-            made.start()
-        for made in daemons:
-            made.wait_ready()
-        yield daemons
-
-
 @pytest.mark.slow
 async def test_a_leader_on_another_host(pair: list[Daemon]) -> None:
     """It can release what the last one has allocated, and gets no address whose owner is away."""
@@ -148,9 +131,9 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon]) -> None:
     await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 1)
 
     began = time.monotonic()
-    with pytest.raises(AwayError, match="owned by a") as raised:
+    with pytest.raises(AwayError, match="owned by a"):
         await leader.allocate(KEYS[1], Place.of("10.1.0.2"))
-    assert not without(places_of(["10.1.0.0/26"]), raised.value.places)
+    assert not without(places_of(["10.1.0.0/26"]), leader.away.places)
     for _ in range(2):
         await leader.allocate(KEYS[0], Place.of("10.1.0.200"))
     assert time.monotonic() - began < ANSWER_S, "nothing has waited for the daemon"

@@ -126,3 +126,12 @@ def test_places_are_strict(text: str, length: int | None) -> None:
     with pytest.raises(ValueError, match=r"fd00|10"):
         Place.of(text, length)
     assert "fd00::/64" == str(Place.of("fd00::", 64))
+
+
+def test_avoided_addresses() -> None:
+    """The next address is not one of them, in the order of the pool and at random."""
+    spans = [Span(Family.V4, (Range(0, 8),), 24)]
+    for chance in (None, random.Random(1)):
+        book = Book(spans, chance=chance)
+        assert Place(Family.V4, Range(6, 7)) == book.next({Family.V4: (Range(0, 6), Range(7, 9))})
+        assert book.next({Family.V4: (Range(0, 8),)}) is None

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -32,6 +33,8 @@ MANAGED_BY = "weaveipam.io/managed-by"
 """The label by which a part of the controller recognises its pool and its allocations."""
 ANSWER_S = 8.0
 """Seconds that the members have to answer."""
+AWAY_S = 5.0
+"""Seconds until a daemon that could not be reached is asked for addresses again."""
 KEY_S = 0.5
 """Seconds to wait for the daemon that may have a key. After that, it is allocated on this host only."""
 
@@ -40,13 +43,18 @@ class TakenError(Exception):
     """The address cannot be had. Another one may be free."""
 
 
-class AwayError(TakenError):
-    """The owner of the address cannot be reached."""
+class AwayError(RefusedError):
+    """The owner of the address cannot be reached. `Allocations.away` has all its addresses."""
 
-    def __init__(self, message: str, places: Places) -> None:
-        super().__init__(message)
-        self.places = places
-        """All addresses of this owner."""
+
+class Away(NamedTuple):
+    """Addresses whose owners cannot be reached."""
+
+    places: Places
+    why: str = ""
+    """Names an owner, and says what to do."""
+    until: float = 0.0
+    """Seconds on the monotonic clock: when the owners are tried again."""
 
 
 class Held(NamedTuple):
@@ -77,11 +85,17 @@ class Allocations:
         """Whether `held` has all that earlier controllers have allocated."""
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `look` began."""
+        self._away = Away({})
         self._daemon = daemon
         self._part = part
         self._wanted = wanted
         self._pools = ClusterPools(daemon)
         self._covering = asyncio.Lock()
+
+    @property
+    def away(self) -> Away:
+        """The addresses that are not worth trying now."""
+        return self._away if time.monotonic() < self._away.until else Away({})
 
     async def cover(self) -> None:
         """
@@ -158,15 +172,21 @@ class Allocations:
 
     async def keep(self, key: str, place: Place) -> None:
         """Makes this the only address of a key. Raises as `allocate` and `release`."""
-        await self._release(key, [held for held in self._all(key) if held.place != place])
-        await self.allocate(key, place)
+        others = [held for held in self._all(key) if held.place != place]
+        if len(others) < len(self._all(key)):
+            with suppress(RefusedError):  # the key has this address. `has_only` shows that more is left
+                await self._release(key, others)
+        else:
+            await self._release(key, others)
+            await self.allocate(key, place)
 
     async def allocate(self, key: str, place: Place) -> None:
         """
         Allocates exactly this address. If the key has it already, nothing changes.
 
         Raises:
-            TakenError: somebody else has it, its owner cannot be reached, or its pool never gives it.
+            TakenError: somebody else has it, or its pool never gives it.
+            AwayError: its owner cannot be reached.
             RefusedError: the daemon cannot allocate any address for this key now.
         """
         if any(held.place == place for held in self._all(key)):
@@ -182,7 +202,8 @@ class Allocations:
             if reason == Reason.CONFLICT:
                 await self._find(key)  # the key has another address, which the caller did not know
             elif reason == Reason.NOT_OWNER:
-                raise AwayError(detail, await self._beside(place)) from None
+                await self._avoid(place, detail)
+                raise AwayError({"type": reason, "detail": detail}) from None
             elif reason in _TAKEN or (reason == Reason.INVALID and detail.startswith(place.address)):
                 raise TakenError(detail) from None
             raise
@@ -207,11 +228,14 @@ class Allocations:
                 raise
         return await self._ask("POST", "/v1/allocations", body)  # the daemon that may have the key is away
 
-    async def _beside(self, place: Place) -> Places:
-        """All addresses of the member that owns this one."""
+    async def _avoid(self, place: Place, why: str) -> None:
+        """Adds all addresses of the member that owns this one to `away`."""
         owner = (await self._ask("GET", path_of("v1", "lookup", place.address)))["owner"]
         runs = await self._ask("GET", "/v1/ring" + query_of(network=DEFAULT_NETWORK))
-        return places_of([str(place), *(run["range"] for run in runs if run["owner"] == owner)])
+        owned = (run["range"] for run in runs if run["owner"] == owner)
+        before = self.away
+        places = places_of([str(place), *owned, *texts_of(before.places)])
+        self._away = Away(places, why, before.until or time.monotonic() + AWAY_S)
 
     async def release(self, key: str) -> None:
         """Releases the address of a key, if it has one. Raises RefusedError if its daemon does not answer."""

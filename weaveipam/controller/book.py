@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ring.address import (
@@ -126,12 +126,19 @@ class Book:
         """How many holders can get an address from `next`."""
         return sum(space.free_count for _, space in self._spans) // self._block
 
-    def next(self) -> Place | None:
-        """The next free address in the order of the pool; None if there is none. It stays free."""
+    def next(self, avoid: Mapping[Family, Sequence[Range]] | None = None) -> Place | None:
+        """
+        The next free address in the order of the pool; None if there is none. It stays free.
+
+        Args:
+            avoid: Sorted ranges whose addresses are not returned.
+        """
         for span, space in self._spans:
-            if space.free_count:
-                found = self._any(span, space) if self._chance else None
-                found = found or space.lowest(self._block)
+            avoided = avoid.get(span.family) if avoid else None
+            ranges = subtract(span.ranges, avoided) if avoided else span.ranges
+            if space.free_count and ranges:
+                found = self._any(ranges, space) if self._chance else None
+                found = found or space.lowest(self._block, ranges if avoided else ())
                 if found:
                     return Place(span.family, found)
         return None
@@ -179,13 +186,13 @@ class Book:
                     space.remove(addresses)
                     space.add(addresses)
 
-    def _any(self, span: Span, space: Space) -> Range | None:
-        """The first free block after a random place in the span."""
+    def _any(self, ranges: Sequence[Range], space: Space) -> Range | None:
+        """The first free block after a random place in some ranges."""
         assert self._chance is not None, "the caller has checked it"
-        number = self._chance.randrange(sum(addresses.size for addresses in span.ranges))
-        for index, addresses in enumerate(span.ranges):
+        number = self._chance.randrange(sum(addresses.size for addresses in ranges))
+        for index, addresses in enumerate(ranges):
             if number < addresses.size:
-                rest = (Range(addresses.start + number, addresses.stop), *span.ranges[index + 1 :])
+                rest = (Range(addresses.start + number, addresses.stop), *ranges[index + 1 :])
                 return space.lowest(self._block, rest)
             number -= addresses.size
         return None

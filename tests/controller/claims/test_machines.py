@@ -16,7 +16,9 @@ import pytest
 from simulations.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from support.machine_claims import ON_ANY_SERVER, ClaimCluster, serving_claims
+from support.management import until
 from support.patience import PATIENCE_S
+from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.claims.machines import CLUSTERS
 from weaveipam.kube.client import Kind, NotFoundError, Object
@@ -103,6 +105,34 @@ async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path
             await scene(cluster)
             assert {} == cluster.keys(), scene
             assert not await cluster.items(ADDRESSES)
+
+
+@pytest.mark.nightly
+@ON_ANY_SERVER
+async def test_a_lost_node(any_kubeconfig: Path, pair: list[Daemon], tmp_path: Path) -> None:
+    """The next leader serves claims from the addresses that remain, and the others when the node is back."""
+    lost, left = pair
+    own = tmp_path / "kubeconfig"
+    async with serving_claims(any_kubeconfig, lost, own, "cluster-api.yaml", "lost-node") as cluster:
+        await pool(cluster, "lan", addresses=["10.1.0.0/24"])
+        await claim(cluster, "first", "lan")
+        assert "10.1.0.1" == await served(cluster, "first")
+        await cluster.stop()
+        lost.kill()
+        await asyncio.to_thread(until, lambda: left.ask("GET", "/v1/status")["members_alive"] == 1)
+        cluster.daemon = left
+        cluster.start()
+
+        await claim(cluster, "second", "lan")
+        assert "10.1.0.128" == await served(cluster, "second")
+        await cluster.change(POOLS, "lan", spec={"addresses": ["10.1.0.0-10.1.0.128"]})
+        await counted(cluster, POOLS, "lan", 128, 126, 2, 0)
+        await claim(cluster, "third", "lan")
+        assert "weaveipam peer remove a" in await refused(cluster, "third", "AllocationFailed")
+        lost.start()
+        assert "10.1.0.2" == await served(cluster, "third")
+        await cluster.delete(CLAIMS, "first", "second", "third")
+        await cluster.delete(POOLS, "lan")
 
 
 async def machine_with_two_networks(cluster: ClaimCluster) -> None:
@@ -291,7 +321,12 @@ async def lost_store(cluster: ClaimCluster) -> None:
     before = cluster.keys()
     for key in before:
         cluster.daemon.ask("DELETE", f"/v1/allocations/{key}")
-    left = {"key": "claim/cluster-api/machines/gone", "address": "10.1.0.2", "cluster_key": True}
+    left = {
+        "key": "claim/cluster-api/machines/gone",
+        "address": "10.1.0.2",
+        "cluster_key": True,
+        "labels": {MANAGED_BY: "claims"},
+    }
     cluster.daemon.ask("POST", "/v1/allocations", left)
     cluster.start()
     ends = time.monotonic() + PATIENCE_S

@@ -119,13 +119,12 @@ class Addresses:
                     raise outcome
 
     def _missing(self) -> list[Key]:
-        """The objects whose address no daemon has allocated for the claim."""
-        held = self._shared.allocations.held
+        """The objects whose address is not the one allocation of their claim."""
+        allocations = self._shared.allocations
         return [
             key
             for key, noted in self._noted.items()
-            if (allocation := held.get(key_for(self.form.name, noted.claim))) is None
-            or allocation.place != noted.use.place
+            if not allocations.has_only(key_for(self.form.name, noted.claim), noted.use.place)
         ]
 
     def _read(self, item: Object) -> _Noted | None:
@@ -174,13 +173,7 @@ class Addresses:
 
         Raises TakenError if somebody else has the address.
         """
-        allocations, key = self._shared.allocations, key_for(self.form.name, claim)
-        held = allocations.held.get(key)
-        if held and held.place == place:
-            return
-        if held:
-            await allocations.release(key)
-        await allocations.allocate(key, place)
+        await self._shared.allocations.keep(key_for(self.form.name, claim), place)
 
     def place_of(self, item: Object) -> Place:
         """The address in an object. Raises RepeatError if the object is gone."""

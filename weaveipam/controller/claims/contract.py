@@ -225,7 +225,8 @@ def key_for(contract: str, claim: Key) -> str:
 
 def claim_for(key: str) -> tuple[str, Key]:
     """The reverse of `key_for`."""
-    contract, namespace, name = key.removeprefix(_PREFIX).split("/")
+    contract, _, claim = key.removeprefix(_PREFIX).partition("/")
+    namespace, _, name = claim.partition("/")
     return contract, (namespace, name)
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from weaveipam.api.client import RefusedError
-from weaveipam.controller.allocations import TakenError
+from weaveipam.controller.allocations import AwayError, TakenError
 from weaveipam.controller.book import Place
 from weaveipam.controller.claims import refusals
 from weaveipam.controller.claims.addresses import Addresses
@@ -168,7 +168,10 @@ class Engine:
                 await self._shared.allocations.release(key)
         began = time.monotonic()
         while time.monotonic() < began + TRIES_S:
-            next_place = wanted or pools.next(pool)
+            away = self._shared.allocations.away
+            next_place = wanted or pools.next(pool, away.places)
+            if next_place is None and pool.book.free:
+                return Failure(Problem.FAILED, f"no free address of {pool.key.name} can be had: {away.why}")
             if next_place is None:
                 pools.enqueue(pool, claimant)
                 total = pool.book.total
@@ -181,14 +184,14 @@ class Engine:
                 pools.wait(claimant, (pool.key, wanted))
                 pools.wait(claimant, pool.key)  # it may keep another address for the claim later
                 return Failure(Problem.IN_USE, f"{wanted} is in use. The claim gets it as soon as it is free")
-            if address := await self._take(claimant, claim, pool, next_place):
+            if address := await self._take(claimant, claim, pool, next_place, is_choice=not wanted):
                 return address
         raise RepeatError
 
     async def _take(
-        self, claimant: Claimant, claim: Object, pool: Pool, place: Place
+        self, claimant: Claimant, claim: Object, pool: Pool, place: Place, *, is_choice: bool
     ) -> Object | Failure | None:
-        """Tries to get one address. Returns None if it cannot be had now."""
+        """Tries to get one address. Returns None if another one is worth trying."""
         pools = self._shared.pools
         pools.take(pool, claimant, place)
         try:
@@ -198,6 +201,8 @@ class Engine:
             pools.block(pool, place)
             return None
         except RefusedError as error:
+            if is_choice and isinstance(error, AwayError):
+                return None
             return Failure(Problem.FAILED, f"the daemon cannot allocate {place}: {error}")
         except (InvalidError, ForbiddenError) as error:
             return Failure(Problem.OBJECT_REFUSED, str(error))

@@ -178,6 +178,7 @@ class Serving:
         """Lets the handlers look at allocations without an object, and at objects without an allocation."""
         await self._shared.allocations.look()
         self._call_missing()
+        await self._shared.allocations.cover()  # the pool can lose addresses that were in use before
 
     async def _insist(self, work: Callable[[], Awaitable[object]]) -> None:
         """Has the daemon do some work, however long this takes."""

@@ -195,9 +195,9 @@ class Pools:
             self._unblock_all(use.place)
         self._counted(pool)
 
-    def next(self, pool: Pool) -> Place | None:
-        """The next free address of a pool, which no object of another pool has either."""
-        while (place := pool.book.next()) is not None and place in self._used:
+    def next(self, pool: Pool, avoid: Places | None = None) -> Place | None:
+        """The next free address of a pool, which no object of another pool has, and not one of `avoid`."""
+        while (place := pool.book.next(avoid)) is not None and place in self._used:
             self.block(pool, place)
         return place
 

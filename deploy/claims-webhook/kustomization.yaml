@@ -1,4 +1,4 @@
-# Refuses wrong pools of machines when they are applied.  Apply it after deploy/claims:
+# Refuses wrong pools of machines when they are applied.  Apply it after a file of deploy/claims:
 #
 #   kubectl apply -k deploy/claims-webhook
 #

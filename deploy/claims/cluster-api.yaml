@@ -1,8 +1,9 @@
 # Pools for the machines of Cluster API, and the rights to serve their claims:
 #
-#   kubectl apply -k deploy/claims
+#   kubectl apply -f deploy/claims/cluster-api.yaml
 #
-# Before you delete it, delete all claims and then all pools.  Otherwise the deletion waits for them for ever.
+# `kubectl delete -f` would delete all pools with their definitions.  To uninstall, see docs/cluster-api.md.
+# No kustomization includes this file, so that `kubectl delete -k` keeps all pools.
 #
 # API groups and fields are those of the in-cluster provider, so existing objects work.  Cluster API itself
 # brings the definitions of IPAddressClaims and IPAddresses.
@@ -77,7 +78,8 @@ spec:
                 - rule: "!has(self.excludedAddresses) || self.excludedAddresses.all(entry,
                     entry.contains(':') == self.addresses[0].contains(':'))"
                   message: excludedAddresses must be of the same IP version as addresses
-                - rule: "!has(self.gateway) || self.gateway.contains(':') == self.addresses[0].contains(':')"
+                - rule: "!has(self.gateway) || self.gateway == '' ||
+                    self.gateway.contains(':') == self.addresses[0].contains(':')"
                   message: gateway must be of the same IP version as addresses
                 - rule: self.prefix <= 32 || self.addresses[0].contains(':')
                   message: prefix must be 0 to 32 for IPv4
@@ -101,7 +103,7 @@ spec:
                   type: string
                   description: The gateway of the network. No claim gets it.
                   maxLength: 39
-                  pattern: ^[0-9a-fA-F:.]+$
+                  pattern: ^[0-9a-fA-F:.]*$
                 allocateReservedIPAddresses:
                   type: boolean
                   description: Whether claims can get the first address of the network and, with IPv4,
@@ -259,7 +261,8 @@ spec:
                 - rule: "!has(self.excludedAddresses) || self.excludedAddresses.all(entry,
                     entry.contains(':') == self.addresses[0].contains(':'))"
                   message: excludedAddresses must be of the same IP version as addresses
-                - rule: "!has(self.gateway) || self.gateway.contains(':') == self.addresses[0].contains(':')"
+                - rule: "!has(self.gateway) || self.gateway == '' ||
+                    self.gateway.contains(':') == self.addresses[0].contains(':')"
                   message: gateway must be of the same IP version as addresses
                 - rule: self.prefix <= 32 || self.addresses[0].contains(':')
                   message: prefix must be 0 to 32 for IPv4
@@ -283,7 +286,7 @@ spec:
                   type: string
                   description: The gateway of the network. No claim gets it.
                   maxLength: 39
-                  pattern: ^[0-9a-fA-F:.]+$
+                  pattern: ^[0-9a-fA-F:.]*$
                 allocateReservedIPAddresses:
                   type: boolean
                   description: Whether claims can get the first address of the network and, with IPv4,
@@ -437,7 +440,7 @@ spec:
               x-kubernetes-validations:
                 - rule: self.prefixes.all(entry, entry.contains(':') && entry.contains('/'))
                   message: prefixes must be IPv6 CIDRs such as fd00::/48
-                - rule: "!has(self.gateway) || self.gateway.contains(':')"
+                - rule: "!has(self.gateway) || self.gateway == '' || self.gateway.contains(':')"
                   message: gateway must be an IPv6 address
               properties:
                 prefixes:
@@ -462,7 +465,7 @@ spec:
                   type: string
                   description: The gateway that each claim gets. It can be in a block.
                   maxLength: 39
-                  pattern: ^[0-9a-fA-F:.]+$
+                  pattern: ^[0-9a-fA-F:.]*$
                 excludedPrefixes:
                   type: array
                   description: Addresses, CIDRs and ranges. A block that contains one of them is not used.
@@ -606,7 +609,7 @@ spec:
               x-kubernetes-validations:
                 - rule: self.prefixes.all(entry, entry.contains(':') && entry.contains('/'))
                   message: prefixes must be IPv6 CIDRs such as fd00::/48
-                - rule: "!has(self.gateway) || self.gateway.contains(':')"
+                - rule: "!has(self.gateway) || self.gateway == '' || self.gateway.contains(':')"
                   message: gateway must be an IPv6 address
               properties:
                 prefixes:
@@ -631,7 +634,7 @@ spec:
                   type: string
                   description: The gateway that each claim gets. It can be in a block.
                   maxLength: 39
-                  pattern: ^[0-9a-fA-F:.]+$
+                  pattern: ^[0-9a-fA-F:.]*$
                 excludedPrefixes:
                   type: array
                   description: Addresses, CIDRs and ranges. A block that contains one of them is not used.

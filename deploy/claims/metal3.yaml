@@ -1,5 +1,10 @@
 # Pools, claims and addresses of Metal3 (ipam.metal3.io/v1alpha1), with the fields of its IP address manager.
 #
+#   kubectl apply -f deploy/claims/metal3.yaml
+#
+# `kubectl delete -f` would delete all these objects with their definitions.  To uninstall, see
+# docs/cluster-api.md.  No kustomization includes this file, so that `kubectl delete -k` keeps all pools.
+#
 # `clusterctl move` moves objects whose definitions have its label, if they belong to a Cluster.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition

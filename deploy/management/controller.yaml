@@ -162,7 +162,7 @@ spec:
             httpGet:
               port: 6784
               path: /readyz
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 5
           resources:
             requests:

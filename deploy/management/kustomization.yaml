@@ -1,11 +1,11 @@
-# Addresses for the machines of Cluster API, in a management cluster with another pod network:
+# The controller for the claims of machines, in a management cluster with another pod network:
 #
+#   kubectl apply -f deploy/claims/cluster-api.yaml    # or metal3.yaml, or both
 #   kubectl apply -k deploy/management
 #
-# If weaveipam is the pod network of the cluster, apply deploy/claims instead.  This needs kubectl 1.21 or
-# newer.
+# If weaveipam is the pod network of the cluster, omit the second command: it would replace the controller of
+# that network.  `kubectl delete -k deploy/management` keeps all pools, claims and addresses.
 resources:
-  - ../claims
   - controller.yaml
 images:
   - name: weaveipam

@@ -21,6 +21,7 @@ ROOT = Path(__file__).parents[2]
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 GROUP = "ipam.cluster.x-k8s.io"
 SPACE = "kube-system"
+INSTALLED = "deployments,serviceaccounts,secrets,services,roles,rolebindings,clusterroles,clusterrolebindings"
 
 pytestmark = [pytest.mark.slow, pytest.mark.sources]
 
@@ -62,8 +63,12 @@ class Operator:
         return self._kubectl(*words[1:])
 
     def _clusterctl(self, command: str, provider: str) -> str:
-        """Does to the objects of a provider what clusterctl does."""
+        """Does to the objects of a provider what clusterctl does. `init` merges into existing definitions."""
         if command == "init":
+            for item in foreign_definitions(provider):
+                self._kubectl(
+                    "patch", "crd", item["metadata"]["name"], "--type=merge", "-p", json.dumps(item)
+                )
             return self._kubectl("create", "-f", "-", typed=yaml.safe_dump_all(program(provider)))
         labels = ",".join(f"{key}={value}" for key, value in labels_of(provider).items())
         return self._kubectl("delete", "deployments,validatingwebhookconfigurations", "-A", "-l", labels)
@@ -101,8 +106,9 @@ def program(provider: str) -> Iterator[dict[str, Any]]:
     }
 
 
-def foreign_definitions(provider: str, file: str) -> Iterator[dict[str, Any]]:
+def foreign_definitions(provider: str) -> Iterator[dict[str, Any]]:
     """The definitions of pools, as the other program has installed them: it converts an older version."""
+    file = {"in-cluster": "cluster-api.yaml", "metal3": "metal3.yaml"}[provider]
     for item in yaml.safe_load_all((ROOT / "deploy" / "claims" / file).read_text()):
         if item["kind"] == "CustomResourceDefinition":
             item["metadata"]["labels"] = labels_of(provider)
@@ -173,8 +179,8 @@ def test_users_of_both_programs_switch_and_go_back(kubeconfig: Path, tmp_path: P
     replicas = Replicas(kubectl, kubeconfig, tmp_path)
     operator = Operator(kubectl, replicas)
     kubectl("create", "-f", "-", typed=yaml.safe_dump_all(map(named, definitions("v1beta2", "v1beta1"))))
-    for provider, file in (("in-cluster", "cluster-api.yaml"), ("metal3", "metal3.yaml")):
-        kubectl("create", "-f", "-", typed=yaml.safe_dump_all(foreign_definitions(provider, file)))
+    for provider in ("in-cluster", "metal3"):
+        kubectl("create", "-f", "-", typed=yaml.safe_dump_all(foreign_definitions(provider)))
     kubectl("wait", "--for=condition=Established", "crd", "--all")
     kubectl("create", "-f", "-", typed=f"{IN_CLUSTER}---{METAL3}")
     for provider in ("in-cluster", "metal3"):
@@ -199,10 +205,55 @@ def test_users_of_both_programs_switch_and_go_back(kubeconfig: Path, tmp_path: P
         assert "10.20.0.100" == address
         assert "10.20.0.100-10.20.0.199" in table
         assert before == addresses()
+        kubectl("apply", "-k", "deploy/claims-webhook")
+        operator.run("Uninstall")
+        assert "weaveipam" not in kubectl(
+            "get", f"{INSTALLED},validatingwebhookconfigurations", "-A", "-o", "name"
+        )
         operator.run("Switch back")
     finally:
         replicas.end()
 
     assert before == addresses()
-    assert {"old", "machines"} == {item["metadata"]["name"] for item in kubectl.items("inclusterippools")}
+    pools = [item["metadata"] for kind in ("inclusterippools", "ippools") for item in kubectl.items(kind)]
+    assert {"old", "machines", "metal"} == {pool["name"] for pool in pools if "deletionTimestamp" not in pool}
     assert {"in-cluster-system"} == {item["metadata"]["name"] for item in kubectl.items("deployments")}
+
+
+@pytest.mark.nightly
+def test_a_new_user_installs_and_removes_everything(kubeconfig: Path, tmp_path: Path) -> None:
+    """Without pools, the definitions can be deleted too, and nothing waits."""
+    kubectl = Kubectl(kubeconfig, ROOT)
+    replicas = Replicas(kubectl, kubeconfig, tmp_path)
+    operator = Operator(kubectl, replicas)
+    kubectl("create", "-f", "-", typed=yaml.safe_dump_all(map(named, definitions("v1beta2", "v1beta1"))))
+    try:
+        operator.run("Install")
+        kubectl("apply", "-f", "-", typed="---\n".join(blocks("Example", "yaml")))
+        assert "10.20.0.100" == operator.run("Example")[1]
+        kubectl("delete", "inclusterippool", "machines")
+        operator.run("Uninstall")
+    finally:
+        replicas.end()
+    kubectl("delete", "--ignore-not-found", "-f", "deploy/claims/cluster-api.yaml")
+
+    assert "pools" not in kubectl("get", "crd", "-o", "name")
+
+
+def test_pools_may_have_an_empty_gateway(kubeconfig: Path) -> None:
+    """Templates write one if their variable is not set, and the in-cluster provider accepts it."""
+    kubectl = Kubectl(kubeconfig, ROOT)
+    kubectl("apply", "-f", "deploy/claims/cluster-api.yaml")
+    kubectl("wait", "--for=condition=Established", "crd", "--all")
+    specs: dict[str, dict[str, Any]] = {
+        "InClusterIPPool": {"addresses": ["fd00::/64"], "prefix": 64},
+        "InClusterPrefixPool": {"prefixes": ["fd01::/48"], "allocationPrefixLength": 64},
+    }
+    head = {"apiVersion": f"{GROUP}/v1alpha2", "metadata": {"name": "empty"}}
+    pools = [
+        {**head, "kind": scope + kind, "spec": {**spec, "gateway": ""}}
+        for scope in ("", "Global")
+        for kind, spec in specs.items()
+    ]
+
+    assert 4 == kubectl("create", "-f", "-", typed=yaml.safe_dump_all(pools)).count("created")

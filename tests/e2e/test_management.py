@@ -33,7 +33,8 @@ def kubectl(api_server: ApiServer) -> Kubectl:
     kubectl = Kubectl(api_server.kubeconfig)
     kubectl("apply", "-f", "-", typed=yaml.safe_dump_all(map(named, definitions("v1beta2", "v1beta1"))))
     # This server is older than some fields of the definitions.
-    kubectl("apply", "--validate=false", "-k", str(ROOT / "deploy" / "management"))
+    kubectl("apply", "--validate=false", "-f", str(ROOT / "deploy" / "claims" / "cluster-api.yaml"))
+    kubectl("apply", "-k", str(ROOT / "deploy" / "management"))
     kubectl("wait", "--for=condition=Established", "crd", "--all")
     return kubectl
 

@@ -58,6 +58,8 @@ class ControlPlane:
             f"--service-account-signing-key-file={authority.accounts_key}",
             "--authorization-mode=Node,RBAC",
             f"--service-cluster-ip-range={SERVICE_RANGE}",
+            # No kube-proxy runs here, so the API server calls the pods of a webhook directly.
+            "--enable-aggregator-routing=true",
             "--allow-privileged=true",
             "--kubelet-preferred-address-types=InternalIP",
         )

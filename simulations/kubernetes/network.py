@@ -82,6 +82,10 @@ class Network:
             self._at_switch(f"link del {_port(number)}")  # at once; the namespace would remove it later
             _ip([f"netns del {self.node(number).name}"])
 
+    def route(self, network: str, number: int) -> None:
+        """Lets the control plane reach a network, given as a CIDR, through a node."""
+        self._at_switch(f"route replace {network} via {node_address(number)}")
+
     def cut(self, numbers: Iterable[int]) -> None:
         """Lets these nodes reach each other, but neither the other nodes nor the control plane."""
         self._at_switch(*(f"link set {_port(number)} master {_OTHER_SWITCH}" for number in numbers))

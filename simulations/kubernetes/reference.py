@@ -20,7 +20,7 @@ _BRIDGE = "reference0"
 
 
 def install(cluster: Cluster) -> None:
-    """Lets new pods use this network."""
+    """Lets new pods use this network. The API server reaches them, too."""
     nodes = cluster.nodes
     for node in nodes:
         routes = [
@@ -29,6 +29,7 @@ def install(cluster: Cluster) -> None:
             if other.number != node.number
         ]
         node.run([program("ip"), "-batch", "-"], text="".join(routes))
+        cluster.network.route(_range(node), node.number)
         node.run(["tee", str(_FILE)], text=json.dumps(_configuration(node)))
 
 

@@ -132,7 +132,8 @@ def _answer(uid: str, decision: Decision) -> dict[str, Any]:
     """The AdmissionReview with a decision."""
     response: dict[str, Any] = {"uid": uid, "allowed": not decision.refusal}
     if decision.refusal:
-        response["status"] = {"code": 422, "reason": "Invalid", "message": decision.refusal}
+        # With the reason Invalid, older releases of kubectl do not show the message.
+        response["status"] = {"code": 403, "reason": "Forbidden", "message": decision.refusal}
     if decision.warnings:
         response["warnings"] = list(decision.warnings)
     return {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response}

@@ -20,6 +20,7 @@ from support.management import until
 from support.patience import PATIENCE_S
 from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.claims.cluster_api import ADDRESSES, CLAIMS, GROUP
+from weaveipam.controller.claims.contract import MOVED
 from weaveipam.controller.claims.machines import CLUSTERS
 from weaveipam.kube.client import Kind, NotFoundError, Object
 from weaveipam.kube.objects import DEFINITIONS, condition_of
@@ -99,6 +100,7 @@ async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path
             objects_of_others,
             daemon_away,
             move,
+            moved_away,
             old_version,
             no_rights,
         ):
@@ -226,6 +228,7 @@ async def pauses(cluster: ClaimCluster) -> None:
     resumed = {"annotations": {"cluster.x-k8s.io/paused": None}}
     await pool(cluster, "lan", addresses=["10.1.0.0/24"])
     await claim(cluster, "a", "lan", clusterName="prod")
+    await asyncio.to_thread(until, lambda: "until Cluster prod exists" in str(cluster.reports))
     await cluster.make(CLUSTERS, "prod", {"paused": True})
     await asyncio.sleep(0.3)
     assert "finalizers" not in (await cluster.item(CLAIMS, "a"))["metadata"]
@@ -359,6 +362,24 @@ async def move(cluster: ClaimCluster) -> None:
     await cluster.delete(CLAIMS, "a", "b")
     await cluster.delete(POOLS, "lan")
     await cluster.delete(CLUSTERS, "prod")
+
+
+async def moved_away(cluster: ClaimCluster) -> None:
+    """A global pool stays after `clusterctl move`, and no other claim gets the address of a moved machine."""
+    await pool(cluster, "all", GLOBAL_POOLS, addresses=["10.1.0.0/24"])
+    await claim(cluster, "a", "all", GLOBAL_POOLS)
+    assert "10.1.0.1" == await served(cluster, "a")
+    await cluster.change(CLAIMS, "a", metadata={"annotations": {MOVED: ""}})
+    await cluster.client.delete(CLAIMS, "a", cluster.namespace)
+    await cluster.change(CLAIMS, "a", metadata={"finalizers": None})
+    await cluster.until(ADDRESSES, "a", lambda item: not item["metadata"].get("finalizers"))
+
+    await claim(cluster, "b", "all", GLOBAL_POOLS)
+    assert "10.1.0.2" == await served(cluster, "b")
+    await cluster.delete(ADDRESSES, "a")
+    await cluster.delete(CLAIMS, "b")
+    await cluster.delete(GLOBAL_POOLS, "all")
+    await asyncio.to_thread(until, lambda: not cluster.keys())
 
 
 async def objects_of_others(cluster: ClaimCluster) -> None:

@@ -257,6 +257,15 @@ class Addresses:
         has_finalizer = form.address_finalizers[self.form.name] in (about.get("finalizers") or ())
         return has_finalizer and bool(about.get("ownerReferences") or "deletionTimestamp" in about)
 
+    async def disown(self, claim: Key) -> None:
+        """Removes our finalizer from the object of a claim, so that it stays until somebody deletes it."""
+        item = self.of(claim)
+        if item is not None:
+            finalizer = self._noted[key_of(item)].pool.form.address_finalizers[self.form.name]
+            client, kind = self._shared.client, self.form.addresses
+            with suppress(NotFoundError):
+                self._wrote(await write_finalizer(client, kind, item, finalizer, is_there=False))
+
     async def delete(self, item: Object, form: PoolFormat) -> bool:
         """Deletes an object. Returns whether it is gone. Otherwise another program keeps it for now."""
         about = item["metadata"]

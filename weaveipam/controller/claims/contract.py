@@ -21,6 +21,9 @@ CLUSTER_LABEL = "cluster.x-k8s.io/cluster-name"
 PAUSED = "cluster.x-k8s.io/paused"
 """An annotation. Its value has no meaning."""
 
+MOVED = "clusterctl.cluster.x-k8s.io/delete-for-move"
+"""An annotation of objects that `clusterctl move` has created elsewhere, and deletes here."""
+
 _PREFIX = "claim/"
 """Of the daemon's keys for claims."""
 
@@ -238,6 +241,11 @@ def label_of(item: Object, name: str) -> str:
 def is_paused(item: Object) -> bool:
     """Whether the annotation of an object says that controllers must leave it alone."""
     return PAUSED in (item["metadata"].get("annotations") or {})
+
+
+def is_moved(item: Object) -> bool:
+    """Whether an object is deleted only because it is in another management cluster now."""
+    return MOVED in (item["metadata"].get("annotations") or {})
 
 
 def owner(kind: Kind, item: Object) -> dict[str, Any]:

@@ -17,7 +17,15 @@ from weaveipam.controller.allocations import AwayError, TakenError
 from weaveipam.controller.book import Place
 from weaveipam.controller.claims import refusals
 from weaveipam.controller.claims.addresses import Addresses
-from weaveipam.controller.claims.contract import CLUSTER_LABEL, Failure, Problem, is_paused, key_for, label_of
+from weaveipam.controller.claims.contract import (
+    CLUSTER_LABEL,
+    Failure,
+    Problem,
+    is_moved,
+    is_paused,
+    key_for,
+    label_of,
+)
 from weaveipam.controller.claims.pools import Claimant, Pool
 from weaveipam.controller.claims.shared import Shared
 from weaveipam.controller.deletion import Finding
@@ -57,9 +65,15 @@ class Engine:
         self._clusters = clusters
         self._poolless: dict[Claimant, float] = {}
         """Claims that found no pool, and when this was first so."""
+        self._moved: set[Key] = set()
+        """Claims that `clusterctl move` has deleted, until their address objects are marked."""
         self.claims = Reconciler(
-            shared.client, self._form.claims, self._handle, shared.diary, at_once=AT_ONCE
+            shared.client, self._form.claims, self._handle, shared.diary, at_once=AT_ONCE, deleted=self._gone
         )
+
+    def _gone(self, claim: Object) -> None:
+        if is_moved(claim):
+            self._moved.add(key_of(claim))
 
     async def _handle(self, key: Key) -> float | None:
         await self._shared.ready.wait()
@@ -68,11 +82,14 @@ class Engine:
         self._shared.pools.leave(claimant, pool)
         if claim is None:
             self._poolless.pop(claimant, None)
+            if key in self._moved:  # its machine still uses the address
+                await self._addresses.disown(key)
+                self._moved.discard(key)
             return await self._clear(key)
         if pool is None or self._form.name not in pool.form.claim_finalizers:
             return None  # another program serves it
         try:
-            if self._is_stopped(claimant, claim, pool):
+            if is_moved(claim) or await self._is_stopped(claimant, claim, pool):
                 return None
             if "deletionTimestamp" in claim["metadata"]:
                 return await self._end(claim, pool)
@@ -80,7 +97,7 @@ class Engine:
         finally:
             self._shared.pools.handled(pool, claimant)
 
-    def _is_stopped(self, claimant: Claimant, claim: Object, pool: Pool) -> bool:
+    async def _is_stopped(self, claimant: Claimant, claim: Object, pool: Pool) -> bool:
         """Whether a claim must be left alone for now. It is called again when that may have changed."""
         if is_paused(claim):
             return True
@@ -93,6 +110,9 @@ class Engine:
             is_missing = is_needed and cluster is None and "deletionTimestamp" not in claim["metadata"]
             if is_missing or (cluster is not None and is_cluster_paused(cluster)):
                 pools.wait(claimant, topic_of(namespace, name))
+                if is_missing:  # only an event: the contract forbids changes of the claim
+                    finding = Finding("ClusterMissing", f"the claim waits until Cluster {name} exists")
+                    await self._shared.announcer.tell_about(self._form.claims, claim, finding)
                 return True
         if pool.item is not None and is_paused(pool.item):
             pools.wait(claimant, pool.key)
@@ -104,7 +124,7 @@ class Engine:
         client, kind = self._shared.client, self._form.claims
         finalizer = pool.form.claim_finalizers[self._form.name]
         claim = self.claims.wrote(await write_finalizer(client, kind, claim, finalizer, is_there=True))
-        if self._is_stopped(claimant, claim, pool):  # the pool may have appeared meanwhile, with its Cluster
+        if await self._is_stopped(claimant, claim, pool):  # the pool may have appeared, with its Cluster
             return None
         address = self._addresses.of(claimant.key)
         if address is None:

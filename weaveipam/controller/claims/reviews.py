@@ -14,7 +14,7 @@ from typing import Any
 from weaveipam.controller.book import Place
 from weaveipam.controller.claims import refusals
 from weaveipam.controller.claims.cluster_api import POOLS, VERSIONS, ClusterApiClaims
-from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat
+from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat, is_moved
 from weaveipam.controller.claims.metal3 import Metal3Claims, Metal3Pool
 from weaveipam.controller.webhook import Decision
 from weaveipam.kube.client import Client, NotFoundError, Object
@@ -71,7 +71,7 @@ class Reviews:
 
     async def _deleted(self, form: PoolFormat, item: Object) -> Decision:
         about = item["metadata"]
-        if not form.unguarded or form.unguarded in (about.get("annotations") or {}):
+        if not form.unguarded or is_moved(item) or form.unguarded in (about.get("annotations") or {}):
             return ALLOWED
         used = await self._used(form, item)
         return Decision(refusals.needed(form, item, used)) if used else ALLOWED

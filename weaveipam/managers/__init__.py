@@ -1,0 +1,1 @@
+"""Other address managers, from which Services get their addresses."""

@@ -90,7 +90,7 @@ lock: ## the files of requirements/ anew from pyproject.toml; ARGS=--upgrade tak
 	uv pyproject.toml --group pyproject.toml:dev --output-file requirements/dev.lock
 	uv pyproject.toml --output-file requirements/runtime.lock
 	# These are installed over others, so they take the same versions.
-	for group in build compiler; do
+	for group in build compiler grpc; do
 	  uv --group pyproject.toml:$$group --constraint requirements/dev.lock \
 	    --output-file requirements/$$group.lock
 	done

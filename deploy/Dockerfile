@@ -11,7 +11,8 @@ RUN python -m venv /build \
  && /build/bin/pip install --no-cache-dir --require-hashes --requirement requirements/build.lock \
       --requirement requirements/compiler.lock \
  && python -m venv /opt/weaveipam \
- && /opt/weaveipam/bin/pip install --no-cache-dir --require-hashes --requirement requirements/runtime.lock
+ && /opt/weaveipam/bin/pip install --no-cache-dir --require-hashes --requirement requirements/runtime.lock \
+      --requirement requirements/grpc.lock
 COPY pyproject.toml hatch_build.py README.md LICENSE ./
 COPY ring ring
 COPY weaveipam weaveipam

@@ -1,0 +1,80 @@
+"""Compiles the `.proto` files of this package at run time, so that there is no generated code to keep."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from importlib import resources
+from pathlib import Path
+from typing import Any, TypeAlias
+
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from grpc_tools import protoc
+
+Message: TypeAlias = Any
+"""A message of protobuf. Its fields are known only at run time."""
+
+DESCRIPTORS = descriptor_pool.DescriptorPool()
+"""All schemas that are loaded."""
+
+
+@dataclass(frozen=True, slots=True)
+class Method:
+    """A call of a service."""
+
+    path: str
+    """`/PACKAGE.SERVICE/METHOD`."""
+    request: type[Message]
+    response: type[Message]
+    """Both take fields as keyword arguments, and dictionaries for the messages inside."""
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """A service of a schema."""
+
+    name: str
+    """With its package."""
+    methods: Mapping[str, Method]
+    """By name."""
+
+
+@functools.cache
+def load(file: str, name: str) -> Service:
+    """Returns the service with this full name, from a `.proto` file beside this module."""
+    for compiled in _compile(file).file:
+        DESCRIPTORS.Add(compiled)
+    methods = {
+        method.name: Method(
+            f"/{name}/{method.name}",
+            message_factory.GetMessageClass(method.input_type),
+            message_factory.GetMessageClass(method.output_type),
+        )
+        for method in DESCRIPTORS.FindServiceByName(name).methods
+    }
+    return Service(name, methods)
+
+
+def purelb() -> Service:
+    """The service of PureLB's external groups."""
+    return load("purelb.proto", "purelb.ipam.v1.IPAM")
+
+
+def _compile(file: str) -> descriptor_pb2.FileDescriptorSet:
+    """The descriptors of a file, after those of the files that it imports."""
+    # A file in memory, because a container may have no directory that it can write to.
+    with os.fdopen(os.memfd_create("descriptors"), "rb") as output:
+        status = protoc.main(
+            [
+                "protoc",
+                f"--proto_path={Path(__file__).parent}",
+                f"--proto_path={resources.files('grpc_tools') / '_proto'}",
+                f"--descriptor_set_out=/proc/self/fd/{output.fileno()}",
+                "--include_imports",
+                file,
+            ]
+        )
+        assert status == 0, f"{file} does not compile"
+        return descriptor_pb2.FileDescriptorSet.FromString(output.read())

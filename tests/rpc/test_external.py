@@ -34,7 +34,8 @@ class Scripted:
 
     async def start(self) -> None:
         """Listens."""
-        handlers = dict.fromkeys(METHODS, grpc.unary_unary_rpc_method_handler(self._handle))
+        handler: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(self._handle)
+        handlers = dict.fromkeys(METHODS, handler)
         self.server = grpc.aio.server(
             handlers=[grpc.method_handlers_generic_handler("purelb.ipam.v1.IPAM", handlers)]
         )

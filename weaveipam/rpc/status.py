@@ -1,0 +1,28 @@
+"""The status codes of gRPC for the daemon's refusals, in all services."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from grpc import StatusCode
+
+from weaveipam.protocol.requests import Reason
+
+CODES: Mapping[str, StatusCode] = {
+    # PureLB repeats a call by itself only after these two codes.
+    Reason.EXHAUSTED: StatusCode.RESOURCE_EXHAUSTED,
+    Reason.NOT_OWNER: StatusCode.UNAVAILABLE,
+    Reason.NOT_READY: StatusCode.UNAVAILABLE,
+    Reason.OVERLOADED: StatusCode.UNAVAILABLE,
+    # Not ALREADY_EXISTS, which in PureLB's schema means that the Service itself has the address.
+    Reason.IN_USE: StatusCode.FAILED_PRECONDITION,
+    Reason.CONFLICT: StatusCode.FAILED_PRECONDITION,
+    Reason.NO_SUCH_POOL: StatusCode.NOT_FOUND,
+    Reason.NOT_FOUND: StatusCode.NOT_FOUND,
+    Reason.INVALID: StatusCode.INVALID_ARGUMENT,
+}
+
+
+def code_of(reason: str) -> StatusCode:
+    """The code for the `type` of a problem document."""
+    return CODES.get(reason, StatusCode.INTERNAL)

@@ -1,0 +1,146 @@
+"""The records of the NetBox test server, with the filters and checks of NetBox 4.6."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_interface, ip_network
+from typing import Any, TypeAlias
+
+Record: TypeAlias = dict[str, Any]
+
+ADDRESSES = "ipam/ip-addresses"
+PREFIXES = "ipam/prefixes"
+RANGES = "ipam/ip-ranges"
+VRFS = "ipam/vrfs"
+TENANTS = "tenancy/tenants"
+DESCRIPTION_CHARACTERS = 200
+_BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
+_DEFAULTS = {"vrf": None, "tenant": None, "status": "active", "description": "", "comments": ""}
+
+
+class RefusalError(Exception):
+    """An answer with a status of 400 or more."""
+
+    def __init__(self, status: int, body: Any) -> None:
+        super().__init__(status, body)
+        self.status = status
+        self.body = {"detail": body} if isinstance(body, str) else body
+
+
+def _place(record: Record) -> str:
+    return str(record.get("address") or record.get("prefix") or record["start_address"])
+
+
+def _host(text: str) -> str:
+    return str(ip_interface(text).ip)
+
+
+def _is_inside(inner: str, outer: str) -> bool:
+    return ip_interface(inner).ip in ip_network(outer)
+
+
+def _is_child(inner: str, outer: str) -> bool:
+    return _is_inside(inner, outer) and ip_network(inner).prefixlen > ip_network(outer).prefixlen
+
+
+_FILTERS: Mapping[str, Callable[[Record, str], bool]] = {
+    "id__gt": lambda record, value: record["id"] > int(value),
+    "name": lambda record, value: record.get("name") == value,
+    "slug": lambda record, value: record.get("slug") == value,
+    "status": lambda record, value: record["status"] == value,
+    "last_updated": lambda record, value: record["last_updated"] == value,
+    "description__isw": lambda record, value: record["description"].lower().startswith(value.lower()),
+    "family": lambda record, value: ip_interface(_place(record)).version == int(value),
+    "address": lambda record, value: _place(record).partition("/")[0] == value,
+    "prefix": lambda record, value: _place(record) == value,
+    "parent": lambda record, value: _is_inside(_place(record), value),
+    "within": lambda record, value: _is_child(_place(record), value),
+}
+
+
+class Database:
+    """Tables of records by their id. A record names its VRF and tenant by id."""
+
+    def __init__(self) -> None:
+        self.tables: dict[str, dict[int, Record]] = {
+            name: {} for name in (ADDRESSES, PREFIXES, RANGES, VRFS, TENANTS)
+        }
+        self.ignored_filters: set[str] = set()
+        """Treated as unknown, which NetBox does not report."""
+        self.refused: set[str] = set()
+        """Addresses and prefixes that cannot be written, as with a custom validator."""
+        self._ticks = itertools.count(1)
+
+    def add(self, table: str, **fields: Any) -> Record:
+        """Creates a record, and returns it."""
+        return self.store(table, self.checked(table, fields))
+
+    def all(self, table: str) -> list[Record]:
+        """The records of a table, by id."""
+        return list(self.tables[table].values())
+
+    def store(self, table: str, record: Record) -> Record:
+        """Stores a checked record, with a new time."""
+        tick = next(self._ticks)
+        time = f"{_BEGIN + timedelta(microseconds=tick):%Y-%m-%dT%H:%M:%S.%fZ}"
+        stored = {"id": tick, **record, "last_updated": time}
+        self.tables[table][stored["id"]] = stored
+        return stored
+
+    def checked(self, table: str, fields: Record) -> Record:
+        """The record as it would be stored. Raises `RefusalError` if it is invalid."""
+        record = {**_DEFAULTS, **fields}
+        for field in ("description", "comments"):
+            record[field] = record[field].strip()
+            if "\0" in record[field]:
+                raise RefusalError(400, {field: ["Null characters are not allowed."]})
+        if len(record["description"]) > DESCRIPTION_CHARACTERS:
+            raise RefusalError(400, {"description": ["Ensure this field has no more than 200 characters."]})
+        if table in {ADDRESSES, PREFIXES}:
+            field = "address" if table == ADDRESSES else "prefix"
+            record[field] = str(ip_interface(record[field]))
+            if _host(record[field]) in self.refused:
+                raise RefusalError(400, {field: ["A validator refuses this value."]})
+            start = record[field].partition("/")[0] + "/" if table == ADDRESSES else record[field]
+            for other in self.tables[table].values():
+                is_same = other[field].startswith(start) and other["vrf"] == record["vrf"]
+                if is_same and other["id"] != record.get("id"):
+                    raise RefusalError(400, {field: [f"Duplicate found: {other[field]}"]})
+        return record
+
+    def matching(self, table: str, query: Mapping[str, Sequence[str]]) -> Iterator[Record]:
+        """The records that match one value of each known filter."""
+        slugs = {record["slug"]: record["id"] for record in self.all(TENANTS)}
+        filters = dict(_FILTERS)
+        filters["tenant"] = lambda record, value: record["tenant"] == slugs[value]
+        known = {name: query[name] for name in filters if name in query and name not in self.ignored_filters}
+        if not set(known.get("tenant", ())) <= set(slugs):
+            raise RefusalError(400, {"tenant": ["Select a valid choice."]})
+        for record in self.all(table):
+            if all(any(filters[name](record, value) for value in values) for name, values in known.items()):
+                yield record
+
+    def shown(self, record: Record) -> Record:
+        """A record as the API returns it."""
+        vrf, tenant = self.tables[VRFS].get(record["vrf"]), self.tables[TENANTS].get(record["tenant"])
+        return {
+            **record,
+            "status": {"value": record["status"], "label": record["status"].title()},
+            "vrf": vrf and {"id": vrf["id"], "name": vrf["name"]},
+            "tenant": tenant and {"id": tenant["id"], "slug": tenant["slug"]},
+        }
+
+    def free_prefix(self, parent: Record, length: int) -> str:
+        """The first block of a prefix that no child prefix overlaps. Addresses and ranges do not count."""
+        outer = ip_network(parent["prefix"])
+        children = [
+            ip_network(record["prefix"])
+            for record in self.all(PREFIXES)
+            if record["vrf"] == parent["vrf"] and _is_child(record["prefix"], parent["prefix"])
+        ]
+        for block in outer.subnets(new_prefix=length) if length > outer.prefixlen else ():
+            if not any(block.overlaps(child) for child in children):
+                return str(block)
+        raise RefusalError(409, "Insufficient resources are available to satisfy the request")

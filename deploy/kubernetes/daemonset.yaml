@@ -182,7 +182,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              # For routes, tunnel and firewall rules.  Only iptables-legacy needs NET_RAW.
+              # For routes, tunnel and firewall rules.  NET_RAW is for gratuitous ARP and iptables-legacy.
               add: [NET_ADMIN, NET_RAW]
           volumeMounts:
             - name: config

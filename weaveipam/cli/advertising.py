@@ -53,6 +53,8 @@ class AdvertisedEndpoint:
         """Whether the host's routes led to this address, so that there is no better one."""
         self.join = join
         """As the argument. It may change."""
+        self.is_of_service: Callable[[str], bool] = lambda _: False
+        """Whether an address belongs to a Service. The host may lose it at any time, so it is never used."""
         self.alone = not self._is_said
         """Whether the host only had loopback addresses so far, which no other host can reach."""
         loopback = "127.0.0.1" if isinstance(host, ipaddress.IPv4Address) else "::1"
@@ -69,7 +71,9 @@ class AdvertisedEndpoint:
         if self._is_said or (self._is_routed and is_here(self.endpoint.host)):
             return
         found = self._find()
-        if found is not None:
+        if found is not None and self.is_of_service(found.host):
+            self._is_routed = False
+        elif found is not None:
             self.endpoint, self.alone = found, False
 
     def _find(self) -> Endpoint | None:

@@ -25,9 +25,9 @@ from weaveipam.cli.identity import (
     name_in_force,
     warn_of_host_name,
 )
-from weaveipam.cli.kubernetes import accompany, follow_node, follow_pods, with_node
+from weaveipam.cli.kubernetes import accompany, follow_node, follow_pods, follow_services, with_node
 from weaveipam.cli.lean import lasting
-from weaveipam.cli.listeners import open_listeners
+from weaveipam.cli.listeners import LongPolls, open_listeners
 from weaveipam.config.config import Config
 from weaveipam.daemon.driver import Driver, Inbox
 from weaveipam.daemon.keyring import Keeper, KeyringFile
@@ -131,7 +131,8 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reloader = Reloader(config, read, driver.ask, keeper, reporter)
         reloader.on_change = partial(_follow, reporter, place)
         pods = await follow_pods(stack, config, reporter)
-        cni = await open_listeners(stack, reloader, metrics, keeper, reporter, driver.turned, pods)
+        polls = LongPolls(driver.turned, await follow_services(stack, config, driver.ask, place))
+        cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
         # container runtimes start after this unit.
         notifier.ready("not ready: calls wait until the daemon is part of a cluster")

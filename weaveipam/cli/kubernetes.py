@@ -6,14 +6,18 @@ import asyncio
 import contextlib
 import math
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from random import Random
+from typing import Any
 
+from weaveipam.api.announcements import Answer, without_kubernetes
+from weaveipam.cli.advertising import AdvertisedEndpoint
 from weaveipam.config.config import Config, parse_endpoint
 from weaveipam.daemon import durable
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_pod
+from weaveipam.kube.announcements import Announcements
 from weaveipam.kube.client import ApiError, Client
 from weaveipam.kube.discovery import OBJECT, Discovery
 from weaveipam.kube.formation import (
@@ -188,14 +192,41 @@ async def follow_pods(
     if not config.kubernetes:
         return None
     directory = Directory(await stack.enter_async_context(Client(from_pod(os.environ))), config.name, report)
-    following = asyncio.get_running_loop().create_task(directory.follow(), name="pods of kubernetes")
+    _run_beside(stack, directory.follow(), "pods of kubernetes")
+    return directory
+
+
+async def follow_services(
+    stack: contextlib.AsyncExitStack, config: Config, ask: Ask, place: AdvertisedEndpoint
+) -> Answer:
+    """Chooses the nodes for Services until the stack ends, and keeps `place` off their addresses."""
+    if not config.kubernetes:
+        return without_kubernetes
+    client = await stack.enter_async_context(Client(from_pod(os.environ)))
+    announcements = Announcements(client, config.name, config.data_dir, ask)
+    place.is_of_service = announcements.has
+    _run_beside(stack, announcements.follow(), "services of kubernetes")
+    return announcements.answer
+
+
+def _run_beside(stack: contextlib.AsyncExitStack, work: Coroutine[Any, Any, None], name: str) -> None:
+    """Runs a task until the stack ends. If it fails before, the log gets the error."""
+    loop = asyncio.get_running_loop()
+    following = loop.create_task(work, name=name)
+
+    def report(task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and task.exception() is not None:
+            loop.call_exception_handler(
+                {"message": f"the task `{name}` failed", "exception": task.exception()}
+            )
+
+    following.add_done_callback(report)
 
     async def stop() -> None:
         following.cancel()
         await asyncio.wait((following,))
 
     stack.push_async_callback(stop)
-    return directory
 
 
 def read_peers(file: Path) -> tuple[Endpoint, ...]:

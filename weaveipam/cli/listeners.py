@@ -6,10 +6,12 @@ import contextlib
 import ipaddress
 import secrets
 from pathlib import Path
+from typing import NamedTuple
 
 from cni.pods import plugin_of_host
 from cni.server import CniServer
 from cni.spool import Spool
+from weaveipam.api.announcements import ANNOUNCEMENTS, Answer
 from weaveipam.api.events import EVENTS
 from weaveipam.api.http import application, serve
 from weaveipam.api.routes import TURNED, Turned
@@ -33,13 +35,20 @@ Name of the directory where the CNI program records deletions while no daemon ru
 TOKEN_NAME = "http.token"  # noqa: S105 - of the file
 
 
+class LongPolls(NamedTuple):
+    """What the routes of the API that wait for changes need."""
+
+    turned: Turned
+    announcements: Answer
+
+
 async def open_listeners(
     stack: contextlib.AsyncExitStack,
     reloader: Reloader,
     metrics: Metrics,
     keeper: Keeper,
     reporter: Reporter,
-    turned: Turned,
+    polls: LongPolls,
     pods: Directory | None = None,
 ) -> CniServer:
     """
@@ -60,7 +69,7 @@ async def open_listeners(
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, keeper, reloader)
-    local[TURNED] = turned
+    local[TURNED], local[ANNOUNCEMENTS] = polls
     local[EVENTS] = reporter.recent
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
@@ -73,7 +82,7 @@ async def open_listeners(
             token=token,
             public=lambda: reloader.running.http_public,
         )
-        remote[TURNED] = turned
+        remote[TURNED], remote[ANNOUNCEMENTS] = polls
         remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, missing=True)
         _warn_of_missing(tcp.getsockname()[0], config.http, reporter)

@@ -17,6 +17,10 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "agent": ("agent", "Run the daemon in the foreground."),
     "allocate": ("change", "Allocate addresses, or return what the key already has."),
     "allocations": ("allocations", "List the allocations of this daemon, or of others."),
+    "announcements": (
+        "announcements",
+        "Show which node announces each address of a Service, or why none does.",
+    ),
     "check": ("conflicts", "Check this daemon, and what it knows of the others."),
     "claim": ("change", "Allocate exactly this address."),
     "cni": ("cni", "Install or remove the CNI program."),

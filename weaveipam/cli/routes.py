@@ -49,6 +49,14 @@ if TYPE_CHECKING:
 @click.option("--forward-accept/--no-forward-accept", default=None, help="Accept pods' packets in FORWARD.")
 @click.option("--protocol", metavar="N", help="Protocol number of the routes. Default: 87.")
 @click.option("--metric", metavar="N", help="Metric of the routes. Default: 2087.")
+@click.option("--export-table", metavar="N", help="Routing table for a BGP daemon. Default: none.")
+@click.option(
+    "--interfaces", metavar="REGEX", multiple=True, help="Announce Services only on these; repeatable."
+)
+@click.option("--service-device", metavar="NAME", help="For remote addresses of Services. Default: kube-lb0.")
+@click.option(
+    "--gratuitous/--no-gratuitous", default=None, help="Tell neighbours when an address moves here."
+)
 @click.option(
     "--remove", is_flag=True, help="Remove all routes, rules and devices of this command, and exit."
 )

@@ -43,6 +43,12 @@ class RoutesConfig:
     metric: int = 2087
     export_table: int | None = None
     """A routing table for this node's own ranges; None for no such table."""
+    interfaces: tuple[str, ...] = ()
+    """Regular expressions for the whole names of interfaces that get addresses of Services. Empty: all."""
+    service_device: str = "kube-lb0"
+    """The device for remote addresses of Services."""
+    gratuitous: bool = True
+    """Whether the node tells its neighbours when it takes an address of a Service."""
     socket: str = DEFAULT_SOCKET
     log_format: str | None = None
     """`json` or `console`. None: depends on whether the log goes to a terminal."""
@@ -122,6 +128,22 @@ def _whole(least: int, greatest: int) -> Callable[[object], int]:
     return parse
 
 
+def _patterns(value: object) -> tuple[str, ...]:
+    patterns = tuple(value.split() if isinstance(value, str) else normal("texts", value))
+    for pattern in patterns:
+        try:
+            re.compile(pattern)
+        except re.error as error:
+            raise ValueError(f"expected a name or a regular expression, not {pattern!r}: {error}") from None
+    return patterns
+
+
+def _device(value: object) -> str:
+    if isinstance(value, str) and re.fullmatch(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}", value):
+        return value
+    raise ValueError(f"expected the name of a device, with up to 15 letters, digits and _.-, not {value!r}")
+
+
 _PARSERS: Mapping[str, Callable[[object], Any]] = {
     "pools": lambda value: tuple(dict.fromkeys(normal("texts", value))),
     "mode": one_of("auto", "direct", "vxlan"),
@@ -134,6 +156,9 @@ _PARSERS: Mapping[str, Callable[[object], Any]] = {
     "protocol": _whole(5, 255),
     "metric": _whole(1, 2**32 - 1),
     "export_table": _whole(1, 2**32 - 1),
+    "interfaces": _patterns,
+    "service_device": _device,
+    "gratuitous": partial(normal, "switch"),
     "socket": partial(normal, "text"),
     "log_format": one_of("json", "console"),
     "log_level": one_of("debug", "info", "warning", "error"),

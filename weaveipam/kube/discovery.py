@@ -122,13 +122,14 @@ def agents_of(slices: Iterable[Mapping[str, Any]], here: Endpoint) -> tuple[Agen
     for part in slices:
         for endpoint in part.get("endpoints") or ():
             address = (endpoint.get("addresses") or [""])[0]
-            name = _node_of(endpoint) or address
+            name = node_of(endpoint) or address
             if address and (name not in found or (":" in address) == (":" in here.host)):
                 found[name] = address
     return tuple(sorted(Agent(name, Endpoint(_plain(address), here.port)) for name, address in found.items()))
 
 
-def _node_of(endpoint: Mapping[str, Any]) -> str:
+def node_of(endpoint: Mapping[str, Any]) -> str:
+    """The node of an endpoint in an EndpointSlice; empty if it has none."""
     topology = endpoint.get("topology") or {}  # the field of v1beta1
     return str(endpoint.get("nodeName") or topology.get("kubernetes.io/hostname") or "")
 

@@ -21,6 +21,7 @@ from pyroute2.netlink.rtnl import (
 )
 
 from weaveipam.routing.netlink import HOST_LENGTHS, parsed
+from weaveipam.routing.underlay import is_of_service
 
 _GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_IFADDR | RTMGRP_IPV6_ROUTE
 _INDEX = struct.Struct("=4xi")
@@ -75,7 +76,7 @@ class Events(socket.socket):
         index = _INDEX.unpack_from(entry)[0]
         if kind in {RTM_NEWLINK, RTM_DELLINK}:
             return "a network device has changed" if index in devices else ""
-        if kind in {RTM_NEWADDR, RTM_DELADDR}:
+        if kind in {RTM_NEWADDR, RTM_DELADDR} and not is_of_service(entry):
             has_neighbours = entry[1] < HOST_LENGTHS.get(entry[0], 0)
             return "an address of this host has changed" if has_neighbours or index in devices else ""
         return ""

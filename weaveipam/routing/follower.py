@@ -20,6 +20,7 @@ from contextlib import suppress
 from weaveipam.api.client import Client, RefusedError, UnreachableError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Report
+from weaveipam.routing.announcer import Announcer
 from weaveipam.routing.daemon import Answers
 from weaveipam.routing.events import Events
 from weaveipam.routing.firewall import Firewall
@@ -71,6 +72,7 @@ class Follower:
         self._client = Client(config.socket)
         self._answers = Answers(self._client, config.pools, log, self.wake)
         self._sources = Sources(self._client, log, self.wake)
+        self._announcer = Announcer(config, self._client, log, self.wake)
         self._state = StateFile(config.socket)
         self._prefixes: tuple[Prefix, ...] = ()
         self._rules_due = threading.Event()
@@ -102,6 +104,7 @@ class Follower:
             host = Host(self._config, netlink, self._log)
             self._sources.start(host.sources())
             self._answers.start()
+            self._announcer.start()
             threading.Thread(target=self._keep_rules, name="firewall", daemon=True).start()
             seen: View | None = None
             why = ""
@@ -131,6 +134,7 @@ class Follower:
         return why or f"the daemon does not know yet who owns which addresses; it is {view.state}"
 
     def _compare(self, host: Host, view: View, why: str) -> None:
+        host.services = self._announcer.exported
         try:
             outcome = host.follow(view, self._sources.addresses, why)
         except OSError as error:
@@ -182,7 +186,7 @@ class Follower:
             ready, _, _ = select.select([self._bell.fileno(), events.fileno()], [], [], left_s)
             if self._bell.fileno() in ready:
                 self._bell.recv(4096)
-                return "this node's address in the tunnel or its rules have changed"
+                return "this node's addresses or rules have changed"
             if events.fileno() in ready:
                 time.sleep(_SETTLING_S)
                 if reason := events.take(devices):

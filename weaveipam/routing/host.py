@@ -66,6 +66,8 @@ class Host:
         """Whether our routes in other tables were removed."""
         self._latest: tuple[View, Sequence[Installed], Collection[Route]] | None = None
         """The input and result of the last planning."""
+        self.services: Collection[Prefix] = ()
+        """The networks of remote addresses of Services, which the next `follow` exports."""
         self.devices: frozenset[int] = frozenset()
         """The tunnel, and the devices that lead to neighbours. Changes of these devices may remove routes."""
 
@@ -136,7 +138,7 @@ class Host:
         return self._latest[2]
 
     def _export(self, view: View, why: str) -> None:
-        """Writes this node's own ranges to the table for a BGP daemon."""
+        """Writes this node's own ranges, and its addresses of Services, to the table for a BGP daemon."""
         if not self._swept:
             self._sweep(why)
             self._swept = True
@@ -148,7 +150,8 @@ class Host:
             if piece.member == view.name
             for block in blocks(piece.range)
         ]
-        self._exported.settle(self._exported.read(), owned, lambda _: Hop(None), why)
+        routes = dict.fromkeys([*owned, *(Route(prefix, None) for prefix in self.services)])
+        self._exported.settle(self._exported.read(), routes, lambda _: Hop(None), why)
 
     def _sweep(self, why: str) -> None:
         """Removes routes in other tables, which a BGP daemon would still use after a restart."""

@@ -18,8 +18,10 @@ Interface: TypeAlias = IPv4Interface | IPv6Interface
 
 IFADDR = struct.Struct("=BBBBI")
 """`ifaddrmsg`: family, prefix length, flags, scope, index of the device."""
-_PEER, _LOCAL = 1, 2
-"""`IFA_...`. The second is missing if both are the same."""
+SERVICE_METRIC = 2087
+"""The metric that marks the addresses of Services."""
+_PEER, _LOCAL, _METRIC = 1, 2, 9
+"""`IFA_...`. The second is missing if it is the same as the first."""
 _LINK_SCOPE = 253
 """Addresses with this scope, or a higher one, can only be reached by neighbours."""
 _ROUTE_BYTES = 12
@@ -39,7 +41,7 @@ class Underlay:
     """How this host reaches others at one moment."""
 
     assigned: tuple[Assigned, ...]
-    """Addresses that have neighbours, and the node's own. Those of the tunnel are left out."""
+    """Addresses that have neighbours, and the node's own; not those of the tunnel or of Services."""
     gateways: tuple[Address, ...]
     """The gateways of the default routes."""
 
@@ -54,6 +56,11 @@ class Underlay:
     def device_of(self, node: Address) -> int | None:
         """The index of the device that has an address; None if this host does not have it."""
         return next((assigned.device for assigned in self.assigned if assigned.interface.ip == node), None)
+
+
+def is_of_service(entry: bytes) -> bool:
+    """Whether the kernel's entry for an address is that of a Service, and so not the host's own."""
+    return attributes(entry, IFADDR.size).get(_METRIC) == struct.pack("=I", SERVICE_METRIC)
 
 
 def read_addresses(netlink: Netlink, keep: Callable[[bytes], bool]) -> list[Assigned]:
@@ -88,7 +95,8 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
     def matters(entry: bytes) -> bool:
         family, length, _, scope, device = IFADDR.unpack_from(entry)
         has_neighbours = length < HOST_LENGTHS.get(family, 0) and scope < _LINK_SCOPE
-        return device != tunnel and (has_neighbours or (packed is not None and packed in entry))
+        is_own = packed is not None and packed in entry
+        return device != tunnel and (has_neighbours or is_own) and not is_of_service(entry)
 
     assigned = tuple(
         address

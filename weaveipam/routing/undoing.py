@@ -10,13 +10,14 @@ from weaveipam.routing.firewall import remove_rules
 from weaveipam.routing.iptables import IptablesError
 from weaveipam.routing.kernel import Mark, delete_route, marked_tables, read_routes
 from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.service_addresses import remove_all
 from weaveipam.routing.sources import key_of
 from weaveipam.routing.tunnel import delete_device
 
 
 def undo(config: RoutesConfig) -> Iterator[str]:
     """
-    Removes routes, tunnel, rules, and this node's addresses in the tunnel. Yields a sentence about each.
+    Removes routes, devices, rules, and addresses of this node and of Services. Yields a sentence about each.
 
     Raises:
         OSError: the kernel refuses. Parts that were yielded before are removed.
@@ -41,6 +42,7 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
             yield f"removed {len(present)} routes from table {table}"
         if delete_device(netlink):
             yield "removed the tunnel"
+        yield from remove_all(netlink)
     try:
         if names := remove_rules():
             yield f"removed the chains {', '.join(sorted(set(names)))} of iptables"

@@ -1,0 +1,139 @@
+"""A client reaches Services on real hosts, with real daemons, routes processes and an API server."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from simulations.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.hosts.announcing import AnnouncingCluster
+from simulations.hosts.namespaces import why_unavailable
+from simulations.hosts.place import within
+from weaveipam.kube.announced import SERVICES, Announced
+from weaveipam.kube.announcers import EXCLUDED
+from weaveipam.kube.client import NODES
+from weaveipam.kube.services import FILE_NAME
+
+pytestmark = pytest.mark.root
+
+RIGHTS = Path(__file__).parents[2] / "deploy" / "services" / "node-rights.yaml"
+NAMES = ("node-1", "node-2", "node-3")
+V4, V6 = "172.30.0.200", "fd30::200"
+TABLE = "87"
+
+
+@pytest.fixture
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnnouncingCluster]:
+    """Three nodes that do not run yet, and a Service with both families and an endpoint on each node."""
+    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
+    if why := why_unavailable() or (missing and f"not installed: {', '.join(missing)}"):
+        pytest.skip(why)
+    with (
+        ApiServer(tmp_path_factory.mktemp("server")) as server,
+        AnnouncingCluster(
+            tmp_path_factory.mktemp("nodes"), server.kubeconfig, 3, "test", [f"--export-table={TABLE}"]
+        ) as made,
+    ):
+        made.add_service("web", [Announced(V4, "auto"), Announced(V6, "local")], NAMES)
+        yield made
+
+
+def command(cluster: AnnouncingCluster, name: str, *words: str) -> str:
+    """The output of a command on a node."""
+    daemon = cluster.daemons[name]
+    line = [sys.executable, "-m", "weaveipam", "--socket", str(daemon.socket), *words]
+    run = partial(subprocess.run, line, check=True, capture_output=True, text=True)
+    return str(within(daemon.plan.place.namespace, run).stdout)
+
+
+def settled(cluster: AnnouncingCluster, address: str, names: tuple[str, ...] = NAMES) -> str:
+    """Waits until these nodes choose one of them, it alone has the address, and it answers. Returns it."""
+
+    def look() -> str | None:
+        answers = [cluster.daemons[name].ask("GET", "/v1/announcements")["addresses"] for name in names]
+        chosen = [entry["node"] for answer in answers for entry in answer if entry["address"] == address]
+        holders = [name for name in cluster.holders(address) if name in names]
+        agree = len(holders) == 1 and chosen == holders * len(names)
+        return holders[0] if agree and cluster.reach(address) == holders[0] else None
+
+    return cluster.wait(look, f"one of {names} answers at {address}")
+
+
+@pytest.mark.slow
+def test_another_node_takes_over(cluster: AnnouncingCluster) -> None:
+    """The client reaches both addresses again after their node is killed, while the API server is away."""
+    cluster.allow(RIGHTS)
+    cluster.start(*NAMES)
+    lost = settled(cluster, V4)
+    cluster.move_endpoints("web", [lost])
+    cluster.wait(lambda: settled(cluster, V6) == lost, "both addresses are at the endpoint")
+    assert [V4, "default/web", "local", lost] in [
+        line.split()[:4] for line in command(cluster, "node-1", "announcements").splitlines()
+    ]
+
+    cluster.has_api_server = False
+    cluster.kill(lost)
+
+    others = tuple(name for name in NAMES if name != lost)
+    for address in (V4, V6):
+        assert settled(cluster, address, others) != lost
+
+
+@pytest.mark.nightly
+def test_rights_restarts_and_remote_addresses(cluster: AnnouncingCluster) -> None:
+    """Nodes follow rights, labels and endpoints. Addresses end with their daemon, and can be removed."""
+    cluster.start(*NAMES)
+    cluster.wait(
+        lambda: "apply deploy/services" in command(cluster, "node-1", "announcements"), "it says why"
+    )
+    assert "services" not in cluster.daemons["node-1"].log.read_text()
+    cluster.allow(RIGHTS)
+    first = settled(cluster, V4)
+
+    def label(value: str | None) -> None:
+        change = {"metadata": {"labels": {EXCLUDED: value}}}
+        cluster.administer(lambda client: client.patch(NODES, first, change))
+
+    label("")
+    cluster.wait(lambda: settled(cluster, V4) != first, "the excluded node gives the address up")
+    label(None)
+    cluster.wait(lambda: settled(cluster, V4) == first, "the address is back")
+
+    cluster.daemons[first].kill()
+    others = tuple(name for name in NAMES if name != first)
+    cluster.wait(lambda: first not in cluster.holders(V4) + cluster.holders(V6), "its addresses end")
+    settled(cluster, V4, others)
+    settled(cluster, V6, others)
+    assert (cluster.daemons[first].plan.directory / "data" / FILE_NAME).exists()
+    cluster.has_api_server = False
+    cluster.daemons[first].start()
+    cluster.daemons[first].wait_ready()
+    cluster.wait(lambda: settled(cluster, V4) == first, "it announces from its disk")
+    cluster.has_api_server = True
+    check_remote_addresses(cluster)
+
+
+def check_remote_addresses(cluster: AnnouncingCluster) -> None:
+    """They are on all nodes, or on those with endpoints, and in the table for a BGP daemon."""
+
+    def exported() -> set[str]:
+        return {route["dst"] for route in cluster.ip("node-1", "route", "show", "table", TABLE)}
+
+    cluster.add_service("far", [Announced("198.51.100.7", "remote", length=24)], ["node-1"])
+    cluster.add_service("near", [Announced("2001:db8::7", "auto")], ["node-2"], "Local")
+    cluster.wait(lambda: cluster.holders("198.51.100.7") == [*NAMES], "all nodes have it")
+    cluster.wait(lambda: cluster.holders("2001:db8::7") == ["node-2"], "the node with the endpoint has it")
+    cluster.wait(lambda: "198.51.100.0/24" in exported(), "it is exported")
+
+    cluster.administer(lambda client: client.delete(SERVICES, "far", "default"))
+    cluster.wait(lambda: not cluster.holders("198.51.100.7"), "no node has it")
+    cluster.wait(lambda: "198.51.100.0/24" not in exported(), "it is not exported")
+    cluster.routes["node-2"].close()
+    assert "removed the device kube-lb0" in command(cluster, "node-2", "routes", "--remove")
+    assert [] == cluster.holders("2001:db8::7")

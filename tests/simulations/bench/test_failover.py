@@ -1,0 +1,30 @@
+"""The benchmark of failover."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from simulations.apiserver import PROGRAMS, find_programs
+from simulations.bench import failover
+from simulations.bench.bench import Bench
+from simulations.hosts.namespaces import why_unavailable
+
+
+@pytest.mark.nightly
+@pytest.mark.root
+@pytest.mark.sources
+@pytest.mark.skipif(len(find_programs(os.environ)) < len(PROGRAMS), reason="no kube-apiserver is installed")
+def test_the_last_node_takes_over(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The table has a time for each kind of address, also if only one node is left."""
+    if why := why_unavailable():
+        pytest.skip(why)
+    monkeypatch.chdir(Path(__file__).parents[3])
+    (table,) = failover.measure(Bench(tmp_path_factory.mktemp("bench"), lambda _: None, share=0.1), (2,))
+
+    assert len(failover.ADDRESSES) + 1 == len(table.rows)
+    assert all(row.values[0] for row in table.rows)

@@ -1,0 +1,79 @@
+"""The HTTP route that says which node announces each address of a Service. It can wait for changes."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from typing import NamedTuple, TypeAlias
+
+from aiohttp import web
+
+from weaveipam.api.replies import parameters, seconds
+from weaveipam.api.routes import WAIT_S_MAX
+from weaveipam.api.schema import InvalidError
+
+Links: TypeAlias = Sequence[tuple[IPv4Network | IPv6Network, ...]]
+"""The networks of each interface on which a node can announce."""
+
+
+class Written(NamedTuple):
+    """An answer as text."""
+
+    version: str
+    body: bytes
+
+
+Answer: TypeAlias = Callable[[Links | None, str | None, float], Awaitable[Written]]
+"""
+Takes the node's links (None: as last time), a version and seconds.
+
+Returns when the answer has another version, or the time is over.
+"""
+ANNOUNCEMENTS: web.AppKey[Answer] = web.AppKey("announcements")
+"""Key in an application. Without it, there are no Services."""
+
+
+def routes() -> list[web.RouteDef]:
+    """The route `/v1/announcements`."""
+    return [web.get("/v1/announcements", _announcements)]
+
+
+def written(
+    name: str, addresses: Sequence[Mapping[str, object]] | None = None, members: str = "", why: str = ""
+) -> Written:
+    """The answer with these fields. `addresses` is None if they are not known."""
+    known = addresses is not None
+    document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
+    text = json.dumps(document)
+    version = hashlib.sha256(text.encode()).hexdigest()[:16]
+    return Written(version, f'{text[:-1]}, "version": "{version}"}}'.encode())
+
+
+async def _announcements(request: web.Request) -> web.Response:
+    query = parameters(request, "after", "wait", "links")
+    wait_s = seconds(query.get("wait"), most_s=WAIT_S_MAX)
+    links = _links(query["links"]) if "links" in query else None
+    answer = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(links, query.get("after"), wait_s)
+    return web.Response(body=answer.body, content_type="application/json")
+
+
+async def without_kubernetes(_links: Links | None, after: str | None, wait_s: float) -> Written:
+    """The `Answer` of a daemon that knows no Services."""
+    answer = written("", [], why="this daemon runs without --kubernetes, so it knows no Services")
+    if after == answer.version:
+        await asyncio.sleep(wait_s)
+    return answer
+
+
+def _links(text: str) -> Links:
+    if text == "none":
+        return []
+    try:
+        return [tuple(map(ip_network, link.split(","))) for link in text.split(";")]
+    except ValueError as error:
+        raise InvalidError(
+            f"links: expected `none`, or CIDRs with `,` and `;` between them: {error}"
+        ) from None

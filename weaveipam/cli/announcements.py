@@ -1,0 +1,23 @@
+"""The command that shows which nodes announce the addresses of Services."""
+
+from __future__ import annotations
+
+import click
+
+from weaveipam.cli.common import ask, common
+from weaveipam.cli.output import Table, emit
+
+COLUMNS = "address services mode node here+ why"
+
+
+@common("weaveipam announcements", "weaveipam announcements -o json")
+@click.command()
+def announcements() -> None:
+    """
+    Show which node announces each address of a Service, or why none does.
+
+    All daemons in the network of an address show the same node.
+    """
+    document = ask("GET", "/v1/announcements")
+    facts = {"note": document["why"]} if document["why"] else None
+    emit(document, Table(COLUMNS, document["addresses"]), facts=facts)

@@ -1,0 +1,107 @@
+"""
+The loop that announces the addresses of Services, as `GET /v1/announcements` says.
+
+It renews addresses only after an answer of the daemon. Without its daemon, a node counts as lost and others
+take its addresses, so they must end here.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable
+from ipaddress import ip_address
+from typing import Any
+
+from weaveipam.api.client import Client, RefusedError, UnreachableError, query_of
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.protocol.reports import Report
+from weaveipam.routing.holding import Choice, Holder
+from weaveipam.routing.log import Log
+from weaveipam.routing.model import Prefix
+from weaveipam.routing.netlink import Netlink
+
+WAIT_S = 2.0
+"""Most seconds between two looks at the kernel's addresses."""
+IDLE_S = 30.0
+"""The same while there are no Services."""
+_PAUSE_S = 0.5
+"""Seconds to wait after a failure."""
+
+
+class Announcer:
+    """Keeps the addresses in a thread of its own, because routes must not wait for the daemon."""
+
+    def __init__(self, config: RoutesConfig, client: Client, log: Log, wake: Callable[[], None]) -> None:
+        """Changes nothing yet. `wake` is called in another thread when `exported` has changed."""
+        self._config = config
+        self._client = client
+        self._log = log
+        self._wake = wake
+        self._answer: Any = {"version": None, "members": "", "addresses": []}
+        self._choices: list[Choice] = []
+        self._due_at = 0.0
+        self.exported: frozenset[Prefix] = frozenset()
+        """The networks of this node's remote addresses, if there is an `export_table`."""
+
+    def start(self) -> None:
+        """
+        Starts the thread, which runs until the process ends.
+
+        Raises:
+            OSError: the kernel does not let this process read addresses.
+        """
+        holder = Holder(self._config, Netlink(), self._log)
+        self._look(holder)  # before the first comparison of routes, so that exported ones stay
+        threading.Thread(target=self._keep_on, args=(holder,), name="announcer", daemon=True).start()
+
+    def _keep_on(self, holder: Holder) -> None:
+        while True:
+            try:
+                self._turn(holder)
+            except UnreachableError:  # the thread for routes reports it
+                time.sleep(_PAUSE_S)
+            except RefusedError:  # an older daemon
+                time.sleep(WAIT_S)
+            except OSError as error:
+                why = f"the kernel refuses the addresses of Services: {error.strerror or error}"
+                self._log.update("announcer", Report.error("kernel-refused", why=why))
+                time.sleep(WAIT_S)
+            else:
+                self._log.update("announcer", None)
+                continue
+            self._due_at = 0.0
+
+    def _turn(self, holder: Holder) -> None:
+        """Waits for a change or for the next deadline, and acts."""
+        links = self._look(holder)
+        wait_s = min(max(0.0, self._due_at - time.monotonic()), WAIT_S if self._choices else IDLE_S)
+        query = query_of(links=links, after=self._answer["version"], wait=f"{wait_s:.3f}")
+        answer = self._client.ask("GET", f"/v1/announcements{query}", waits_s=wait_s)
+        if self._look(holder) != links:  # the answer is for other networks
+            self._due_at = 0.0
+            return
+        if answer["version"] != self._answer["version"]:
+            self._choices = [_choice(entry) for entry in answer["addresses"]]
+        if answer["members"] != self._answer["members"]:
+            holder.tell_again(time.monotonic())
+        self._answer = answer
+        self._due_at = holder.keep(self._choices, time.monotonic()) if answer["known"] else math.inf
+
+    def _look(self, holder: Holder) -> str:
+        """Reads the kernel's addresses. Returns the value of the parameter `links`."""
+        links = holder.look()
+        if self._config.export_table is not None and self.exported != holder.remote_prefixes():
+            self.exported = holder.remote_prefixes()
+            self._wake()
+        return ";".join(",".join(map(str, link)) for link in links) or "none"
+
+
+def _choice(entry: Any) -> Choice:
+    return Choice(
+        address=ip_address(entry["address"]),
+        services=" ".join(entry["services"]),
+        is_remote=entry["mode"] == "remote",
+        **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad")},
+    )

@@ -1,0 +1,145 @@
+"""
+Reads and changes the addresses of Services in the kernel, and the device for remote ones.
+
+They are marked with a metric, which the kernel stores for both families. They are deprecated from the start,
+so that the host does not send from them, and they end unless they are renewed.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+import struct
+from collections.abc import Iterator
+from ipaddress import ip_interface
+from typing import NamedTuple
+
+from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE
+from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_GETADDR, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK
+
+from weaveipam.routing.netlink import FAMILIES, Netlink, Request, attributes
+from weaveipam.routing.underlay import IFADDR, SERVICE_METRIC, Assigned, is_of_service
+
+_PEER, _LOCAL, _CACHEINFO = 1, 2, 6
+"""`IFA_...`."""
+_NO_DAD, _DAD_FAILED, _TENTATIVE, _NO_PREFIX_ROUTE = 0x02, 0x08, 0x40, 0x200
+_LIFETIMES = struct.Struct("=II8x")
+"""`ifa_cacheinfo`: preferred and valid seconds."""
+_UP, _NO_ARP = 0x1, 0x80
+_IFINFO = struct.Struct("=4xi8x")
+_IFALIAS = 20
+_ALIAS = "addresses of Services, by weaveipam"
+"""Marks a device that this program has created."""
+
+
+class Held(NamedTuple):
+    """The state of a Service's address in the kernel."""
+
+    left_s: int
+    is_usable: bool
+    """False while the kernel looks for duplicates, and if it has found one."""
+    is_duplicate: bool
+    is_first: bool
+    """Whether it is an IPv4 address before the host's own in its network. Linux then sends from it."""
+
+
+class Addresses(NamedTuple):
+    """The addresses of this host with global scope."""
+
+    own: list[Assigned]
+    held: dict[Assigned, Held]
+    """Those of Services."""
+
+
+def read_all(netlink: Netlink) -> Addresses:
+    """
+    Reads the addresses.
+
+    Raises:
+        OSError: the kernel refuses.
+    """
+    found = Addresses([], {})
+    for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
+        family, length, flags, _, device = IFADDR.unpack_from(entry)
+        values = attributes(entry, IFADDR.size)
+        assigned = Assigned(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
+        if is_of_service(entry):
+            left_s = _LIFETIMES.unpack(values[_CACHEINFO])[1]
+            ip = assigned.interface.ip
+            follows = any(own.device == device and ip in own.interface.network for own in found.own)
+            is_first = family == socket.AF_INET and not follows
+            found.held[assigned] = Held(left_s, not flags & _TENTATIVE, bool(flags & _DAD_FAILED), is_first)
+        else:
+            found.own.append(assigned)
+    return found
+
+
+def hold(assigned: Assigned, lifetime_s: int, *, has_route: bool, skips_dad: bool) -> Request:
+    """The change that adds an address, or renews it. `has_route`: with a route to its network."""
+    flags = (0 if has_route else _NO_PREFIX_ROUTE) | (_NO_DAD if skips_dad else 0)
+    lifetimes = {"ifa_preferred": 0, "ifa_valid": lifetime_s, "cstamp": 0, "tstamp": 0}
+    change = drop(assigned)
+    more = [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes), ("IFA_RT_PRIORITY", SERVICE_METRIC)]
+    return Request(RTM_NEWADDR, change.fields, [*change.attributes, *more], NLM_F_CREATE | NLM_F_REPLACE)
+
+
+def drop(assigned: Assigned) -> Request:
+    """The change that removes an address."""
+    interface = assigned.interface
+    fields = {
+        "family": FAMILIES[interface.version],
+        "index": assigned.device,
+        "prefixlen": interface.network.prefixlen,
+    }
+    return Request(
+        RTM_DELADDR, fields, [("IFA_LOCAL", str(interface.ip)), ("IFA_ADDRESS", str(interface.ip))]
+    )
+
+
+def keep_dummy(netlink: Netlink, name: str) -> int:
+    """
+    The index of the device for remote addresses, which is created and set up if necessary.
+
+    Raises:
+        OSError: the kernel refuses.
+    """
+    read = Request(RTM_GETLINK, {}, [("IFLA_IFNAME", name)])
+    link = netlink.get(read)
+    if link is None:
+        try:
+            netlink.demand(_creation(name, "dummy"))
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
+                raise
+            netlink.demand(_creation(name, "bridge"))  # without ports, it also drops all packets
+        link = netlink.get(read)
+        if link is None:
+            raise OSError(errno.ENODEV, f"another program has deleted the device {name}")
+        netlink.demand(Request(RTM_NEWLINK, {"index": link["index"]}, [("IFLA_IFALIAS", _ALIAS)]))
+    if not link["flags"] & _UP:
+        netlink.demand(Request(RTM_NEWLINK, {"index": link["index"], "flags": _UP, "change": _UP}))
+    return int(link["index"])
+
+
+def _creation(name: str, kind: str) -> Request:
+    values = [("IFLA_IFNAME", name), ("IFLA_LINKINFO", {"attrs": [["IFLA_INFO_KIND", kind]]})]
+    return Request(RTM_NEWLINK, {"flags": _NO_ARP, "change": _NO_ARP}, values, NLM_F_CREATE | NLM_F_EXCL)
+
+
+def remove_all(netlink: Netlink) -> Iterator[str]:
+    """
+    Removes the addresses, and the devices that `keep_dummy` has created. Yields a sentence about each part.
+
+    Raises:
+        OSError: the kernel refuses.
+    """
+    if held := read_all(netlink).held:
+        for assigned in held:
+            netlink.demand(drop(assigned), errno.EADDRNOTAVAIL)
+        yield f"removed {len(held)} addresses of Services"
+    for entry in netlink.read(Request(RTM_GETLINK, {})):
+        if attributes(entry, _IFINFO.size).get(_IFALIAS) == f"{_ALIAS}\0".encode():
+            (index,) = _IFINFO.unpack_from(entry)
+            name = socket.if_indextoname(index)
+            netlink.demand(Request(RTM_DELLINK, {"index": index}), errno.ENODEV)
+            yield f"removed the device {name}"

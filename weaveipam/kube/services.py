@@ -166,7 +166,7 @@ def _checked(announced: Announced) -> Announced | None:
         subnet = str(ip_network(str(announced.subnet), strict=False)) if announced.subnet else ""
     except ValueError:
         return None
-    length = announced.length
+    length: Any = announced.length
     fits = length is None or (isinstance(length, int) and LENGTH_MIN <= length <= address.max_prefixlen)
     if not fits or announced.mode not in ("local", "remote", "auto"):
         return None

@@ -257,6 +257,15 @@ spec:
                 podSelector:
                   type: string
                   description: Which pods the pool serves, by their labels.
+                services:
+                  type: string
+                  description: 'Makes this a pool for Services of type LoadBalancer, and not for pods. With
+                    "local", one node answers ARP and neighbour discovery for an address. With "remote",
+                    all nodes have it, for a BGP daemon. "auto" is "local" inside the networks of a node.'
+                  enum: [local, remote, auto]
+                serviceSelector:
+                  type: string
+                  description: Which Services the pool serves, by their labels.
                 manual:
                   type: boolean
                   description: Whether the pool only serves pods that name it, or select it by its labels.

@@ -78,7 +78,9 @@ def controller(
     Follow the nodes and pools of a Kubernetes cluster.
 
     It removes the daemons of deleted nodes, so that other daemons take over their addresses, and keeps pools
-    and WeavePool objects equal. You can run several controllers: one of them works, and the others wait. Each
+    and WeavePool objects equal. With deploy/services, it gives addresses to Services of type LoadBalancer.
+
+    You can run several controllers: one of them works, and the others wait. Each
     needs the daemon on its host and the API server, with the pod's own account or $KUBECONFIG. Logs go to
     standard error.
 

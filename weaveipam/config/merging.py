@@ -14,7 +14,7 @@ from ring.address import Family, Range, format_range, meeting, parse_range, unio
 from weaveipam.config.drafts import cidr_length, overlapping, range_tables
 from weaveipam.config.gateways import gateway_entries
 from weaveipam.config.patching import MERGED_KEYS
-from weaveipam.config.pools import WHOLE_KINDS, parse_pool
+from weaveipam.config.pools import has_subnets, parse_pool
 from weaveipam.config.printing import apart_of, attributes_table, pool_table
 from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.protocol.values import Pool, PoolRange
@@ -85,7 +85,7 @@ class _Present:
 
     def __init__(self, pool: Pool) -> None:
         self._ranges = pool.ranges
-        _, entries = gateway_entries(pool.ranges, subnets=pool.kind not in WHOLE_KINDS)
+        _, entries = gateway_entries(pool.ranges, subnets=has_subnets(pool))
         self._gateways = {
             (part.family, part.range): entry["gateway"]
             for part, entry in zip(pool.ranges, entries, strict=True)

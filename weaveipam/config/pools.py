@@ -19,6 +19,7 @@ from weaveipam.protocol.selectors import labels_problems, parse_selector
 from weaveipam.protocol.values import (
     DEFAULT_NETWORK,
     NAME_CHARACTERS_MAX,
+    SERVICES_LABEL,
     Order,
     Pool,
     PoolRange,
@@ -47,7 +48,10 @@ KEYS = (
     "per_node",
     "block_size",
     "pod_cidr",
+    "services",
+    "service_selector",
 )
+SERVICE_MODES = ("local", "remote", "auto")
 WHOLE_KINDS = (Kind.AGGREGATE, Kind.POOL, Kind.LOOPBACK)
 """Kinds of pools that are not subnets. By default they set no addresses aside, and have no gateway."""
 
@@ -111,16 +115,19 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
     limit = table.number("limit", 1, _ADDRESSES_MAX)
     kind = _kind(table)
     named = _preallocated(table)
-    ranges = read_ranges(table, subnets=kind not in WHOLE_KINDS, current=current, kept=named.keys())
+    labels = _labels(table)
+    for_services = SERVICES_LABEL in dict(labels)
+    subnets = kind not in WHOLE_KINDS and not for_services
+    ranges = read_ranges(table, subnets=subnets, current=current, kept=named.keys())
     ranges = limited(ranges, limit)
     pool = Pool(
         name=_name(table, "name", None),
         network=_name(table, "network", DEFAULT_NETWORK),
         ranges=ranges,
         disabled=bool(table.switch("disabled")),
-        labels=_labels(table),
+        labels=labels,
         order=_order(table),
-        manual=bool(table.switch("manual")),
+        manual=bool(table.switch("manual")) or for_services,
         cooldown_s=table.number("cooldown", 0, COOLDOWN_S_MAX),
         limit=limit,
         node_limit=table.number("node_limit", 1, _ADDRESSES_MAX),
@@ -129,7 +136,9 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
         per_node=read_per_node(table, ranges),
         block_size=read_block_size(table, ranges),
         pod_cidr=bool(table.switch("pod_cidr")),
-        **{key: _selector(table, key) for key in _SELECTORS},
+        node_selector=_selector(table, "node_selector"),
+        namespace_selector=_selector(table, "namespace_selector"),
+        pod_selector=_user_selector(table, for_services=for_services),
     )
     if not problems and not any(subtract((part.range,), part.excluded) for part in ranges):
         problems.append(
@@ -183,7 +192,27 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
     labels = table.pairs("labels")
     for problem in labels_problems(labels):
         table.wrong("labels", problem)
+    if mode := table.text("services") or labels.get(SERVICES_LABEL):
+        labels = {**labels, SERVICES_LABEL: mode}
+        if mode not in SERVICE_MODES:
+            table.wrong("services", f"expected {', '.join(SERVICE_MODES)} or nothing, not {mode!r}")
+        elif table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:
+            table.wrong("services", f"only pools of the network {DEFAULT_NETWORK} can serve Services")
     return tuple(sorted(labels.items()))
+
+
+def _user_selector(table: Table, *, for_services: bool) -> str:
+    """The selector for Services if the pool serves them, otherwise that for pods."""
+    if for_services and table.text("pod_selector"):
+        table.wrong("pod_selector", "a pool for Services serves no pods. Write service_selector")
+    if not for_services and table.text("service_selector"):
+        table.wrong("service_selector", "the pool serves no Services. Add services, for example local")
+    return _selector(table, "service_selector" if for_services else "pod_selector")
+
+
+def has_subnets(pool: Pool) -> bool:
+    """Whether the CIDRs of a pool have a gateway and set addresses aside by default."""
+    return pool.kind not in WHOLE_KINDS and not pool.services
 
 
 def _selector(table: Table, key: str) -> str:

@@ -8,8 +8,16 @@ from typing import Any, NamedTuple
 from ring.address import Range, format_address, format_range, subtract
 from weaveipam.config.drafts import cidr_length, edges, link_of
 from weaveipam.config.gateways import gateway_entries
-from weaveipam.config.pools import WHOLE_KINDS
-from weaveipam.protocol.values import DEFAULT_NETWORK, NO_ATTRIBUTES, Attributes, Order, Pool, PoolRange
+from weaveipam.config.pools import has_subnets
+from weaveipam.protocol.values import (
+    DEFAULT_NETWORK,
+    NO_ATTRIBUTES,
+    SERVICES_LABEL,
+    Attributes,
+    Order,
+    Pool,
+    PoolRange,
+)
 
 
 def pool_table(pool: Pool) -> dict[str, Any]:
@@ -25,12 +33,13 @@ def pool_table(pool: Pool) -> dict[str, Any]:
         "network": "" if pool.network == DEFAULT_NETWORK else pool.network,
         "kind": pool.kind,
         "disabled": pool.disabled,
-        "labels": dict(pool.labels),
+        "labels": {key: text for key, text in pool.labels if key != SERVICES_LABEL},
+        "services": pool.services,
         "order": "" if pool.order is Order.SPREAD else pool.order.name.lower(),
-        "manual": pool.manual,
+        "manual": pool.manual and not pool.services,
         "node_selector": pool.node_selector,
         "namespace_selector": pool.namespace_selector,
-        "pod_selector": pool.pod_selector,
+        "service_selector" if pool.services else "pod_selector": pool.pod_selector,
         "limit": pool.limit,
         "node_limit": pool.node_limit,
         "per_node": [f"/{block.prefix_length}" for block in pool.per_node],
@@ -39,7 +48,7 @@ def pool_table(pool: Pool) -> dict[str, Any]:
         "preallocate": named,
     }
     cooldown = {} if pool.cooldown_s is None else {"cooldown": pool.cooldown_s}
-    subnets = pool.kind not in WHOLE_KINDS
+    subnets = has_subnets(pool)
     gateway, gateways = gateway_entries(pool.ranges, subnets=subnets)
     return {
         "name": pool.name,

@@ -68,7 +68,9 @@ class Held(NamedTuple):
 class Allocations:
     """The allocations of one part of the controller, as they were last seen."""
 
-    def __init__(self, daemon: Daemon, part: str, wanted: Callable[[], Places]) -> None:
+    def __init__(
+        self, daemon: Daemon, part: str, wanted: Callable[[], Places], *, keys_name_addresses: bool = False
+    ) -> None:
         """
         Does not ask anything yet.
 
@@ -76,7 +78,10 @@ class Allocations:
             daemon: On this host.
             part: Such as `claims`. It is also the name of the pool for addresses that no other pool has.
             wanted: Returns the addresses of all pool objects.
+            keys_name_addresses: Whether each key is only ever used for one address. Then no other daemon is
+                asked whether it has the key.
         """
+        self._keys_name_addresses = keys_name_addresses
         self.held: dict[str, Held] = {}
         """By key. Until the first `look`, it is empty."""
         self._more: dict[str, list[Held]] = {}
@@ -106,7 +111,7 @@ class Allocations:
         async with self._covering:
             await self._read_pools()
             tables, left = self._pools.tables, self._wanted()
-            if left and not self._has_names():
+            if left and not self._keys_name_addresses and not self._has_names():
                 name = next(name for name in _names(NAMES_POOL) if name not in tables)
                 await self._pools.put(name, {"name": name, "ranges": [NAMES_RANGE], **_DEFAULTS})
             own = next(
@@ -116,6 +121,14 @@ class Allocations:
                 if name != own and table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK:
                     left = without(left, _places(table))
             await self._set(own, left)
+
+    def uncovered(self) -> Places:
+        """The addresses of pool objects that were in no pool at the last `look` or `cover`."""
+        left = self._wanted()
+        for table in self._pools.tables.values():
+            if left and table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK:
+                left = without(left, _places(table))
+        return left
 
     async def _read_pools(self) -> None:
         await self._pools.look()
@@ -180,9 +193,9 @@ class Allocations:
             await self._release(key, others)
             await self.allocate(key, place)
 
-    async def allocate(self, key: str, place: Place) -> None:
+    async def allocate(self, key: str, place: Place, labels: Mapping[str, str] | None = None) -> None:
         """
-        Allocates exactly this address. If the key has it already, nothing changes.
+        Allocates exactly this address, with some more labels. If the key has it already, nothing changes.
 
         Raises:
             TakenError: somebody else has it, or its pool never gives it.
@@ -192,7 +205,7 @@ class Allocations:
         if any(held.place == place for held in self._all(key)):
             return
         body: dict[str, Any] = {"key": key, "address": place.address, "durable": True}
-        body["labels"] = {MANAGED_BY: self._part}
+        body["labels"] = {**(labels or {}), MANAGED_BY: self._part}
         if place.addresses.size > 1:
             body["prefix_length"] = place.family.bits - place.addresses.size.bit_length() + 1
         try:
@@ -200,7 +213,7 @@ class Allocations:
         except RefusedError as error:
             reason, _, detail = str(error).partition(": ")
             if reason == Reason.CONFLICT:
-                await self._find(key)  # the key has another address, which the caller did not know
+                await self.find(key)  # the key has another address, which the caller did not know
             elif reason == Reason.NOT_OWNER:
                 await self._avoid(place, detail)
                 raise AwayError({"type": reason, "detail": detail}) from None
@@ -220,8 +233,10 @@ class Allocations:
         return await self._allocate_anywhere(body)
 
     async def _allocate_anywhere(self, body: Mapping[str, Any]) -> Any:
+        target = "/v1/allocations" + query_of(wait=f"{KEY_S:g}")
+        if self._keys_name_addresses:
+            return await self._ask("POST", target, body)
         try:
-            target = "/v1/allocations" + query_of(wait=f"{KEY_S:g}")
             return await self._ask("POST", target, {**body, "cluster_key": True})
         except RefusedError as error:
             if not str(error).startswith(Reason.NOT_READY):
@@ -240,7 +255,7 @@ class Allocations:
     async def release(self, key: str) -> None:
         """Releases the address of a key, if it has one. Raises RefusedError if its daemon does not answer."""
         if key not in self.held and not self._is_complete:
-            await self._find(key)
+            await self.find(key)
         await self._release(key, self._all(key))
 
     async def _release(self, key: str, allocations: Iterable[Held]) -> None:
@@ -255,7 +270,7 @@ class Allocations:
             self._note(key, [other for other in self._all(key) if other.place != held.place])
             self._changed.add(key)
 
-    async def _find(self, key: str) -> None:
+    async def find(self, key: str) -> None:
         """Asks all members for a key."""
         target = path_of("v1", "cluster", "lookup", key) + query_of(wait=f"{ANSWER_S:g}")
         allocations = (await self._ask("GET", target))["found"]

@@ -53,6 +53,11 @@ class Diary:
         if self._is_news(str(error)):
             self._report(Report.warning("daemon-failed", detail=str(error)))
 
+    def manager_failed(self, group: str, error: Exception) -> None:
+        """Writes that the address manager of a service group refused or did not answer."""
+        if self._is_news(f"{group} {error}"):
+            self._report(Report.warning("manager-failed", group=group, detail=str(error)))
+
     def crashed(self, what: str, error: Exception) -> None:
         """Writes that a part of this controller has failed, probably because of a mistake in the program."""
         while isinstance(error, ExceptionGroup):

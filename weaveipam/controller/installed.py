@@ -8,9 +8,9 @@ the rights for a part also switches it on.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeVar
 
 from weaveipam.controller.diary import Diary
 from weaveipam.errors import ConfigError
@@ -25,6 +25,8 @@ Seconds between two looks at the definitions: at first, and at most.
 
 The first looks come sooner, because people install the controller and the definitions together.
 """
+
+T = TypeVar("T")
 
 Wanted: TypeAlias = Mapping[Kind, Sequence[str]]
 """Kinds, each with the versions that a part can use, the preferred one first."""
@@ -61,33 +63,12 @@ class Installed:
             part: Gets the installed kinds. It goes on while the API server is away.
             look_s: Most seconds between two looks at the definitions.
         """
-        waits = Backoff(min(FIRST_S, look_s), look_s)
-        found = await self._look({})
-        while True:
-            before = found
-            running = asyncio.ensure_future(part(found) if found else asyncio.sleep(0))
-            try:
-                while found == before:
-                    await _wait(running, waits.next_s())
-                    found = await self._look(before)
-            finally:
-                running.cancel()
-                await asyncio.wait([running])
-            if not running.cancelled():
-                running.result()
+        await run_while(self.find, part, self._diary, look_s)
 
     async def find(self) -> Found:
         """The kinds that are installed now. It is empty if none of `any_of` is. Raises as `Client`."""
         found = await self._find(self._any_of)
         return {**found, **await self._find(self._also)} if found else {}
-
-    async def _look(self, before: Found) -> Found:
-        """As `find`. If the API server is away, the kinds are the same as before."""
-        try:
-            return await self.find()
-        except (ApiError, ConfigError) as error:
-            self._diary.api_failed(error)
-            return before
 
     async def _find(self, wanted: Wanted) -> Found:
         found = {}
@@ -105,6 +86,37 @@ class Installed:
             return set()
         versions = definition["spec"]["versions"] if definition else ()
         return {version["name"] for version in versions if version["served"]}
+
+
+async def run_while(
+    find: Callable[[], Awaitable[T | None]],
+    part: Callable[[T], Coroutine[Any, Any, None]],
+    diary: Diary,
+    look_s: float,
+) -> None:
+    """As `Installed.run`, with what a function finds. If that is empty, the part does not run."""
+
+    async def look(before: T | None) -> T | None:
+        try:
+            return await find()
+        except (ApiError, ConfigError) as error:
+            diary.api_failed(error)
+            return before
+
+    waits = Backoff(min(FIRST_S, look_s), look_s)
+    found = await look(None)
+    while True:
+        before = found
+        running = asyncio.ensure_future(part(found) if found else asyncio.sleep(0))
+        try:
+            while found == before:
+                await _wait(running, waits.next_s())
+                found = await look(before)
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+        if not running.cancelled():
+            running.result()
 
 
 async def _wait(running: asyncio.Future[None], wait_s: float) -> None:

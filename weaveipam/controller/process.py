@@ -17,7 +17,8 @@ Its rights at the API server:
 | CustomResourceDefinitions of these three | get | shows whether objects are deleted by an uninstallation |
 
 It also has the rights in `deploy/claims` if the cluster has claims of machines, and those in
-`deploy/claims-webhook` if the cluster has the admission webhook.
+`deploy/claims-webhook` if the cluster has the admission webhook. Those in `deploy/services` let it serve
+Services of type LoadBalancer.
 
 The manifest contains the Lease and the ConfigMap without data, because a right to create objects would apply
 to all names. If they are missing, the controller tries to create them.
@@ -32,6 +33,7 @@ import socket
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 
 from weaveipam.api.client import Client as Daemon
 from weaveipam.controller.announcing import Announcer
@@ -45,8 +47,10 @@ from weaveipam.controller.health import serving
 from weaveipam.controller.ipam_claims import IpamClaims
 from weaveipam.controller.keeping import Keeper
 from weaveipam.controller.own_daemon import until_useless
-from weaveipam.controller.parts import run_beside, running
+from weaveipam.controller.parts import Part, run_beside, running
 from weaveipam.controller.pools import WeavePools
+from weaveipam.controller.services.access import Access as ServicesAccess
+from weaveipam.controller.services.serving import serve_services
 from weaveipam.controller.shared_certificate import SharedCertificate
 from weaveipam.controller.webhook import PORT, Webhook
 from weaveipam.kube.access import Access
@@ -115,7 +119,11 @@ async def run(settings: Settings, report: Callable[[Report], None]) -> None:
                 await Webhook(certificate, Reviews(client).decide, diary, settings.webhook_port).run()
 
             await stack.enter_async_context(running({"webhook": serve_webhook}, diary))
-            others = {"pools": keep_pools, "claims": keep_claims, "machines": serve_machines}
+            others: dict[str, Part] = {"pools": keep_pools, "claims": keep_claims, "machines": serve_machines}
+            access = ServicesAccess(
+                client, settings.daemon, settings.namespace, announcer, diary, election.still_leads
+            )
+            others["services"] = partial(serve_services, access)
             if settings.only_claims:
                 others = {"machines": serve_machines}
             main = watch_daemon if settings.only_claims else keep

@@ -94,6 +94,15 @@ class PoolRange:
     """The addresses of `excluded` that are excluded only because of the pool's limit."""
 
 
+SERVICES_LABEL = "weaveipam.io/services"
+"""
+The label of a pool for Kubernetes Services. Its value says how nodes announce the addresses.
+
+Such a pool is `manual`, so daemons of earlier releases also keep pods from it. Its `pod_selector` selects
+Services.
+"""
+
+
 class Order(IntEnum):
     """Which free address of a pool is allocated next."""
 
@@ -202,6 +211,11 @@ class Pool:
     """
     pod_cidr: bool = False
     """Whether the block of each node is its `podCIDR` in Kubernetes. `per_node` is not empty then."""
+
+    @property
+    def services(self) -> str:
+        """The value of its `SERVICES_LABEL`. Empty: it is no pool for Services."""
+        return next((text for key, text in self.labels if key == SERVICES_LABEL), "")
 
 
 @dataclass(frozen=True, slots=True)

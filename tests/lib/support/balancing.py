@@ -1,0 +1,150 @@
+"""Runs the part of the controller that serves Services, on a real API server and with real daemons."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from simulations.hosts.processes import Daemon
+from simulations.installation import apply, install_controller
+from support.machine_claims import DEPLOY, ClaimCluster
+from support.patience import PATIENCE_S
+from weaveipam.api.client import Client as HttpClient
+from weaveipam.controller.announcing import Announcer
+from weaveipam.controller.claims.shared import always
+from weaveipam.controller.diary import Diary
+from weaveipam.controller.services.access import Access
+from weaveipam.controller.services.groups import GROUPS, SETTINGS
+from weaveipam.controller.services.outputs import CONDITION
+from weaveipam.controller.services.serving import serve_services
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.announced import SERVICES
+from weaveipam.kube.client import CONFIG_MAPS, EVENTS, NAMESPACES, Client, ExistsError, NotFoundError, Object
+from weaveipam.kube.objects import condition_of
+from weaveipam.protocol.effects import Level
+
+
+def addresses_of(item: Object) -> list[str]:
+    """The addresses in the status of a Service."""
+    ingress = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
+    return [entry["ip"] for entry in ingress]
+
+
+def v4(pool: str, **more: Any) -> Object:
+    """The settings of a group with one range in 192.0.2.0/24."""
+    return {"v4pools": [{"pool": pool, "subnet": "192.0.2.0/24"}], **more}
+
+
+class ServiceCluster(ClaimCluster):
+    """One namespace with Services and groups."""
+
+    def access(self, daemon: Daemon | None = None) -> Access:
+        """What a controller needs that always believes that it leads."""
+        diary = Diary(self.reports.append)
+        announcer = Announcer(self._own, "kube-system", "test", diary)
+        http = HttpClient(str((daemon or self.daemon).socket))
+        return Access(self._own, http, "kube-system", announcer, diary, always)
+
+    def start(self) -> None:
+        """Starts a controller."""
+        self._running = asyncio.ensure_future(serve_services(self.access()))
+
+    async def service(
+        self, name: str, notes: Mapping[str, str] | None = None, *, port: int = 80, **spec: Any
+    ) -> Object:
+        """Creates a Service of type LoadBalancer, with some annotations."""
+        spec = {"type": "LoadBalancer", "ports": [{"port": port}], **spec}
+        return await self.make(SERVICES, name, spec, annotations=notes)
+
+    async def served(self, name: str, *expected: str) -> Object:
+        """Waits until a Service has exactly these addresses, and says so."""
+
+        def has(item: Object) -> bool:
+            is_marked = "weaveipam.io/announce-as" in item["metadata"].get("annotations", {})
+            return addresses_of(item) == list(expected) and is_marked
+
+        return await self.until(SERVICES, name, has)
+
+    async def waits(self, name: str, reason: str) -> Object:
+        """Waits until the condition of a Service has this reason."""
+        return await self.until(
+            SERVICES, name, lambda item: condition_of(item, CONDITION).get("reason") == reason
+        )
+
+    async def event(self, name: str, reason: str) -> str:
+        """Waits for an event of an object, and returns its message."""
+        ends = time.monotonic() + PATIENCE_S
+        while True:
+            for event in await self.items(EVENTS):
+                if (event["involvedObject"]["name"], event["reason"]) == (name, reason):
+                    return str(event["message"])
+            assert time.monotonic() < ends, self.reports
+            await asyncio.sleep(0.05)
+
+    async def eventually(self, holds: Callable[[], object]) -> None:
+        """Waits until something is true."""
+        ends = time.monotonic() + PATIENCE_S
+        while not holds():
+            assert time.monotonic() < ends, (self.keys(), self.reports)
+            await asyncio.sleep(0.05)
+
+    def keys(self) -> dict[str, str]:
+        """The addresses of Services that the daemons have, by their keys."""
+        return {
+            allocation["key"]: allocation["addresses"][0]["range"]
+            for allocation in self.daemon.ask("GET", "/v1/cluster/allocations")["allocations"]
+            if allocation["key"].startswith("service/")
+        }
+
+
+@asynccontextmanager
+async def serving_services(
+    kubeconfig: Path, daemon: Daemon, namespace: str, **settings: str
+) -> AsyncIterator[ServiceCluster]:
+    """
+    Runs the controller with the rights of its own account, and deletes Services and groups afterwards.
+
+    Args:
+        kubeconfig: Of an administrator.
+        daemon: Allocates the addresses.
+        namespace: Is created. Its groups count.
+        settings: More for the ConfigMap.
+    """
+    text = kubeconfig.read_text().replace(": ca.crt", f": {kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
+    own = Path(daemon.socket).with_name("kubeconfig")
+    async with Client(from_kubeconfig([kubeconfig])) as admin:
+        own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))
+        await apply(
+            admin, *(DEPLOY / "services" / name for name in ("definitions.yaml", "controller-rights.yaml"))
+        )
+        data = {"group-namespaces": namespace, **settings}
+        await admin.patch(CONFIG_MAPS, SETTINGS, {"data": data}, "kube-system")
+        with suppress(ExistsError):
+            await admin.create(NAMESPACES, {"metadata": {"name": namespace}})
+        await offered(admin)
+        async with Client(from_kubeconfig([own])) as client:
+            cluster = ServiceCluster(admin, client, daemon, namespace)
+            cluster.start()
+            try:
+                yield cluster
+            finally:
+                await cluster.stop()
+                await admin.delete(CONFIG_MAPS, SETTINGS, "kube-system")
+                for kind in (SERVICES, GROUPS):
+                    for item in await cluster.items(kind):
+                        await admin.delete(kind, item["metadata"]["name"], namespace)
+    assert not [report for report in cluster.reports if report.level is Level.ERROR]
+
+
+async def offered(client: Client) -> None:
+    """Waits until the API server has the groups of version 2."""
+    async with asyncio.timeout(PATIENCE_S):
+        while True:
+            with suppress(NotFoundError):
+                await client.listing(GROUPS)
+                return
+            await asyncio.sleep(0.05)

@@ -1,0 +1,187 @@
+"""Which groups and pools may serve a Service."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from functools import lru_cache
+
+from ring.address import meeting, union
+from weaveipam.controller.book import Place
+from weaveipam.controller.deletion import Finding
+from weaveipam.controller.pool_spec import Places
+from weaveipam.controller.reconciling import Key, key_of
+from weaveipam.controller.services.service import POOLS, Service
+from weaveipam.controller.services.sources import Source, of_group
+from weaveipam.kube.client import Object
+from weaveipam.protocol.selectors import parse_selector
+from weaveipam.protocol.suggesting import did_you_mean
+from weaveipam.requests.pool_choice import NAMESPACE_LABEL
+
+DEFAULT_GROUP = "default"
+
+_parsed = lru_cache(4096)(parse_selector)
+
+
+class WaitError(Exception):
+    """A Service cannot get what it asks for now."""
+
+    def __init__(self, reason: str, message: str, *topics: Hashable, is_warning: bool = True) -> None:
+        """
+        The Service is tried again when it changes, or when groups or pools change.
+
+        Args:
+            reason: As in `Finding`.
+            message: As in `Finding`.
+            topics: As in `Waiting`: what else can help.
+            is_warning: False if it usually takes only a moment.
+        """
+        super().__init__(message)
+        self.finding = Finding(reason, message, is_warning)
+        self.topics = topics
+
+
+class Catalog:
+    """All sources at one moment."""
+
+    def __init__(self, groups: Iterable[Object] = (), pools: Iterable[Source] = ()) -> None:
+        """
+        Reads the groups. Of two with the same name or address, the older one counts.
+
+        Args:
+            groups: ServiceGroups.
+            pools: Those that serve Services.
+        """
+        self.groups: dict[str, Source] = {}
+        self.outcomes: dict[Key, Source | str] = {}
+        """For each ServiceGroup its source, or what is wrong with it."""
+        self.pools = {pool.name: pool for pool in pools}
+        self.named: dict[str, Source] = {}
+        """Other pools. They only serve Services that name them."""
+        self._bound: dict[str, list[Source]] = {}
+        """The groups that list a namespace."""
+        for item in sorted(groups, key=lambda item: (item["metadata"]["creationTimestamp"], key_of(item))):
+            try:
+                self.outcomes[key_of(item)] = self._add(of_group(item))
+            except ValueError as error:
+                self.outcomes[key_of(item)] = str(error)
+        self._fenced = {name for name, bound in self._bound.items() if any(it.enforces for it in bound)}
+        self._confined = {group.name for name in self._fenced for group in self._bound[name]}
+
+    def _add(self, group: Source) -> Source:
+        if group.name in self.groups:
+            raise ValueError(f"another namespace has an older group {group.name}. Rename one of them")
+        for other in self.groups.values():
+            for part, theirs in ((part, theirs) for part in group.parts for theirs in other.parts):
+                if part.family is theirs.family and meeting(theirs.ranges, part.ranges[0]):
+                    raise ValueError(f"{part.text} overlaps {theirs.text} of {other}. Change one of them")
+        self.groups[group.name] = group
+        for namespace in group.namespaces:
+            self._bound.setdefault(namespace, []).append(group)
+        return group
+
+    def sources(self) -> list[Source]:
+        """All of them, groups first."""
+        return [*self.groups.values(), *self.pools.values(), *self.named.values()]
+
+    def places(self) -> Places:
+        """The addresses of all groups."""
+        parts = [part for group in self.groups.values() for part in group.parts]
+        return {
+            family: union(part.ranges[0] for part in parts if part.family is family)
+            for family in {part.family for part in parts}
+        }
+
+    def home_of(self, place: Place, service: Service) -> Source | None:
+        """The source that has an address, among those that a Service names or that serve Services."""
+        named = [source for name in service.names if (source := self._find(name, service))]
+        sources = (*named, *self.groups.values(), *self.pools.values())
+        return next((source for source in sources if source.part_of(place)), None)
+
+    def candidates(
+        self, service: Service, namespace: Mapping[str, str] | None, notes: list[Finding]
+    ) -> Sequence[Source]:
+        """
+        The sources for a Service, in the order in which they are tried: one group, or some pools.
+
+        Args:
+            service: It asks for no particular address.
+            namespace: The labels of its namespace. None: not known yet.
+            notes: Gets warnings.
+
+        Raises:
+            WaitError: there is none.
+        """
+        if service.names:
+            return [self.permitted(self._named(name, service), service) for name in service.names]
+        if group := self._of_namespace(service.key[0], notes):
+            return [self.permitted(group, service)]
+        pools = [pool for pool in self.pools.values() if _selects(pool, service, namespace)]
+        selecting = [pool for pool in pools if any(pool.selectors)]
+        if DEFAULT_GROUP in self.groups and not selecting:
+            return [self.permitted(self.groups[DEFAULT_GROUP], service)]
+        if not pools:
+            raise WaitError(
+                "NoPool",
+                f"no pool serves this Service, and there is no group default{self._why(DEFAULT_GROUP)}. "
+                f"Create a WeavePool with `services: local`, or name a pool in the annotation {POOLS}",
+                ("namespace", service.key[0]),
+            )
+        return sorted(pools, key=lambda pool: (not any(pool.selectors), pool.name))
+
+    def permitted(self, source: Source, service: Service) -> Source:
+        """Returns the source. Raises WaitError if `enforceNamespaces` keeps the Service from it."""
+        namespace = service.key[0]
+        if namespace in source.namespaces:
+            return source
+        if namespace in self._fenced:
+            names = ", ".join(group.name for group in self._bound[namespace])
+            raise WaitError("NamespaceDenied", f"namespace {namespace} may not use {source}. Use: {names}")
+        if source.kind == "group" and source.name in self._confined:
+            message = f"{source} does not serve namespace {namespace}. Add it to spec.namespaces of the group"
+            raise WaitError("NamespaceDenied", message)
+        return source
+
+    def _find(self, name: str, service: Service) -> Source | None:
+        if service.names_group:
+            return self.groups.get(name) or self.pools.get(name)
+        return self.pools.get(name) or self.named.get(name)
+
+    def _named(self, name: str, service: Service) -> Source:
+        if source := self._find(name, service):
+            return source
+        if service.names_group:
+            hint = did_you_mean(name, [*self.groups, *self.pools])
+            message = (
+                f"there is no group {name}{self._why(name)}.{hint} To list the groups: kubectl get sg -A"
+            )
+            raise WaitError("NoGroup", message)
+        hint = did_you_mean(name, list(self.pools))
+        raise WaitError("NoPool", f"there is no pool {name}.{hint} To list the pools: kubectl get weavepools")
+
+    def _why(self, name: str) -> str:
+        """Why a group of this name does not count, as the end of a sentence."""
+        whys = [why for key, why in self.outcomes.items() if key[1] == name and isinstance(why, str)]
+        return f" that can be used ({whys[0]})" if whys else ""
+
+    def _of_namespace(self, namespace: str, notes: list[Finding]) -> Source | None:
+        bound = self._bound.get(namespace, [])
+        chosen = bound if len(bound) == 1 else [group for group in bound if group.is_namespace_default]
+        if len(chosen) == 1:
+            return chosen[0]
+        if bound:
+            names = ", ".join(group.name for group in bound)
+            message = f"the groups {names} serve namespace {namespace}. Set namespaceDefault in exactly one"
+            if namespace in self._fenced:
+                raise WaitError("AmbiguousGroup", message)
+            notes.append(Finding("ConfigurationWarning", message))
+        return None
+
+
+def _selects(pool: Source, service: Service, namespace: Mapping[str, str] | None) -> bool:
+    of_namespace, of_service = pool.selectors
+    if not _parsed(of_service).matches(service.about.get("labels", {})):
+        return False
+    if of_namespace and namespace is None:
+        topic = ("namespace", service.key[0])
+        raise WaitError("Starting", "the controller reads the namespace", topic, is_warning=False)
+    return _parsed(of_namespace).matches({NAMESPACE_LABEL: service.key[0], **(namespace or {})})

@@ -1,0 +1,311 @@
+"""The life of a Service: decides, allocates, and writes the result into the object."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass
+
+from weaveipam.api.client import RefusedError
+from weaveipam.controller.allocations import AwayError, TakenError
+from weaveipam.controller.announcing import Announcer
+from weaveipam.controller.book import Place
+from weaveipam.controller.deletion import Finding
+from weaveipam.controller.diary import Diary
+from weaveipam.controller.reconciling import Key, Reconciler, RepeatError, key_of
+from weaveipam.controller.services import outputs, sharing
+from weaveipam.controller.services.catalog import WaitError
+from weaveipam.controller.services.deciding import Plan, World, decide, homes, in_order
+from weaveipam.controller.services.holdings import Holdings
+from weaveipam.controller.services.links import BusyError, Link
+from weaveipam.controller.services.service import ALLOW_LOCAL, CLASSES, Service, reduced
+from weaveipam.controller.services.waiting import RETRY, Waiting
+from weaveipam.kube.announced import SERVICES
+from weaveipam.kube.client import Client, NotFoundError, Object
+
+AT_ONCE = 16
+ATTEMPTS = 64
+"""How many addresses that somebody else has are tried for a Service, before others have their turn."""
+SECURE_S = 60.0
+"""Seconds until the controller tries again to allocate an address that a Service has."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Parts:
+    """What the engine works with."""
+
+    client: Client
+    announcer: Announcer
+    diary: Diary
+    world: World
+    holdings: Holdings
+    links: Mapping[str, Link]
+    """By the names of their groups."""
+    prepare: Callable[[Service], None]
+    """Completes `world` for a decision about a Service."""
+    serves_classless: bool
+    """Whether Services without `loadBalancerClass` are served."""
+
+
+class Engine:
+    """Follows all Services."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Does not do anything yet."""
+        self.objects = Reconciler(
+            parts.client,
+            SERVICES,
+            self._handle,
+            parts.diary,
+            at_once=AT_ONCE,
+            keep=reduced,
+            deleted=self._forget,
+        )
+        self.objects.seen = self._see
+        self.waiting = Waiting(self.objects.again)
+        self.ready = asyncio.Event()
+        """Must be set when the world is known."""
+        self._parts = parts
+        self._world = parts.world
+        self._ledger = parts.world.ledger
+        self._ledger.changed = self.waiting.wake
+
+    def find(self, key: Key) -> Service | None:
+        """A Service as it was last seen."""
+        item, noted = self.objects.objects.get(key), self._ledger.services.get(key)
+        if item is None:
+            return None
+        return noted if noted and noted.item is item else Service(item)
+
+    def _see(self, key: Key, offers: Sequence[Place] | None = None) -> None:
+        """Notes a Service at once, so that no other one gets its addresses."""
+        before, now = self._ledger.services.get(key), self.find(key)
+        if before and (lost := set(before.addresses) - set(now.addresses if now else ())):
+            for link in self._parts.links.values():
+                if owed := lost.intersection(link.given(before)):
+                    link.owe(key, owed)
+        self._ledger.note(key, now, offers)
+
+    def _forget(self, item: Object) -> None:
+        for name in Service(item).managed:
+            if link := self._parts.links.get(name):
+                link.cleared.discard(key_of(item))
+                if link.can_list or Service(item).has_finalizer:
+                    link.owe(key_of(item))
+
+    async def _handle(self, key: Key) -> float | None:
+        await self.ready.wait()
+        await asyncio.sleep(0)  # many Services in a row may need no request
+        self._see(key)
+        service = self.find(key)
+        try:
+            if service and self._is_served(service):
+                return await self._serve(service)
+            self._see(key, offers=())
+            topics = await self._leave(service) if service and self._was_served(service) else ()
+            self.waiting.wait(key, topics)
+        except NotFoundError:
+            if key in self.objects.objects:
+                raise RepeatError from None  # its deletion is seen soon
+        return None
+
+    def _is_served(self, service: Service) -> bool:
+        if not service.is_balancer or "deletionTimestamp" in service.about:
+            return False
+        name = service.spec.get("loadBalancerClass")
+        if not (name in CLASSES if name else self._parts.serves_classless):
+            return False
+        self._parts.prepare(service)
+        # Another controller may have given addresses that are in no group or pool.
+        return service.is_marked or not service.ingress or any(homes(service, self._world.catalog).values())
+
+    @staticmethod
+    def _was_served(service: Service) -> bool:
+        """Whether a Service that is not served has something that this controller must take back."""
+        if service.is_balancer:
+            return service.has_finalizer and "deletionTimestamp" in service.about
+        return service.is_marked or service.has_finalizer or outputs.has_condition(service)
+
+    async def _leave(self, service: Service) -> Sequence[Hashable]:
+        """Returns what it waits for."""
+        plan = Plan(addresses={})
+        await self._finish(service, plan, is_served=False)
+        return plan.topics
+
+    async def _serve(self, service: Service) -> float | None:
+        try:
+            service, plan = await self._obtain(service)
+        except BusyError:
+            return None
+        service = await self._finish(service, plan, is_served=True)
+        if service.sharing_key:
+            await self._share(service, plan)
+        self.waiting.wait(service.key, plan.topics)
+        if plan.ask and not plan.wait:
+            self.objects.again(service.key)  # it may need more than one request
+        return await self._secure_old(service, plan)
+
+    async def _obtain(self, service: Service) -> tuple[Service, Plan]:
+        """Returns the Service, and a plan whose new addresses are allocated."""
+        for _ in range(ATTEMPTS):
+            self._parts.prepare(service)
+            plan = decide(service, self._world)
+            new = [place for place in plan.addresses if place not in service.addresses]
+            self._see(service.key, new)
+            try:
+                if not await self._secure_new(service, new):
+                    continue
+                if plan.ask:
+                    service = await self._ask(service, plan, new)
+            except WaitError as error:
+                kept = homes(service, self._world.catalog)
+                plan.addresses, plan.wait = kept, error.finding
+                plan.topics += error.topics
+                service = self._marked(service)
+            return service, plan
+        raise RepeatError
+
+    def _marked(self, service: Service) -> Service:
+        """The latest state of a Service if only this controller has changed it, otherwise the given one."""
+        now = self.find(service.key)
+        return now if now and (now.spec, now.request) == (service.spec, service.request) else service
+
+    async def _secure_new(self, service: Service, places: Sequence[Place]) -> bool:
+        """Allocates addresses. Returns False if others must be chosen."""
+        for place in places:
+            try:
+                await self._parts.holdings.secure(service, place)
+            except TakenError as error:
+                self._ledger.block(place, str(error))
+                return False
+            except AwayError:
+                self._see(service.key, offers=())
+                return False
+            except RefusedError as error:
+                raise WaitError("DaemonsNotReady", str(error).partition(": ")[2], RETRY) from None
+        return True
+
+    async def _ask(self, service: Service, plan: Plan, offers: Sequence[Place]) -> Service:
+        """Adds the addresses of a manager to the plan. Raises as `Link.allocate`."""
+        assert plan.ask is not None, "the caller has checked it"
+        source, wanted = plan.ask
+        link = self._parts.links[source.name]
+
+        async def mark() -> None:
+            nonlocal service
+            service = await self._mark(service, {source.name: link.given(service), **service.managed})
+
+        try:
+            places = await link.allocate(service.key, wanted, mark)
+        except BusyError:
+            self.waiting.add(service.key, link.topics)
+            raise
+        try:
+            for place in places:
+                sharing.check(service, place, self._ledger)
+        except WaitError as error:
+            link.owe(service.key, places)
+            message = f"the manager of {source} has given an address that is in use. {error}"
+            raise WaitError(error.finding.reason, message, *error.topics) from None
+        self._see(service.key, [*offers, *places])
+        plan.addresses = in_order({**plan.addresses, **dict.fromkeys(places, source)}, service)
+        managed = service.managed
+        return await self._mark(service, {**managed, link.name: [*{*managed[link.name], *places}]})
+
+    async def _finish(self, service: Service, plan: Plan, *, is_served: bool) -> Service:
+        """Writes a plan into the Service, and tells its user."""
+        before = service
+        about = outputs.metadata_change(service, plan)
+        if status := outputs.status_change(service, plan, is_served=is_served):
+            # Both in one step. Some API servers ignore the metadata here.
+            service = await self._write(service, {"metadata": about, "status": status}, "status")
+            about = outputs.metadata_change(service, plan)
+        if about:
+            service = await self._write(service, {"metadata": about})
+        self._see(service.key, offers=())
+        service = await self._mark(service, self._still_managed(service, plan))
+        for finding in outputs.findings(before, plan):
+            await self._parts.announcer.tell_about(SERVICES, service.item, finding)
+        return service
+
+    def _still_managed(self, service: Service, plan: Plan) -> dict[str, Sequence[Place]]:
+        """The managers that have addresses for a Service. The others get releases."""
+        managed: dict[str, Sequence[Place]] = {}
+        marks = service.managed
+        for place, source in plan.addresses.items():
+            if source and source.manager and place not in marks.get(source.name, ()):
+                marks[source.name] = (*marks.get(source.name, ()), place)
+        for name, marked in marks.items():
+            used = [place for place in marked if place in plan.addresses]
+            is_needed = bool(used) or bool(plan.ask and plan.ask[0].name == name)
+            link = self._parts.links.get(name)
+            if is_needed:
+                managed[name] = used
+            if is_needed and len(used) == len(marked):
+                continue
+            if link is None:
+                message = f"group {name} is gone. Release the addresses of this Service in its manager"
+                plan.notes.append(Finding("ReleaseFailed", message))
+            elif link.can_list:
+                link.owe(service.key)  # only addresses that were in the status are released by name
+            elif service.key not in link.cleared:
+                link.owe(service.key, set(marked) - set(used))
+                managed[name] = marked
+                plan.topics.append(("trouble", name))
+                plan.notes += [Finding("ReleaseFailed", link.trouble)] if link.trouble else []
+        return managed
+
+    async def _mark(self, service: Service, managed: Mapping[str, Sequence[Place]]) -> Service:
+        """Stores which managers may have addresses for a Service."""
+        links = self._parts.links
+        finalizer = any(
+            not links[name].can_list if name in links else service.has_finalizer for name in managed
+        )
+        change = outputs.managed_change(service, managed, finalizer=finalizer)
+        return await self._write(service, {"metadata": change}) if change else service
+
+    async def _share(self, service: Service, plan: Plan) -> None:
+        """Looks after a Service with a sharing key."""
+        findings = list(sharing.conflicts(service, self._ledger))
+        # Few Services must look again when others come and go, so that many can share one address.
+        if findings or sharing.wants_local(service):
+            plan.topics += [("address", place) for place in service.addresses]
+        if sharing.needs_cluster_policy(service, self._ledger):
+            await self._write(
+                service, {"spec": {"externalTrafficPolicy": "Cluster", "healthCheckNodePort": None}}
+            )
+            message = (
+                "externalTrafficPolicy is now Cluster, because Services with other pods share the address. "
+                f"To keep Local, add the annotation {ALLOW_LOCAL}"
+            )
+            findings.append(Finding("LocalOverride", message))
+        for finding in findings:
+            await self._parts.announcer.tell_about(SERVICES, service.item, finding)
+
+    async def _secure_old(self, service: Service, plan: Plan) -> float | None:
+        """Allocates addresses that the daemons do not know. Returns when to try again, in seconds."""
+        again_s = None
+        for place, source in plan.addresses.items():
+            if source is None or source.manager or self._parts.holdings.is_secure(place):
+                continue
+            if self._world.is_away(place):
+                again_s = SECURE_S
+                continue
+            try:
+                await self._parts.holdings.secure(service, place)
+            except TakenError as error:
+                finding = Finding("AddressInUse", f"somebody else has {place}, too: {error}")
+                await self._parts.announcer.tell_about(SERVICES, service.item, finding)
+                again_s = SECURE_S
+        return again_s
+
+    async def _write(self, service: Service, change: Object, part: str = "") -> Service:
+        """Applies a merge patch, unless the Service has changed. Returns the result."""
+        about = {**change.get("metadata", {}), "resourceVersion": service.about["resourceVersion"]}
+        namespace, name = service.key
+        item = await self._parts.client.patch(
+            SERVICES, name, {**change, "metadata": about}, namespace, part=part
+        )
+        self.objects.wrote(item)
+        self._see(service.key)
+        return Service(reduced(item))

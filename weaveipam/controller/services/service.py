@@ -1,0 +1,190 @@
+"""What a Service asks for, and what it has.  Only these parts of the object stay in memory."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from ring.address import Family
+from weaveipam.controller.book import Place
+from weaveipam.controller.reconciling import Key, key_of
+from weaveipam.kube import announced
+from weaveipam.kube.client import Object
+
+CLASSES = ("weaveipam.io/weaveipam", "purelb.io/purelb", "purelb.io/purelbv2")
+"""The values of `spec.loadBalancerClass` that are served."""
+
+_METALLB = ("metallb.io/", "metallb.universe.tf/")
+ADDRESSES = ("weaveipam.io/addresses", "purelb.io/addresses", *(f"{at}loadBalancerIPs" for at in _METALLB))
+GROUP = ("purelb.io/service-group", *(f"{at}address-pool" for at in _METALLB))
+SHARING = tuple(f"{at}allow-shared-ip" for at in ("weaveipam.io/", "purelb.io/", *_METALLB))
+"""Annotations with the same meaning. The first one that a Service has counts."""
+POOLS = "weaveipam.io/pools"
+MULTI_POOL = "purelb.io/multi-pool"
+ALLOW_LOCAL = "purelb.io/allow-local"
+RE_EVALUATE = "purelb.io/re-evaluate"
+
+ALLOCATED_BY = "purelb.io/allocated-by"
+ALLOCATED_FROM = "purelb.io/allocated-from"
+POOL_TYPE = "purelb.io/pool-type"
+SKIP_DAD = "purelb.io/skip-ipv6-dad"
+ALLOCATED_FOR = "weaveipam.io/allocated-for"
+"""`Service.request` at the time when the addresses were chosen."""
+MANAGED = "weaveipam.io/managed"
+"""JSON: the groups whose managers may have addresses for the Service, each with those that are known."""
+FINALIZER = "weaveipam.io/release-addresses"
+
+_PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB)
+_ABOUT = ("namespace", "name", "uid", "resourceVersion")
+_MORE_ABOUT = ("creationTimestamp", "deletionTimestamp", "labels", "finalizers")
+_SPEC = (
+    *("type", "clusterIP", "ipFamilies", "ipFamilyPolicy", "loadBalancerClass", "loadBalancerIP"),
+    *("externalTrafficPolicy", "selector"),
+)
+_FAMILIES = {"IPv4": Family.V4, "IPv6": Family.V6}
+
+
+def reduced(item: Object) -> Object:
+    """A Service without everything that `Service` does not read. Of other types only the name is left."""
+    about, spec = item["metadata"], item.get("spec") or {}
+    notes = {key: text for key, text in (about.get("annotations") or {}).items() if key.startswith(_PREFIXES)}
+    traces = notes or (item.get("status") or {}).get("conditions") or FINALIZER in about.get("finalizers", ())
+    if spec.get("type") != "LoadBalancer" and not traces:
+        return {"metadata": _only(about, _ABOUT)}
+    ports = tuple(f"{port['port']}/{port.get('protocol', 'TCP')}" for port in spec.get("ports") or ())
+    return {
+        "metadata": {**_only(about, (*_ABOUT, *_MORE_ABOUT)), "annotations": notes, "generation": 0},
+        "spec": {**_only(spec, _SPEC), "ports": ports},
+        "status": item.get("status") or {},
+    }
+
+
+def _only(fields: Mapping[str, Any], keys: Iterable[str]) -> Object:
+    return {key: fields[key] for key in keys if fields.get(key)}
+
+
+class Service:
+    """One state of a Service."""
+
+    __slots__ = ("about", "addresses", "annotations", "item", "key", "spec")
+
+    def __init__(self, item: Object) -> None:
+        """`item` is a result of `reduced`."""
+        self.item = item
+        self.key: Key = key_of(item)
+        self.about: Object = item["metadata"]
+        self.spec: Object = item.get("spec") or {}
+        self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
+        self.addresses = places_in(entry.get("ip", "") for entry in self.ingress)
+        """Those in the status."""
+
+    @property
+    def name(self) -> str:
+        """`NAMESPACE/NAME`."""
+        return "/".join(self.key)
+
+    @property
+    def ingress(self) -> Sequence[Mapping[str, Any]]:
+        """`status.loadBalancer.ingress`."""
+        return ((self.item.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
+
+    @property
+    def is_balancer(self) -> bool:
+        """Whether it has the type LoadBalancer."""
+        return self.spec.get("type") == "LoadBalancer"
+
+    @property
+    def is_marked(self) -> bool:
+        """Whether a controller of weaveipam or PureLB has given it addresses."""
+        return any(key in self.annotations for key in (ALLOCATED_BY, announced.ANNOTATION, MANAGED))
+
+    @property
+    def has_finalizer(self) -> bool:
+        """Whether its deletion waits for this controller."""
+        return FINALIZER in self.about.get("finalizers", ())
+
+    @property
+    def families(self) -> tuple[Family, ...]:
+        """In their order. Old API servers name none."""
+        return tuple(_FAMILIES[name] for name in self.spec.get("ipFamilies", ()) if name in _FAMILIES)
+
+    @property
+    def any_family(self) -> tuple[Family, Family]:
+        """The order in which families are tried without `families`: that of the cluster IP, or IPv6 first."""
+        return (Family.V4, Family.V6) if "." in self.spec.get("clusterIP", "") else (Family.V6, Family.V4)
+
+    @property
+    def ports(self) -> Sequence[str]:
+        """Such as `80/TCP`."""
+        ports: Sequence[str] = self.spec.get("ports", ())
+        return ports
+
+    @property
+    def asked(self) -> list[str]:
+        """The addresses that it asks for, as the user wrote them."""
+        return _separated(self._first(ADDRESSES) or self.spec.get("loadBalancerIP", ""))
+
+    @property
+    def asks_in_spec(self) -> bool:
+        """Whether `asked` comes from the deprecated field."""
+        return "loadBalancerIP" in self.spec and not self._first(ADDRESSES)
+
+    @property
+    def names(self) -> list[str]:
+        """The group, or the pools, that it names."""
+        return [group] if (group := self._first(GROUP)) else _separated(self.annotations.get(POOLS, ""))
+
+    @property
+    def names_group(self) -> bool:
+        """Whether `names` has the name of a group."""
+        return bool(self._first(GROUP))
+
+    @property
+    def sharing_key(self) -> str:
+        """Empty: it shares no address."""
+        return self._first(SHARING)
+
+    def switch(self, annotation: str) -> bool | None:
+        """Whether an annotation is `true`. None: it is not there."""
+        text = self.annotations.get(annotation, "").strip().lower()
+        return text == "true" if text else None
+
+    @property
+    def request(self) -> str:
+        """A digest of the annotations that choose addresses."""
+        chosen = [self.asked, self.names, self.sharing_key, self.switch(MULTI_POOL)]
+        return hashlib.sha256(json.dumps(chosen).encode()).hexdigest()[:12]
+
+    @property
+    def asks_anew(self) -> bool:
+        """Whether its user has asked for something else since it got its addresses."""
+        before = self.annotations.get(ALLOCATED_FOR)
+        return bool(self.switch(RE_EVALUATE)) or (before is not None and before != self.request)
+
+    @property
+    def managed(self) -> dict[str, tuple[Place, ...]]:
+        """What `MANAGED` says."""
+        try:
+            groups = json.loads(self.annotations.get(MANAGED, "{}"))
+            return {group: places_in(texts) for group, texts in groups.items()}
+        except (ValueError, TypeError, AttributeError):
+            return {}  # somebody has changed it
+
+    def _first(self, keys: Iterable[str]) -> str:
+        return next((text for key in keys if (text := self.annotations.get(key, "").strip())), "")
+
+
+def places_in(texts: Iterable[str]) -> tuple[Place, ...]:
+    """The texts that are addresses, each once."""
+    found: dict[Place, None] = {}
+    for text in texts:
+        with suppress(ValueError):
+            found[Place.of(text)] = None
+    return tuple(found)
+
+
+def _separated(text: str) -> list[str]:
+    return [part.strip() for part in text.split(",") if part.strip()]

@@ -1,0 +1,232 @@
+"""Where the addresses of Services come from: ServiceGroups, and the pools of the cluster."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple, TypeAlias, cast
+
+from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
+from weaveipam.controller.book import Book, Place, Span
+from weaveipam.kube.announced import Announced
+from weaveipam.kube.client import Object
+from weaveipam.protocol.values import Pool
+
+Mode: TypeAlias = Literal["local", "remote", "auto"]
+KINDS = ("local", "remote", "external", "netbox")
+"""A group is exactly one of these."""
+SOCKET = "/var/run/purelb/ipam.sock"
+
+
+class Part:
+    """One range of a source."""
+
+    def __init__(
+        self,
+        family: Family,
+        ranges: tuple[Range, ...],
+        *,
+        text: str,
+        subnet: str,
+        length: int | None = None,
+        kept: tuple[Range, ...] = (),
+    ) -> None:
+        """
+        All addresses are free.
+
+        Args:
+            family: Of the addresses.
+            ranges: Sorted and disjoint.
+            text: For people.
+            subnet: As in `Announced`.
+            length: As in `Announced`.
+            kept: Addresses that a Service only gets if it asks for them.
+        """
+        self.family = family
+        self.ranges = ranges
+        self.text = text
+        self.subnet = subnet
+        self.length = length
+        self.book = Book([Span(family, ranges, family.bits)], kept=[Place(family, each) for each in kept])
+        self.used = 0
+        """How many addresses Services have."""
+
+    def __contains__(self, place: Place) -> bool:
+        return place.family is self.family and bool(meeting(self.ranges, place.addresses))
+
+
+class NetBox(NamedTuple):
+    """The reserved addresses of a tenant in NetBox."""
+
+    url: str
+    tenant: str
+    namespace: str
+    """Of the group, and of the Secret with the token."""
+
+
+class External(NamedTuple):
+    """A pool of a gRPC server."""
+
+    socket: str
+    pool: str
+    provider: str
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class Source:
+    """A group or a pool."""
+
+    kind: Literal["group", "pool"]
+    name: str
+    mode: Mode
+    parts: tuple[Part, ...] = ()
+    """In the order in which they are used up. It is empty if a manager decides."""
+    manager: NetBox | External | None = None
+    length: int | None = None
+    """As in `Announced`, for the addresses of a manager."""
+    skips_dad: bool = False
+    is_multi: bool = False
+    """Whether a Service gets one address of each part."""
+    is_balanced: bool = False
+    is_disabled: bool = False
+    namespaces: tuple[str, ...] = ()
+    enforces: bool = False
+    is_namespace_default: bool = False
+    selectors: tuple[str, str] = field(default=("", ""))
+    """For the labels of namespaces, and for those of Services."""
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name}"
+
+    def part_of(self, place: Place) -> Part | None:
+        """The first part that has an address."""
+        return next((part for part in self.parts if place in part), None)
+
+    def announced(self, place: Place) -> Announced:
+        """How nodes announce one of its addresses."""
+        part = self.part_of(place)
+        length = part.length if part else self.length
+        return Announced(
+            place.address,
+            self.mode,
+            part.subnet if part else "",
+            length if length is not None and length <= place.family.bits else None,
+            self.skips_dad and place.family is Family.V6,
+        )
+
+
+def of_pool(pool: Pool) -> Source:
+    """The source of a pool of the cluster."""
+    parts = []
+    for entry in pool.ranges:
+        family, text = entry.family, format_range(entry.family, entry.range)
+        named = [Range(it.address, it.address + 1) for it in pool.preallocations if it.family is family]
+        usable = subtract((entry.range,), entry.excluded)
+        if entry.gateway is not None:
+            usable = subtract(usable, (Range(entry.gateway, entry.gateway + 1),))
+        first = Place(family, entry.range).address
+        # The length of a CIDR only says how large the pool is.
+        is_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
+        subnet = str(ipaddress.ip_network(f"{first}/{entry.prefix_length}", strict=False)) if is_known else ""
+        parts.append(Part(family, usable, text=text, subnet=subnet, kept=(*entry.reserved, *named)))
+    return Source(
+        kind="pool",
+        name=pool.name,
+        mode=cast("Mode", pool.services or "auto"),
+        parts=tuple(parts),
+        is_disabled=pool.disabled,
+        selectors=(pool.namespace_selector, pool.pod_selector),
+    )
+
+
+def of_group(item: Object) -> Source:
+    """
+    The source of a ServiceGroup of either version.
+
+    Raises:
+        ValueError: says what is wrong with it.
+    """
+    spec, about = item.get("spec") or {}, item["metadata"]
+    kinds = [kind for kind in KINDS if spec.get(kind) is not None]
+    if len(kinds) != 1:
+        raise ValueError(f"spec has {' and '.join(kinds) or 'no addresses'}. Write one of {', '.join(KINDS)}")
+    kind, settings = kinds[0], spec[kinds[0]]
+    source = Source(
+        kind="group",
+        name=about["name"],
+        mode=settings.get("announce") or {"local": "local", "remote": "remote"}.get(kind, "auto"),
+        skips_dad=bool(settings.get("skipIPv6DAD")),
+        is_multi=bool(settings.get("multiPool")),
+        is_balanced=bool(settings.get("balancePools")),
+        namespaces=tuple(dict.fromkeys(spec.get("namespaces") or ())),
+        enforces=bool(spec.get("enforceNamespaces")),
+        is_namespace_default=bool(spec.get("namespaceDefault")),
+    )
+    if (source.enforces or source.is_namespace_default) and not source.namespaces:
+        raise ValueError("enforceNamespaces and namespaceDefault need spec.namespaces. List some there")
+    if kind == "netbox":
+        url, tenant = (settings.get(key, "").strip() for key in ("url", "tenant"))
+        if not url or not tenant:
+            raise ValueError("netbox needs url and tenant. Write both")
+        source.manager = NetBox(url, tenant, about["namespace"])
+        source.length = _length(settings.get("aggregation"), Family.V6.bits)
+    elif kind == "external":
+        source.manager = External(settings.get("socket") or SOCKET, source.name, settings.get("provider", ""))
+    else:
+        source.parts = tuple(_parts(kind, settings, source.mode))
+        if not source.parts:
+            raise ValueError(f"{kind} has no addresses. Add v4pools or v6pools")
+    return source
+
+
+def _parts(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[Part]:
+    """For each family the list, and then the single pool. The oldest form comes last."""
+    entries = [
+        (f"{kind}.v{family:d}pool", family, entry)
+        for family in Family
+        for entry in (*(settings.get(f"v{family:d}pools") or ()), settings.get(f"v{family:d}pool"))
+        if entry
+    ]
+    for where, family, entry in [*entries, *([(kind, None, settings)] if settings.get("pool") else ())]:
+        try:
+            yield _part(entry, family, mode)
+        except ValueError as error:
+            raise ValueError(f"{where}: {error}") from None
+
+
+def _part(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> Part:
+    text = (entry.get("pool") or "").strip()
+    family, addresses = _range(text)
+    if expected not in {None, family}:
+        raise ValueError(f"{text} has IPv{family:d} addresses. Move it to v{family:d}pools")
+    written = (entry.get("subnet") or "").strip()
+    try:
+        subnet = ipaddress.ip_network(written, strict=False)
+    except ValueError:
+        raise ValueError(f"subnet {written!r} is no CIDR. Write the network that {text} is in") from None
+    whole = Range(int(subnet.network_address), int(subnet.broadcast_address) + 1)
+    if subnet.version != family or meeting((whole,), addresses) != (addresses,):
+        raise ValueError(f"{text} is not inside the subnet {subnet}. Correct one of them")
+    length = _length(entry.get("aggregation"), family.bits)
+    if length is None and mode == "remote":
+        length = subnet.prefixlen
+    return Part(family, (addresses,), text=text, subnet=str(subnet), length=length)
+
+
+def _range(text: str) -> tuple[Family, Range]:
+    """As `parse_range`. A CIDR with host bits begins at the address that is written."""
+    if "/" not in text:
+        return parse_range(text.replace(" ", ""))
+    family, start = parse_address(text.partition("/")[0])
+    return family, Range(start, int(ipaddress.ip_network(text, strict=False).broadcast_address) + 1)
+
+
+def _length(aggregation: str | None, bits: int) -> int | None:
+    text = (aggregation or "").strip()
+    if text.lower() in {"", "default"}:
+        return None
+    digits = text.removeprefix("/")
+    if not (digits.isascii() and digits.isdecimal() and 0 < int(digits) <= bits):
+        raise ValueError(f"aggregation is {text!r}. Write default, or a prefix length up to /{bits}")
+    return int(digits)

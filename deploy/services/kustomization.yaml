@@ -6,3 +6,4 @@
 # all groups.  docs/services.md describes both.
 resources:
   - controller-rights.yaml
+  - node-rights.yaml

@@ -155,7 +155,7 @@ def of_group(item: Object) -> Source:
     source = Source(
         kind="group",
         name=about["name"],
-        mode=settings.get("announce") or {"local": "local", "remote": "remote"}.get(kind, "auto"),
+        mode=settings.get("announce") or cast("Mode", "auto" if kind == "netbox" else kind),
         skips_dad=bool(settings.get("skipIPv6DAD")),
         is_multi=bool(settings.get("multiPool")),
         is_balanced=bool(settings.get("balancePools")),

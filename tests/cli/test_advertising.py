@@ -48,3 +48,13 @@ def test_with_a_wildcard_it_is_the_address_towards_the_peers() -> None:
     place.look()
 
     assert (Endpoint("127.0.0.1", 7), False, False) == (place.endpoint, place.missing, place.alone)
+
+
+def test_it_is_never_the_address_of_a_service() -> None:
+    """A daemon that has lost its address does not take one of a Service instead."""
+    place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)], {})
+    place.is_of_service = lambda host: host == "127.0.0.1"
+    place.endpoint = NOWHERE
+    place.look()
+
+    assert NOWHERE == place.endpoint

@@ -68,7 +68,8 @@ class AdvertisedEndpoint:
 
     def look(self) -> None:
         """Updates `endpoint` and `alone` from the host's present addresses."""
-        if self._is_said or (self._is_routed and is_here(self.endpoint.host)):
+        host = self.endpoint.host
+        if self._is_said or (self._is_routed and is_here(host) and not self.is_of_service(host)):
             return
         found = self._find()
         if found is not None and self.is_of_service(found.host):

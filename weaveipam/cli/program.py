@@ -37,6 +37,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "leave": ("leave", "Leave the cluster for good, and end the daemon."),
     "lookup": ("allocations", "Find who has an address, or the addresses of a key or pod."),
     "members": ("show", "List the daemons of the cluster, as this daemon sees them."),
+    "netbox": ("netbox", "Take blocks from NetBox, and write allocations back."),
     "network": ("network", "Create, delete and list network instances."),
     "peer": ("peer", "Remove daemons that are gone for good."),
     "pool": ("pool", "Create, change and delete pools."),

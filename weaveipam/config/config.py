@@ -14,7 +14,16 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET, OptionValue, gather, one_of
+from weaveipam.config.netbox import netbox_problems
+from weaveipam.config.options import (
+    CNI_SOCKET_NAME,
+    DEFAULT_SOCKET,
+    NETBOX_TABLE,
+    ROUTES_TABLE,
+    OptionValue,
+    gather,
+    one_of,
+)
 from weaveipam.config.pools import name_problem, parse_pools
 from weaveipam.config.routes import routes_problems
 from weaveipam.errors import ConfigError
@@ -132,7 +141,8 @@ def load(
         ConfigError: one line for each problem.
     """
     problems: list[str] = []
-    options = gather(flags, environ, file, problems, routes_problems)
+    checks = {ROUTES_TABLE: routes_problems, NETBOX_TABLE: netbox_problems}
+    options = gather(flags, environ, file, problems, checks)
     if options["name"].value is None:
         options["name"] = OptionValue("--name (by default the host name)", host_name)
     if options["kubernetes"].value and options["bind"].value is None and ":" in environ.get(NODE_ADDRESS, ""):

@@ -79,8 +79,10 @@ _VARIABLES = (*(option.variable for option in OPTIONS), "WEAVEIPAM_CONFIG", "WEA
 """The last two are only for the command line."""
 ROUTES_TABLE = "routes"
 """The key of the table for `weaveipam routes` in the daemon's file."""
-_OF_OTHERS = ("WEAVEIPAM_CNI_", "WEAVEIPAM_ROUTES_")
-"""Prefixes of the variables for the CNI program and `weaveipam routes`."""
+NETBOX_TABLE = "netbox"
+"""The same for `weaveipam netbox`."""
+_OF_OTHERS = ("WEAVEIPAM_CNI_", "WEAVEIPAM_ROUTES_", "WEAVEIPAM_NETBOX_")
+"""Prefixes of the variables for the CNI program, `weaveipam routes` and `weaveipam netbox`."""
 
 _OF_KUBERNETES = re.compile(
     r"WEAVEIPAM_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT(_\d+_(TCP|UDP|SCTP)(_.*)?)?)"
@@ -112,7 +114,7 @@ def gather(
     environ: Mapping[str, str],
     file: Path | None,
     problems: list[str],
-    check_routes: Callable[[object, str], Iterable[str]] = lambda _table, _where: (),
+    checks: Mapping[str, Callable[[object, str], Iterable[str]]] | None = None,
 ) -> dict[str, OptionValue]:
     """
     The value of each option. Flags override variables, and variables override the file.
@@ -122,12 +124,14 @@ def gather(
         environ: The whole environment.
         file: In the format of `documents.read_table`. None: there is no file.
         problems: Gets a sentence for each unknown name and each value of a wrong type.
-        check_routes: Returns the problems of the table for `weaveipam routes`. Its second argument is the
+        checks: Return the problems of the tables for other commands, by their key. The second argument is the
             place of the table.
     """
     table = {} if file is None else read_file(file, problems)
-    if ROUTES_TABLE in table:
-        problems += check_routes(table.pop(ROUTES_TABLE), f"{file}: {ROUTES_TABLE}")
+    for key in (ROUTES_TABLE, NETBOX_TABLE):
+        other = table.pop(key, None)
+        if other is not None and checks:
+            problems += checks[key](other, f"{file}: {key}")
     problems += [f"{file}: {_unknown(key, _KEYS)}" for key in table if key not in _KEYS]
     problems += [f"environment: {_unknown(name, _VARIABLES)}" for name in sorted(environ) if _stray(name)]
     values: dict[str, OptionValue] = {}

@@ -1,0 +1,245 @@
+"""The settings of `weaveipam netbox`: the table `[netbox]` of the configuration file, variables and flags."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from pathlib import Path
+from typing import Any, TypeAlias
+
+from weaveipam.config.options import DEFAULT_SOCKET, NETBOX_TABLE, check_keys, normal, one_of, read_file
+from weaveipam.config.pools import name_problem
+from weaveipam.errors import ConfigError
+from weaveipam.protocol.values import DEFAULT_NETWORK
+
+Network: TypeAlias = IPv4Network | IPv6Network
+_SHARED = ("socket", "log_format", "log_level")
+"""Options of the daemon that also apply here."""
+_Setting: TypeAlias = tuple[str, str, object]
+"""Place for messages, key and value."""
+_BLOCK = {4: 24, 6: 64}
+"""The default length of a block, by family."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Source:
+    """A prefix in NetBox from which a pool takes blocks."""
+
+    pool: str
+    prefix: Network
+    block: int
+    """The prefix length of a block."""
+    low: int
+    """With fewer free addresses, the pool takes another block."""
+    subnet: str = "block"
+    """What the subnet of an address is: its `block`, the whole `prefix`, or `none`."""
+    gateway: str | None = None
+    """Of the whole prefix. None: its first usable address."""
+    network: str = DEFAULT_NETWORK
+    """For a pool that does not exist yet."""
+    manual: bool = False
+    """For a pool that does not exist yet."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NetBoxConfig:
+    """All settings of the process."""
+
+    url: str
+    token_file: Path | None = None
+    ca_file: Path | None = None
+    cluster: str | None = None
+    """Marks our records. None: the id of the cluster."""
+    tenant: str | None = None
+    """The slug of the tenant of new records."""
+    source: tuple[Source, ...] = ()
+    mirror: tuple[str, ...] = ()
+    """Names of pools, or `*`."""
+    vrfs: Mapping[str, str] = field(default_factory=dict)
+    interval: float = 5.0
+    verify_interval: float = 600.0
+    timeout: float = 30.0
+    http: tuple[str, int] | None = None
+    socket: str = DEFAULT_SOCKET
+    log_format: str | None = None
+    log_level: str = "info"
+
+    def vrf_of(self, network: str) -> str:
+        """The name of the VRF of a network instance. Empty: the global table."""
+        return self.vrfs.get(network, "" if network == DEFAULT_NETWORK else network)
+
+
+def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None) -> NetBoxConfig:
+    """
+    Reads the settings. Flags override variables, and variables override the file.
+
+    Args:
+        flags: By the names of `NetBoxConfig`. None and empty tuples mean that the flag is absent.
+        environ: The whole environment. `$WEAVEIPAM_NETBOX_URL` is `url`. Empty variables count as absent.
+        file: The daemon's configuration file; None: there is none.
+
+    Raises:
+        ConfigError: one line for each problem.
+    """
+    problems: list[str] = []
+    table = {} if file is None else read_file(file, problems)
+    settings = _in_table(table.get(NETBOX_TABLE, {}), f"{file}: {NETBOX_TABLE}", problems)
+    settings += [(f"{file}: {key}", key, table.get(key)) for key in _SHARED]
+    for key in _PARSERS:
+        variable = f"WEAVEIPAM_{'' if key in _SHARED else 'NETBOX_'}{key.upper()}"
+        settings.append((f"${variable}", key, environ.get(variable) or None))
+        settings.append((f"--{key.replace('_', '-')}", key, flags.get(key)))
+    values = _parsed(settings, problems)
+    if not problems and not values.get("url"):
+        problems.append("the URL of NetBox is missing: set --url, $WEAVEIPAM_NETBOX_URL, or url in [netbox]")
+    if not problems and not values.get("source") and not values.get("mirror"):
+        problems.append("there is nothing to do: name pools with --mirror, or a prefix with --source")
+    if problems:
+        raise ConfigError("\n".join(problems))
+    return NetBoxConfig(**values)
+
+
+def netbox_problems(table: object, where: str) -> list[str]:
+    """A sentence for each problem of a table `[netbox]`. `where` is its place in the file."""
+    problems: list[str] = []
+    _parsed(_in_table(table, where, problems), problems)
+    return problems
+
+
+def _in_table(table: object, where: str, problems: list[str]) -> list[_Setting]:
+    if not isinstance(table, dict):
+        problems.append(f"{where}: expected a table, not {table!r}")
+        return []
+    known = tuple(key for key in _PARSERS if key not in _SHARED)
+    problems += [f"{where}: {problem}" for problem in check_keys(table, known)]
+    return [(f"{where}.{key}", key, value) for key, value in table.items() if key in known]
+
+
+def _parsed(
+    settings: Iterable[_Setting],
+    problems: list[str],
+    parsers: Mapping[str, Callable[[object], Any]] | None = None,
+) -> dict[str, Any]:
+    """The value of each key. Later settings override earlier ones."""
+    values: dict[str, Any] = {}
+    for where, key, value in settings:
+        if value is not None and value != ():
+            try:
+                values[key] = (parsers or _PARSERS)[key](value)
+            except ValueError as error:
+                problems.append(f"{where}: {error}")
+    return values
+
+
+def _text(value: object) -> str:
+    return str(normal("text", value)).strip()
+
+
+def _name(value: object) -> str:
+    if problem := name_problem(value):
+        raise ValueError(problem)
+    return str(value)
+
+
+def _seconds(value: object) -> float:
+    seconds = float(normal("number", value))
+    if not 0 < seconds < float("inf"):
+        raise ValueError(f"expected seconds above 0, not {value!r}")
+    return seconds
+
+
+def _count(value: object) -> int:
+    text = str(value).removeprefix("/")
+    if not re.fullmatch(r"[0-9]{1,39}", text) or not int(text):
+        raise ValueError(f"expected a whole number above 0, not {value!r}")
+    return int(text)
+
+
+def _endpoint(value: object) -> tuple[str, int]:
+    found = re.fullmatch(r"\[?(.*?)\]?:([0-9]{1,5})", _text(value))
+    if found is None or int(found[2]) >= 1 << 16:
+        raise ValueError(f"expected HOST:PORT, such as 127.0.0.1:6789, not {value!r}")
+    return found[1], int(found[2])
+
+
+def _pairs(texts: Iterable[str], example: str) -> dict[str, str]:
+    pairs = {}
+    for text in texts:
+        key, equals, value = text.partition("=")
+        if not equals:
+            raise ValueError(f"expected {example}, not {text!r}")
+        pairs[key.strip()] = value.strip()
+    return pairs
+
+
+def _vrfs(value: object) -> dict[str, str]:
+    if not isinstance(value, dict):
+        texts = value.split(",") if isinstance(value, str) else normal("texts", value)
+        value = _pairs(texts, "NETWORK=VRF")
+    return {_name(network): _text(vrf) for network, vrf in value.items()}
+
+
+def _sources(value: object) -> tuple[Source, ...]:
+    entries = re.sub(r",\s+", ",", value).split() if isinstance(value, str) else value
+    sources = tuple(map(_source, entries if isinstance(entries, list | tuple) else [entries]))
+    for index, source in enumerate(sources):
+        if any((other.pool, other.prefix) == (source.pool, source.prefix) for other in sources[:index]):
+            raise ValueError(f"pool {source.pool} has the prefix {source.prefix} twice")
+    return sources
+
+
+def _source(entry: object) -> Source:
+    example = "pool=NAME,prefix=CIDR"
+    table = entry if isinstance(entry, dict) else _pairs(_text(entry).split(","), example)
+    problems = check_keys(table, tuple(_OF_SOURCE))
+    problems += [f"{key} is missing, as in {example}" for key in ("pool", "prefix") if key not in table]
+    settings = [(key, key, value) for key, value in table.items() if key in _OF_SOURCE]
+    values = _parsed(settings, problems, _OF_SOURCE)
+    if problems:
+        raise ValueError("; ".join(problems))
+    prefix: Network = values["prefix"]
+    block = values.setdefault("block", _BLOCK[prefix.version])
+    longest = prefix.max_prefixlen - (2 if values.get("subnet", "block") == "block" else 0)
+    if not prefix.prefixlen < block <= longest:
+        raise ValueError(
+            f"block: /{block} does not fit {prefix}. Set a length above {prefix.prefixlen}, up to {longest}"
+        )
+    if "gateway" in values and values.get("subnet") != "prefix":
+        raise ValueError("gateway: only a source with subnet=prefix has one gateway for all blocks")
+    if values.get("gateway", "none") != "none" and ip_address(values["gateway"]) not in prefix:
+        raise ValueError(f"gateway: {values['gateway']} is not in {prefix}")
+    values.setdefault("low", max(1, (1 << (prefix.max_prefixlen - block)) // 4))
+    return Source(**values)
+
+
+_OF_SOURCE: Mapping[str, Callable[[object], Any]] = {
+    "pool": _name,
+    "prefix": lambda value: ip_network(_text(value)),
+    "block": _count,
+    "low": _count,
+    "subnet": one_of("block", "prefix", "none"),
+    "gateway": lambda value: "none" if value == "none" else str(ip_address(_text(value))),
+    "network": _name,
+    "manual": partial(normal, "switch"),
+}
+_PARSERS: Mapping[str, Callable[[object], Any]] = {
+    "url": _text,
+    "token_file": lambda value: Path(_text(value)),
+    "ca_file": lambda value: Path(_text(value)),
+    "cluster": _name,
+    "tenant": _text,
+    "source": _sources,
+    "mirror": lambda value: tuple(normal("texts", ",".join(normal("texts", value)))),
+    "vrfs": _vrfs,
+    "interval": _seconds,
+    "verify_interval": _seconds,
+    "timeout": _seconds,
+    "http": _endpoint,
+    "socket": partial(normal, "text"),
+    "log_format": one_of("json", "console"),
+    "log_level": one_of("debug", "info", "warning", "error"),
+}
+"""By the names of `NetBoxConfig`."""

@@ -1,0 +1,206 @@
+"""
+Gives a pool blocks from a prefix in NetBox.
+
+NetBox creates a block together with our mark. A marked block that is in no pool is added before another one
+is taken, so a crash between the two steps neither loses a block nor takes two.
+"""
+
+from __future__ import annotations
+
+import time
+from http import HTTPStatus
+from ipaddress import ip_interface, ip_network
+from typing import NamedTuple
+
+from ring.address import Family, Range, format_range, subtract, union
+from weaveipam.config.netbox import NetBoxConfig, Source
+from weaveipam.managers.manager import FullError, ManagerError
+from weaveipam.netbox import blocks
+from weaveipam.netbox.client import ADDRESSES, PREFIXES, RANGES, TENANTS, NetBox, Record, RejectedError
+from weaveipam.netbox.cluster import Cluster, Difference
+from weaveipam.netbox.marks import Mark, vrf_of
+
+
+class Pools(NamedTuple):
+    """The pools of the cluster at one time."""
+
+    by_name: dict[str, Record]
+    counts: list[Record]
+    silent: list[str]
+    """Members that did not answer."""
+
+
+async def read_pools(cluster: Cluster) -> Pools:
+    """Reads the settings first, so that the counts are never older."""
+    return Pools(await cluster.pools(), *await cluster.counts())
+
+
+class Supply:
+    """One source. Methods raise the errors of `NetBox` and `Cluster`."""
+
+    def __init__(
+        self, source: Source, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, name: str
+    ) -> None:
+        """`name` is that of the cluster in marks."""
+        self.source = source
+        self._config = config
+        self._netbox = netbox
+        self._cluster = cluster
+        self._family = Family(source.prefix.version)
+        self._mark = Mark.of(name, "block")
+        self._mirrored = Mark.of(name)
+        self._description = self._mark.describe(f"pool {source.pool}")
+        self._settled: list[str] | None = None
+        """The ranges with which the pool had all of its blocks."""
+        self._settled_until = 0.0
+
+    async def step(self, pools: Pools) -> list[str] | None:
+        """
+        Adds blocks that the pool lacks, or takes one if it is low.
+
+        Returns:
+            The new ranges. None if there was nothing to do; otherwise call it again with new `pools`.
+
+        Raises:
+            FullError: the prefix has no free block.
+        """
+        pool = pools.by_name.get(self.source.pool)
+        is_low = self._is_low(pools)
+        if pool and not is_low and pool["ranges"] == self._settled and time.monotonic() < self._settled_until:
+            return None
+        self._settled = None
+        if pool and (why := blocks.obstacle(self.source, pool)):
+            raise ManagerError(why)
+        entries = await self._lacking(await self._held(pools), pools)
+        if not entries and not is_low:
+            self._settled = pool["ranges"] if pool else None
+            self._settled_until = time.monotonic() + self._config.verify_interval
+            return None
+        if pools.silent:
+            raise ManagerError(
+                f"pool {self.source.pool} cannot grow while {', '.join(pools.silent)} does not answer. "
+                "Start that daemon, or use weaveipam peer remove"
+            )
+        entries = entries or await self._lacking([await self._take(pools)], pools)
+        if entries:
+            await self._add(entries)
+        return [entry["range"] for entry in entries]
+
+    async def differences(self, pools: Pools) -> list[Difference]:
+        """Compares the pool with its blocks in NetBox, and changes nothing."""
+        name, vrf = self.source.pool, self._vrf(pools)
+        await self._parent(vrf)
+        held = await self._held(pools)
+        found = [
+            Difference("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
+            for entry in await self._lacking(held, pools)
+        ]
+        pool = pools.by_name.get(name)
+        if not found and self._is_low(pools):
+            why = f"pool {name} needs a block of /{self.source.block}"
+            why = (pool and blocks.obstacle(self.source, pool)) or why
+            found.append(Difference("low", str(self.source.prefix), vrf, why))
+        whole = blocks.range_of(self.source.prefix)
+        for piece in subtract(blocks.ranges_in(pool["ranges"] if pool else (), self._family), union(held)):
+            if both := piece.meet(whole):
+                why = f"pool {name} has it, but NetBox has no such block of this pool"
+                found.append(Difference("unknown-block", format_range(self._family, both), vrf, why))
+        return found
+
+    def _is_low(self, pools: Pools) -> bool:
+        pool = pools.by_name.get(self.source.pool)
+        return pool is None or blocks.is_low(self.source, pool, pools.counts)
+
+    def _network(self, pools: Pools) -> str:
+        pool = pools.by_name.get(self.source.pool)
+        return str(pool["network"]) if pool else self.source.network
+
+    def _vrf(self, pools: Pools) -> str:
+        return self._config.vrf_of(self._network(pools))
+
+    async def _held(self, pools: Pools) -> list[Range]:
+        """The blocks of this pool in NetBox."""
+        vrf, whole = self._vrf(pools), blocks.range_of(self.source.prefix)
+        records = await self._netbox.records(
+            PREFIXES,
+            {"within": str(self.source.prefix), **self._mark.filters},
+            # Users may add words to the description.
+            lambda record: (
+                f"{record['description']} ".startswith(f"{self._description} ") and vrf_of(record) == vrf
+            ),
+        )
+        held = (blocks.ranges_in([record["prefix"]], self._family) for record in records)
+        return [block for found in held for block in found if whole.covers(block)]
+
+    async def _lacking(self, held: list[Range], pools: Pools) -> list[Record]:
+        """Entries of `ranges` for the parts of these blocks that are in no pool."""
+        network = self._network(pools)
+        texts = (
+            text for pool in pools.by_name.values() if pool["network"] == network for text in pool["ranges"]
+        )
+        present = blocks.ranges_in(texts, self._family)
+        pool = pools.by_name.get(self.source.pool)
+        entries = []
+        for block in held:
+            if pieces := subtract((block,), present):
+                foreign = await self._foreign(block, self._vrf(pools))
+                for piece in pieces:
+                    entries += blocks.entries_for(self.source, piece, foreign, pool)
+        return entries
+
+    async def _foreign(self, block: Range, vrf: str) -> tuple[Range, ...]:
+        """Addresses and ranges of others. NetBox calls a block free although it has them."""
+
+        def is_foreign(record: Record) -> bool:
+            return vrf_of(record) == vrf and not self._mirrored.is_on(record)
+
+        inside = {"parent": format_range(self._family, block)}
+        texts = [_host(each["address"]) for each in await self._netbox.records(ADDRESSES, inside, is_foreign)]
+        # A range may begin outside of the block, and even outside of the prefix.
+        ranges = await self._netbox.records(RANGES, {"family": int(self._family)}, is_foreign)
+        texts += [f"{_host(each['start_address'])}-{_host(each['end_address'])}" for each in ranges]
+        return blocks.ranges_in(texts, self._family)
+
+    async def _parent(self, vrf: str) -> Record:
+        prefix = self.source.prefix
+        found = await self._netbox.records(
+            PREFIXES,
+            {"prefix": str(prefix)},
+            lambda record: ip_network(record["prefix"]) == prefix and vrf_of(record) == vrf,
+        )
+        if not found:
+            table = f"VRF {vrf!r}" if vrf else "the global table"
+            raise ManagerError(f"NetBox has no prefix {prefix} in {table}. Create it, or correct vrfs")
+        return found[0]
+
+    async def _take(self, pools: Pools) -> Range:
+        parent = await self._parent(self._vrf(pools))
+        body = {"prefix_length": self.source.block, "status": "active", "description": self._description}
+        if self._config.tenant:
+            body["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
+        try:
+            answer = await self._netbox.ask(
+                "POST", f"{PREFIXES}{parent['id']}/available-prefixes/", body=body
+            )
+        except RejectedError as error:
+            if error.status != HTTPStatus.CONFLICT:
+                raise
+            raise FullError(
+                f"prefix {self.source.prefix} has no free /{self.source.block} for pool {self.source.pool}. "
+                "Add another source, or set smaller blocks"
+            ) from None
+        return blocks.range_of(ip_network(answer.body["prefix"]))
+
+    async def _add(self, entries: list[Record]) -> None:
+        # Read again, because NetBox may have been slow, and a user may have changed the ranges meanwhile.
+        source = self.source
+        pool = (await self._cluster.pools()).get(source.pool)
+        if pool is None:
+            table = {"name": source.pool, "network": source.network, "manual": source.manual}
+            await self._cluster.create({**table, "ranges": entries})
+        else:
+            await self._cluster.set_ranges(source.pool, [*pool["definition"]["ranges"], *entries])
+
+
+def _host(text: str) -> str:
+    return str(ip_interface(text).ip)

@@ -7,10 +7,13 @@ import io
 import re
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
+from click.testing import CliRunner
 
 from simulations.hosts.cluster import plan_cluster
 from simulations.hosts.processes import Daemon
@@ -19,6 +22,7 @@ from simulations.netbox.database import ADDRESSES, PREFIXES, RANGES, TENANTS, VR
 from simulations.netbox.server import TOKEN, Fault, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.api.client import Client
+from weaveipam.cli.program import program
 from weaveipam.config.netbox import load_netbox
 from weaveipam.netbox.client import NetBox
 from weaveipam.netbox.cluster import Cluster
@@ -31,11 +35,11 @@ pytestmark = pytest.mark.slow
 Build = Callable[..., Synchroniser]
 
 
-@pytest.fixture(scope="module")
-def daemons(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Daemon]]:
-    """Daemons a and b. Each test uses pools of its own."""
+@contextmanager
+def pair(directory: Path) -> Iterator[list[Daemon]]:
+    """Runs the daemons a and b."""
     with Relay(["a", "b"]) as relay:
-        plans = plan_cluster(["a", "b"], relay, tmp_path_factory.mktemp("nb"), ("pods=10.32.0.0/24",))
+        plans = plan_cluster(["a", "b"], relay, directory, ("pods=10.32.0.0/24",))
         with Daemon(plans[0]) as a, Daemon(plans[1]) as b:
             a.start()
             b.start()
@@ -44,14 +48,23 @@ def daemons(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Daemon]]:
             yield [a, b]
 
 
+@pytest.fixture(scope="module")
+def daemons(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Daemon]]:
+    """A cluster in which each test uses pools of its own."""
+    with pair(tmp_path_factory.mktemp("nb")) as running:
+        yield running
+
+
 @pytest.fixture
 def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> Build:
     """Makes a synchroniser beside daemon a, as after a start."""
 
     def make(**flags: object) -> Synchroniser:
-        config = load_netbox({"url": server.url, "cluster": "c", **flags}, {}, None)
+        config = load_netbox(
+            {"url": server.url, "cluster": "c", "socket": str(daemons[0].socket), **flags}, {}, None
+        )
         log = Log("json", Level.DEBUG, io.StringIO())
-        return Synchroniser(config, netbox, Cluster(Client(str(daemons[0].socket))), log)
+        return Synchroniser(config, netbox, Cluster(Client(config.socket)), log)
 
     return make
 
@@ -107,13 +120,14 @@ async def test_a_pool_grows_ahead_of_need(daemons: list[Daemon], server: NetBoxS
     assert (await sync.once(), server.requests) == ([], [])
     for number in range(13):
         given = allocate(daemons[number % 2], "grow", f"grow-{number}")
-        problems = await sync.once()
+        await sync.once()
+    await until(lambda: "no free" in "".join(sync.problems["source"]), sync)
 
     assert pool_of(daemons[0], "grow")["ranges"] == ["10.1.0.0/29", "10.1.0.8/29", "10.2.0.8/29"]
     assert pool_of(daemons[0], "grow")["gateways"] == ["10.1.0.1", "10.1.0.9", "10.2.0.9"]
     assert given["prefix_length"] == 29
     assert described(server, PREFIXES)["10.2.0.8/29"] == "[weaveipam-block:c] pool grow"
-    assert "10.2.0.0/28 has no free /29" in problems[0]
+    assert "10.2.0.0/28 has no free /29" in sync.problems["source"][0]
 
 
 async def test_a_crash_neither_leaks_nor_doubles(server: NetBoxServer, build: Build) -> None:
@@ -289,3 +303,38 @@ async def test_a_silent_member_deletes_nothing(
     assert "cannot grow while b does not answer" in problems[0]
     assert problems[1] == "no record is deleted, because b did not answer"
     assert (len(described(server)), len(described(server, PREFIXES))) == (3, 1)
+
+
+@pytest.mark.parametrize("how", ["leave", "peer remove b"])
+async def test_records_go_with_their_member(
+    server: NetBoxServer, build: Build, tmp_path_factory: pytest.TempPathFactory, how: str
+) -> None:
+    """A member that has left, or was removed, no longer holds deletions back."""
+    with pair(tmp_path_factory.mktemp("nb")) as (a, b):
+        allocate(b, "pods", "at-b")
+        sync = build(mirror="*", socket=str(a.socket))
+        await until(lambda: described(server), sync)
+        if how == "leave":
+            b.ask("DELETE", "/v1/allocations/at-b")
+        else:
+            b.kill()
+            await until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
+        socket = (b if how == "leave" else a).socket
+        result = CliRunner().invoke(program, [*how.split(), "--socket", str(socket)])
+        assert result.exit_code == 0, result.output
+
+        await until(lambda: not described(server), sync)
+
+
+@pytest.mark.parametrize(("number", "gateway"), [(13, "10.13.0.6"), (14, "none")])
+async def test_old_ranges_keep_their_gateway(
+    daemons: list[Daemon], server: NetBoxServer, build: Build, number: int, gateway: str
+) -> None:
+    """A gateway of the whole pool does not apply to a block that is a subnet of its own."""
+    name = f"gateway-{number}"
+    server.database.add(PREFIXES, prefix=f"10.{number}.128.0/17")
+    create(daemons[0], name, f"10.{number}.0.0/29", gateway=gateway)
+
+    assert await build(source=f"pool={name},prefix=10.{number}.128.0/17").once() == []
+
+    assert set(pool_of(daemons[0], name)["gateways"]) == {gateway, f"10.{number}.128.1"} - {"none"}

@@ -86,7 +86,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
             spec = {"addresses": [NETWORKS.format(pool)], "prefix": 16}
             about = {"apiVersion": POOLS.api_version, "kind": POOLS.name, "metadata": {"name": f"p{pool}"}}
             await client.create(POOLS, {**about, "spec": spec}, SPACE)
-            await _each(range(count), partial(_hold, client, pool))
+            await for_each(range(count), partial(_hold, client, pool))
         diary = Diary(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
         announcer = Announcer(client, SPACE, "bench", diary)
         running = asyncio.ensure_future(MachineClaims(client, HttpClient(socket), announcer, diary).run())
@@ -100,7 +100,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
         return [median(times) for times in taken]
 
 
-async def _each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:
+async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:
     """Calls a function for each number, some at the same time."""
     left = iter(numbers)
 
@@ -130,7 +130,7 @@ async def _round(client: Client, pool: int, count: int) -> float:
     """Seconds until new claims have addresses. Deletes them afterwards."""
     about = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.name, "spec": {"poolRef": _reference(pool)}}
     began = time.perf_counter()
-    await _each(
+    await for_each(
         range(count),
         lambda number: client.create(CLAIMS, {**about, "metadata": {"name": f"m{number}"}}, SPACE),
     )
@@ -142,7 +142,7 @@ async def _round(client: Client, pool: int, count: int) -> float:
         if len(served) == count:
             break
     took = time.perf_counter() - began
-    await _each(range(count), lambda number: client.delete(CLAIMS, f"m{number}", SPACE))
+    await for_each(range(count), lambda number: client.delete(CLAIMS, f"m{number}", SPACE))
     while (await client.listing(CLAIMS, SPACE)).items:  # noqa: ASYNC110 - the API server sets no events
         await asyncio.sleep(0.1)
     return took

@@ -12,6 +12,7 @@ from typing import TypeAlias
 
 from simulations.bench import (
     allocating,
+    balancing,
     claiming,
     cni,
     dividing,
@@ -55,6 +56,7 @@ PARTS: Mapping[str, Part] = {
     "moving": Part("Addresses that move", moving.measure),
     "dividing": Part("Blocks of addresses", dividing.measure),
     "claiming": Part("Claims of machines", claiming.measure),
+    "balancing": Part("A Service gets its address", balancing.measure),
     "failover": Part("A Service loses its node", failover.measure),
     "exhausting": Part("A full pool", exhausting.measure),
     "gossiping": Part("Busy gossip", gossiping.measure),

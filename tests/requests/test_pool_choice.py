@@ -162,3 +162,14 @@ def test_a_refusal_does_not_list_all_pools() -> None:
     assert "request: z serves only nodes with zone=edge" in refusal.detail
     assert "m1 serves only requests that name it and 7 other pools do not either." in refusal.detail
     assert "m2" not in refusal.detail
+
+
+def test_a_pool_for_services_serves_no_pod() -> None:
+    """A pod gets none of its addresses, even if it names the pool, its labels or an address."""
+    labels = (("tier", "gold"), ("weaveipam.io/services", "local"))
+    pools = Pools((pool("lan", 0, manual=True, labels=labels),), 0)
+    pod = Allocate("k", subject=Subject("shop", "web"))
+    wants = (Want(), Want(pools=("lan",)), Want(selector="tier=gold"), Want(Family.V4, within=(Range(1, 2),)))
+
+    assert all(isinstance(candidates(pod, want, pools, {}), Refusal) for want in wants)
+    assert candidates(Allocate("k"), wants[-1], pools, {}) == ("lan",)

@@ -16,7 +16,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 CLEARABLE = (
     *("gateway", "prefix_length", "set_aside", "exclude", "reserve", "dns", "routes", "vlan", "labels"),
     *("order", "node_selector", "namespace_selector", "pod_selector", "cooldown", "limit", "node_limit"),
-    *("preallocate", "kind", "per_node", "block_size"),
+    *("preallocate", "kind", "per_node", "block_size", "services", "service_selector"),
 )
 """Keys that are optional in a pool."""
 
@@ -56,6 +56,10 @@ _OPTIONS = (
     click.option("--node-selector", metavar="S", help="Serve only these nodes, such as zone in (a,b)."),
     click.option("--namespace-selector", metavar="S", help="Serve only pods in these namespaces."),
     click.option("--pod-selector", metavar="S", help="Serve only these pods."),
+    click.option(
+        "--services", metavar="local|remote|auto", help="Serve Services of type LoadBalancer, and no pods."
+    ),
+    click.option("--service-selector", metavar="S", help="Serve only these Services."),
     click.option(
         "--cooldown", type=int, metavar="S", help="Seconds before a released address is allocated again."
     ),

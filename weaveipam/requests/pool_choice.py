@@ -60,11 +60,15 @@ def candidates(
         if name not in names:
             detail = f"network {request.network} has no pool {name}.{did_you_mean(name, names)}"
             return Refusal(Reason.NO_SUCH_POOL, f"{detail} {TO_LIST}")
+    is_new_pod = bool(request.subject.name) and node_labels is not None
+    for name in names if is_new_pod else ():
+        if pools[name].services and (name in want.pools or _names_addresses_of(pools[name], want)):
+            return Refusal(Reason.INVALID, f"pool {name} serves Services, and no pods. {TO_LIST}")
     if want.pools and not want.fallback:
         return want.pools
     chosen: tuple[str, ...] | Refusal
     if want.selector and not want.pools:
-        chosen = _labelled(request.network, want.selector, pools)
+        chosen = _labelled(request.network, want.selector, pools, for_pod=is_new_pod)
     elif node_labels is None or _names_addresses(want):
         chosen = names
     else:
@@ -105,12 +109,13 @@ def _names_addresses_of(pool: Pool, want: Want) -> bool:
     return bool(shared) and all(both == (addresses,) for addresses, both in shared.items())
 
 
-def _labelled(network: str, text: str, pools: Pools) -> tuple[str, ...] | Refusal:
+def _labelled(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[str, ...] | Refusal:
     try:
         selector = _parsed(text)
     except ValueError as error:
         return Refusal(Reason.INVALID, f"selector: {error}")
-    found = tuple(name for name in pools.names(network) if selector.matches(dict(pools[name].labels)))
+    names = (name for name in pools.names(network) if not (for_pod and pools[name].services))
+    found = tuple(name for name in names if selector.matches(dict(pools[name].labels)))
     if found:
         return found
     detail = f"no pool of network {network} has labels {selector}. {TO_LIST} -o json"

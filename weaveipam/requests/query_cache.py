@@ -44,7 +44,8 @@ def cache_key(request: Allocate, pools: Pools, node_labels: Mapping[str, str] | 
     has_names = cached(pools, ("preallocations", network), lambda: _has_preallocations(pools, network))
     labels = cached(pools, ("labels", network), lambda: _labels(pools, network))
     node = None if node_labels is None else frozenset(node_labels.items())
-    return _relevant(request), request.name if has_names else "", _label_values(request.subject, labels), node
+    subject = bool(request.subject.name), _label_values(request.subject, labels)
+    return _relevant(request), request.name if has_names else "", subject, node
 
 
 def _has_preallocations(pools: Pools, network: str) -> bool:

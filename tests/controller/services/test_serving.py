@@ -15,7 +15,7 @@ from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.outputs import CONDITION
 from weaveipam.controller.services.service import RE_EVALUATE
 from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by
-from weaveipam.kube.client import NAMESPACES, NODES, Object
+from weaveipam.kube.client import NAMESPACES, NODES
 from weaveipam.kube.objects import condition_of
 
 pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
@@ -26,12 +26,6 @@ GROUP, SHARING = "purelb.io/service-group", "purelb.io/allow-shared-ip"
 async def annotate(cluster: ServiceCluster, name: str, notes: dict[str, str | None]) -> None:
     """Changes annotations of a Service."""
     await cluster.change(SERVICES, name, metadata={"annotations": notes})
-
-
-async def set_status(cluster: ServiceCluster, name: str, address: str) -> Object:
-    """Gives a Service an address, as another controller does."""
-    status = {"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}
-    return await cluster.client.patch(SERVICES, name, status, cluster.namespace, part="status")
 
 
 async def test_the_life_of_services(any_kubeconfig: Path, daemon: Daemon) -> None:
@@ -109,9 +103,9 @@ async def test_switching_and_restarts(any_kubeconfig: Path, daemon: Daemon) -> N
         )
         await cluster.service("metallb")
         await cluster.service("cloud")
-        await set_status(cluster, "purelb", "10.32.0.9")
-        await set_status(cluster, "metallb", "10.32.0.11")
-        cloud = await set_status(cluster, "cloud", "203.0.113.1")
+        await cluster.give("purelb", "10.32.0.9")
+        await cluster.give("metallb", "10.32.0.11")
+        cloud = await cluster.give("cloud", "203.0.113.1")
         cluster.start()
 
         item = await cluster.served("purelb", "10.32.0.9")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -23,7 +23,16 @@ from weaveipam.controller.services.outputs import CONDITION
 from weaveipam.controller.services.serving import serve_services
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.announced import SERVICES
-from weaveipam.kube.client import CONFIG_MAPS, EVENTS, NAMESPACES, Client, ExistsError, NotFoundError, Object
+from weaveipam.kube.client import (
+    CONFIG_MAPS,
+    EVENTS,
+    NAMESPACES,
+    Client,
+    ExistsError,
+    Kind,
+    NotFoundError,
+    Object,
+)
 from weaveipam.kube.objects import condition_of
 from weaveipam.protocol.effects import Level
 
@@ -51,7 +60,16 @@ class ServiceCluster(ClaimCluster):
 
     def start(self) -> None:
         """Starts a controller."""
-        self._running = asyncio.ensure_future(serve_services(self.access()))
+        self.watch(serve_services(self.access()))
+
+    def watch(self, controller: Awaitable[Any]) -> None:
+        """Notes the controller that runs now."""
+        self._running = asyncio.ensure_future(controller)
+
+    async def give(self, name: str, address: str) -> Object:
+        """Gives a Service an address, as another controller does."""
+        status = {"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}
+        return await self.client.patch(SERVICES, name, status, self.namespace, part="status")
 
     async def service(
         self, name: str, notes: Mapping[str, str] | None = None, *, port: int = 80, **spec: Any
@@ -140,11 +158,11 @@ async def serving_services(
     assert not [report for report in cluster.reports if report.level is Level.ERROR]
 
 
-async def offered(client: Client) -> None:
-    """Waits until the API server has the groups of version 2."""
+async def offered(client: Client, kind: Kind = GROUPS) -> None:
+    """Waits until the API server has a kind."""
     async with asyncio.timeout(PATIENCE_S):
         while True:
             with suppress(NotFoundError):
-                await client.listing(GROUPS)
+                await client.listing(kind)
                 return
             await asyncio.sleep(0.05)

@@ -158,15 +158,14 @@ class Engine:
                 if plan.ask:
                     service = await self._ask(service, plan, new)
             except WaitError as error:
-                kept = homes(service, self._world.catalog)
-                plan.addresses, plan.wait = kept, error.finding
-                plan.topics += error.topics
                 service = self._marked(service)
+                plan.addresses, plan.wait = homes(service, self._world.catalog), error.finding
+                plan.topics += error.topics
             return service, plan
         raise RepeatError
 
     def _marked(self, service: Service) -> Service:
-        """The latest state of a Service if only this controller has changed it, otherwise the given one."""
+        """The latest state of a Service, which `_ask` may have marked, if it still asks for the same."""
         now = self.find(service.key)
         return now if now and (now.spec, now.request) == (service.spec, service.request) else service
 

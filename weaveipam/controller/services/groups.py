@@ -104,8 +104,8 @@ class Groups:
         if source.manager is None:
             return fields | _counts(source), ready
         link = self._links[source.name]
-        if link.trouble:
-            ready = Condition("Ready", False, "ManagerFailed", link.trouble)
+        if why := link.trouble or link.complaint:
+            ready = Condition("Ready", False, "ManagerFailed", why)
         return fields | _managed_counts(link), ready
 
 

@@ -28,8 +28,8 @@ from weaveipam.managers.manager import AbsentError, FullError, Manager, ManagerE
 
 RETRY_S = 2.0
 """Seconds until a manager that has failed is asked again."""
-COUNT_S = (2.0, 60.0)
-"""Seconds between two counts of its addresses: after a change, and otherwise."""
+CHANGED_S, FAILED_S, COUNT_S = 2.0, 10.0, 60.0
+"""Seconds until its addresses are counted again: after a change, after a failure, and otherwise."""
 COMPARE_S = 300.0
 """Seconds between two comparisons of its list with the Services."""
 
@@ -62,6 +62,8 @@ class Link:
         """Whether the group is gone. Then only releases are sent."""
         self.trouble = ""
         """Why the manager cannot be used."""
+        self.complaint = ""
+        """Why the last release or comparison has failed, for example because of a wrong token."""
         self.usage: Usage | None = None
         self.backlog: dict[Key, set[Place]] = {}
         """Services that may have too many addresses at the manager, each with those that are known."""
@@ -147,10 +149,12 @@ class Link:
         self._retry_at = time.monotonic() + RETRY_S
         if trouble and not self.trouble:
             self._around.waiting.wake(("trouble", self.name))
+        if trouble:
+            self._count_soon(FAILED_S)
         self.trouble = trouble
 
-    def _count_soon(self) -> None:
-        self._count_at = min(self._count_at, time.monotonic() + COUNT_S[0])
+    def _count_soon(self, in_s: float = CHANGED_S) -> None:
+        self._count_at = min(self._count_at, time.monotonic() + in_s)
 
     async def run(self) -> None:
         """Sends the backlog, and counts the addresses, until cancelled."""
@@ -160,10 +164,12 @@ class Link:
                 await self._catch_up()
             except (ManagerError, ApiError, ConfigError) as error:
                 self._around.diary.manager_failed(self.name, error)
+                self.complaint = str(error)
                 await asyncio.sleep(RETRY_S)
             else:
+                self.complaint = ""
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(COUNT_S[0]):
+                    async with asyncio.timeout(CHANGED_S):
                         await self._work.wait()
 
     async def _catch_up(self) -> None:
@@ -174,8 +180,8 @@ class Link:
             return
         if self.can_list and time.monotonic() >= self._compare_at:
             await self._compare()
-        if self.trouble or time.monotonic() >= self._count_at:
-            self._count_at = time.monotonic() + COUNT_S[1]
+        if time.monotonic() >= self._count_at:
+            self._count_at = time.monotonic() + COUNT_S
             async with self._asking() as manager:
                 self.usage = await manager.usage()
 

@@ -1,0 +1,116 @@
+"""Groups whose addresses come from NetBox or from a gRPC server."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import tempfile
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from simulations.hosts.processes import Daemon
+from simulations.netbox.database import ADDRESSES, TENANTS
+from simulations.netbox.server import TOKEN, Fault, NetBoxServer
+from support.balancing import serving_services, v4
+from support.machine_claims import ON_ANY_SERVER
+from weaveipam.controller.services.connecting import SECRETS
+from weaveipam.controller.services.groups import GROUPS
+from weaveipam.controller.services.service import FINALIZER, MANAGED
+from weaveipam.kube.announced import SERVICES
+
+pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
+
+OTHER = {"purelb.io/service-group": "other"}
+SHARED = {**OTHER, "purelb.io/allow-shared-ip": "key"}
+
+
+async def test_netbox(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """While NetBox fails, only its own Services wait. Releases are made up for, also after a restart."""
+    async with NetBoxServer() as netbox, serving_services(any_kubeconfig, daemon, "netbox") as cluster:
+        tenant = netbox.database.add(TENANTS, slug="shop")["id"]
+        for last, status in ((1, "reserved"), (2, "reserved"), (3, "active")):
+            netbox.database.add(ADDRESSES, address=f"10.1.0.{last}/24", tenant=tenant, status=status)
+
+        def active() -> list[str]:
+            return [
+                each["address"][:-3] for each in netbox.database.all(ADDRESSES) if each["status"] == "active"
+            ]
+
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/30")})
+        await cluster.make(GROUPS, "other", {"netbox": {"url": netbox.url, "tenant": "shop"}})
+        await cluster.service("a", SHARED)
+        assert "create secret generic netbox-client" in await cluster.event("a", "AllocationFailed")
+        secret = {"metadata": {"name": "netbox-client"}, "stringData": {"user-token": f"{TOKEN}\n"}}
+        await cluster.client.create(SECRETS, secret, "netbox")
+        assert "finalizers" not in (await cluster.served("a", "10.1.0.1"))["metadata"]
+        await cluster.service("b", SHARED, port=443)
+        await cluster.served("b", "10.1.0.1")
+        await cluster.service("c", OTHER)
+        await cluster.served("c", "10.1.0.2")
+
+        netbox.faults.append(Fault(500, times=10**6))
+        await cluster.delete(SERVICES, "a", "c")
+        await cluster.service("d", OTHER)
+        await cluster.waits("d", "ManagerFailed")
+        await cluster.service("own")
+        await cluster.served("own", "192.0.2.0")
+        await cluster.stop()
+        await cluster.delete(SERVICES, "b", "d")
+        await cluster.service(
+            "purelb", {"purelb.io/allocated-by": "PureLB", "purelb.io/allocated-from": "other"}
+        )
+        await cluster.give("purelb", "10.1.0.3")
+        netbox.faults.clear()
+        cluster.start()
+        await cluster.served("purelb", "10.1.0.3")
+        await cluster.eventually(lambda: active() == ["10.1.0.3"])
+        await cluster.delete(SERVICES, "purelb")
+        await cluster.eventually(lambda: not active())
+
+
+@asynccontextmanager
+async def server(daemon: Daemon, socket: str) -> AsyncIterator[None]:
+    """Runs `weaveipam grpc`."""
+    arguments = ("grpc", "--socket", str(daemon.socket), "--listen", socket)
+    process = await asyncio.create_subprocess_exec(sys.executable, "-m", "weaveipam", *arguments)
+    try:
+        yield
+    finally:
+        process.kill()
+        await process.wait()
+
+
+@pytest.mark.nightly
+async def test_an_external_group(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A deleted Service stays until the server has released its address, also if no controller runs."""
+    daemon.ask("POST", "/v1/pools", {"name": "other", "ranges": ["10.1.0.1-10.1.0.1"], "manual": True})
+
+    def used() -> list[object]:
+        return list(daemon.ask("GET", "/v1/allocations?pool=other"))
+
+    with tempfile.TemporaryDirectory() as directory:
+        socket = f"{directory}/ipam.sock"
+        async with serving_services(any_kubeconfig, daemon, "external") as cluster:
+            await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/30")})
+            external = {"provider": "test", "socket": socket, "announce": "remote"}
+            await cluster.make(GROUPS, "other", {"external": external})
+            async with server(daemon, socket):
+                await cluster.service("a", OTHER)
+                assert (await cluster.served("a", "10.1.0.1"))["metadata"]["finalizers"] == [FINALIZER]
+                await cluster.service("b", OTHER)
+                await cluster.waits("b", "Exhausted")
+                await cluster.until(GROUPS, "other", lambda item: item["status"]["allocatedIPv4"] == 1)
+            await cluster.stop()
+            await cluster.client.delete(SERVICES, "a", "external")
+            cluster.start()
+            assert socket in await cluster.event("a", "ReleaseFailed")
+            async with server(daemon, socket):
+                await cluster.until(SERVICES, "a", lambda item: not item)
+                await cluster.served("b", "10.1.0.1")
+                await cluster.change(SERVICES, "b", metadata={"annotations": dict.fromkeys(OTHER)})
+                await cluster.served("b", "192.0.2.0")
+                item = await cluster.until(SERVICES, "b", lambda item: not item["metadata"].get("finalizers"))
+                assert (used(), MANAGED in item["metadata"]["annotations"]) == ([], False)

@@ -1,0 +1,107 @@
+"""Random changes of Services and groups, while controllers are stopped at any step and a second one runs."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import combinations
+from pathlib import Path
+
+import pytest
+
+from simulations.hosts.processes import Daemon
+from support.balancing import ServiceCluster, addresses_of, serving_services, v4
+from support.machine_claims import ON_ANY_SERVER
+from support.patience import PATIENCE_S
+from weaveipam.controller.services.groups import GROUPS
+from weaveipam.controller.services.ledger import key_for
+from weaveipam.controller.services.service import Service, reduced
+from weaveipam.controller.services.serving import serve_services
+from weaveipam.kube.announced import SERVICES, announced_by
+from weaveipam.kube.client import ExistsError, NotFoundError, Object
+
+STEPS = 120
+SHARING = "purelb.io/allow-shared-ip"
+RANGES = ("192.0.2.0-192.0.2.5", "192.0.2.3-192.0.2.8")
+
+
+def problems(items: Sequence[Object], keys: Mapping[str, str]) -> Iterator[str]:
+    """What is wrong with a quiet cluster whose group has the last of `RANGES`."""
+    services = [Service(reduced(item)) for item in items]
+    for first, second in combinations(services, 2):
+        if set(first.addresses) & set(second.addresses):
+            if not first.sharing_key or first.sharing_key != second.sharing_key:
+                yield f"{first.name} and {second.name} have the same address"
+    usable = {f"192.0.2.{last}" for last in range(3, 9)}
+    used = {address for item in items for address in addresses_of(item)}
+    allowed = {key_for(service, place) for service in services for place in service.addresses}
+    yield from (f"{key} is leaked" for key, text in keys.items() if text not in used)
+    yield from (
+        f"{key} is not its Service's key"
+        for key, text in keys.items()
+        if text in usable and key not in allowed
+    )
+    yield from (f"{address} is not allocated" for address in (used & usable) - set(keys.values()))
+    for service, item in zip(services, items, strict=True):
+        if len(service.addresses) > service.is_balancer or len(announced_by(item)) != len(service.addresses):
+            yield f"{service.name} has {addresses_of(item)}, and {announced_by(item)} is announced"
+        if service.is_balancer and not service.addresses and usable - used:
+            yield f"{service.name} waits, but {usable - used} is free"
+
+
+async def change(cluster: ServiceCluster, chance: random.Random) -> None:
+    """Makes one random change. Each Service has its own port."""
+    number = chance.randrange(10)
+    name, notes = f"s{number}", {SHARING: chance.choice(["", "", "red", "blue"])}
+    with suppress(ExistsError, NotFoundError):
+        match chance.choices(["create", "delete", "share", "type", "group"], [8, 4, 3, 2, 1])[0]:
+            case "create":
+                await cluster.service(name, notes, port=1000 + number)
+            case "delete":
+                await cluster.client.delete(SERVICES, name, cluster.namespace)
+            case "share":
+                await cluster.change(SERVICES, name, metadata={"annotations": notes})
+            case "type":
+                await cluster.change(
+                    SERVICES, name, spec={"type": chance.choice(["NodePort", "LoadBalancer"])}
+                )
+            case _:
+                await cluster.change(GROUPS, "default", spec={"local": v4(chance.choice(RANGES))})
+
+
+@pytest.mark.slow
+@ON_ANY_SERVER
+@pytest.mark.parametrize("seed", range(6))
+async def test_no_address_is_leaked_or_doubled(any_kubeconfig: Path, daemon: Daemon, seed: int) -> None:
+    """When the changes end, Services and allocations agree, and no Service waits beside a free address."""
+    chance = random.Random(seed)
+    async with serving_services(any_kubeconfig, daemon, f"workload-{seed}") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4(RANGES[0])})
+        await cluster.service("first")
+        await cluster.served("first", "192.0.2.0")
+        second = asyncio.ensure_future(serve_services(cluster.access()) if seed % 2 else asyncio.sleep(0))
+        try:
+            for _ in range(STEPS):
+                await change(cluster, chance)
+                await asyncio.sleep(chance.random() / 50)
+                if chance.random() < 0.05:
+                    await cluster.stop()
+                    await change(cluster, chance)
+                    cluster.start()
+        finally:
+            second.cancel()
+            await asyncio.wait([second])
+        await cluster.change(GROUPS, "default", spec={"local": v4(RANGES[-1])})
+        ends = time.monotonic() + PATIENCE_S
+        compares_at = time.monotonic() + 1
+        while found := list(problems(await cluster.items(SERVICES), cluster.keys())):
+            assert time.monotonic() < ends, (found, cluster.keys(), cluster.reports[-20:])
+            if time.monotonic() > compares_at:
+                # A stopped leader's last request can arrive late. A start makes the comparison that finds it.
+                compares_at = ends
+                await cluster.stop()
+                cluster.start()
+            await asyncio.sleep(0.1)

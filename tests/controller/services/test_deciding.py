@@ -67,7 +67,7 @@ class Cluster:
         self.world.ledger.note(key, service)
         plan = decide(service, self.world)
         notes |= outputs.metadata_change(service, plan).get("annotations", {})
-        about["annotations"] = {k: text for k, text in notes.items() if text is not None}
+        about["annotations"] = {k: text for k, text in notes.items() if text}
         item["status"] = {"loadBalancer": {"ingress": [{"ip": place.address} for place in plan.addresses]}}
         self.world.ledger.note(key, Service(reduced(item)))
         return " ".join([*map(str, plan.addresses), *([plan.wait.reason] if plan.wait else ())])

@@ -51,7 +51,7 @@ async def test_the_first_example(any_kubeconfig: Path, daemon: Daemon) -> None:
             await cluster.served("web", "192.0.2.200")
             assert table_of(await cluster.client.get(POOLS, "lan"))["services"] == "local"
             for group in examples("ServiceGroup"):
-                assert of_group(await cluster.make(GROUPS, group["metadata"]["name"], group["spec"]))
+                assert of_group(await cluster.make(GROUPS, group["metadata"]["name"], group["spec"])).name
         finally:
             process.terminate()
             await process.wait()

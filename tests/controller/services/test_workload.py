@@ -32,15 +32,15 @@ def problems(items: Sequence[Object], keys: Mapping[str, str]) -> Iterator[str]:
     """What is wrong with a quiet cluster whose group has the last of `RANGES`."""
     services = [Service(reduced(item)) for item in items]
     for first, second in combinations(services, 2):
-        if set(first.addresses) & set(second.addresses):
-            if not first.sharing_key or first.sharing_key != second.sharing_key:
-                yield f"{first.name} and {second.name} have the same address"
+        may_share = first.sharing_key and first.sharing_key == second.sharing_key
+        if set(first.addresses) & set(second.addresses) and not may_share:
+            yield f"{first.name} and {second.name} have the same address"
     usable = {f"192.0.2.{last}" for last in range(3, 9)}
     used = {address for item in items for address in addresses_of(item)}
     allowed = {key_for(service, place) for service in services for place in service.addresses}
-    yield from (f"{key} is leaked" for key, text in keys.items() if text not in used)
+    yield from (f"{key} is allocated for nobody" for key, text in keys.items() if text not in used)
     yield from (
-        f"{key} is not its Service's key"
+        f"{key} is allocated for another Service"
         for key, text in keys.items()
         if text in usable and key not in allowed
     )
@@ -99,7 +99,7 @@ async def test_no_address_is_leaked_or_doubled(any_kubeconfig: Path, daemon: Dae
         compares_at = time.monotonic() + 1
         while found := list(problems(await cluster.items(SERVICES), cluster.keys())):
             assert time.monotonic() < ends, (found, cluster.keys(), cluster.reports[-20:])
-            if time.monotonic() > compares_at:
+            if time.monotonic() > compares_at and any("allocated" in text for text in found):
                 # A stopped leader's last request can arrive late. A start makes the comparison that finds it.
                 compares_at = ends
                 await cluster.stop()

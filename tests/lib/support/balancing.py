@@ -144,6 +144,9 @@ async def serving_services(
         with suppress(ExistsError):
             await admin.create(NAMESPACES, {"metadata": {"name": namespace}})
         await offered(admin)
+        for item in (await admin.listing(SERVICES)).items:  # earlier tests on this server have left them
+            if item["spec"].get("type") == "LoadBalancer":
+                await admin.delete(SERVICES, item["metadata"]["name"], item["metadata"]["namespace"])
         async with Client(from_kubeconfig([own])) as client:
             cluster = ServiceCluster(admin, client, daemon, namespace)
             cluster.start()

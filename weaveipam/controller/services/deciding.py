@@ -311,6 +311,7 @@ class _Decision:
             topics.append(("sharing", self._service.sharing_key))
         if any(part.book.free for source, part in parts if not source.is_disabled):
             return self._not_ready(*topics)
+        what = " or ".join(dict.fromkeys(f"IPv{part.family:d}" for _, part in parts))
         message = f"{names} has no free {what} address. Add a range, or delete a Service"
         return WaitError("Exhausted", message, *topics)
 

@@ -214,7 +214,8 @@ class Allocations:
             reason, _, detail = str(error).partition(": ")
             if reason == Reason.CONFLICT:
                 await self.find(key)  # the key has another address, which the caller did not know
-            elif reason == Reason.NOT_OWNER:
+            elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
+                # In the second case the owner is silent, and gossip has not noticed it yet.
                 await self._avoid(place, detail)
                 raise AwayError({"type": reason, "detail": detail}) from None
             elif reason in _TAKEN or (reason == Reason.INVALID and detail.startswith(place.address)):

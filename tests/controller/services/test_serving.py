@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +14,7 @@ from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.outputs import CONDITION
 from weaveipam.controller.services.service import RE_EVALUATE
 from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by
-from weaveipam.kube.client import NAMESPACES, NODES
+from weaveipam.kube.client import EVENTS, NAMESPACES, NODES
 from weaveipam.kube.objects import condition_of
 
 pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
@@ -199,16 +198,19 @@ async def test_a_lost_node_stops_no_service(any_kubeconfig: Path, pair: list[Dae
     """Services get the addresses of the daemon that is left, also from a new leader, and then say why not."""
     async with serving_services(any_kubeconfig, pair[1], "lost") as cluster:
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/29")})
-        await cluster.service("a")
+        await cluster.service("a", {"purelb.io/addresses": "192.0.2.0"})
         await cluster.served("a", "192.0.2.0")
         pair[0].kill()
         for name in "bc":
-            began = time.monotonic()
             await cluster.service(name)
             await cluster.until(SERVICES, name, addresses_of)
-            print(f"{name} got its address after {time.monotonic() - began:.2f} s")  # noqa: T201 - for -s
             await cluster.stop()
             cluster.start()
+        assert not [
+            event
+            for event in await cluster.items(EVENTS)
+            if event["reason"] == "AllocationFailed" and event["involvedObject"]["name"] != "a"
+        ]
         await cluster.service("exact", {"purelb.io/addresses": "192.0.2.1"})
         await cluster.waits("exact", "DaemonsNotReady")
         pair[0].start()

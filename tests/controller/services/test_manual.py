@@ -62,7 +62,9 @@ async def test_the_first_example(any_kubeconfig: Path, daemon: Daemon) -> None:
                 await cluster.client.delete(POOLS, item["metadata"]["name"])
 
 
-@pytest.mark.parametrize(("version", "mode"), [("v1", "auto"), ("v2", "local")])
+@pytest.mark.parametrize(
+    ("version", "mode"), [("v1", "auto"), pytest.param("v2", "local", marks=pytest.mark.nightly)]
+)
 async def test_stored_groups_stay(any_kubeconfig: Path, version: str, mode: str) -> None:
     """A group that was stored under a definition with one version keeps its fields and its meaning."""
     ours = yaml.safe_load((DEPLOY / "services" / "definitions.yaml").read_text())

@@ -1,0 +1,37 @@
+"""The keys of pools that serve Kubernetes Services."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from weaveipam.config.patching import patched
+from weaveipam.config.pools import parse_pool
+from weaveipam.config.printing import pool_table
+
+TABLE = {"name": "lan", "ranges": ["192.0.2.16/28"], "services": "local", "service_selector": "app=web"}
+
+
+def test_the_pool_is_manual_and_has_all_its_addresses() -> None:
+    """Daemons of earlier releases also keep pods from it, and it is printed as it was written."""
+    pool = parse_pool(TABLE)
+
+    assert (pool.manual, pool.ranges[0].gateway, pool.ranges[0].excluded) == (True, None, ())
+    assert pool_table(pool) == TABLE
+    assert pool_table(patched(pool, {"services": "remote"})) == {**TABLE, "services": "remote"}
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({"services": "yes"}, "expected local, remote, auto"),
+        ({"services": ""}, "serves no Services"),
+        ({"pod_selector": "a=b"}, "Write service_selector"),
+        ({"network": "other"}, "only pools of the network default"),
+    ],
+)
+def test_mistakes(change: dict[str, Any], expected: str) -> None:
+    """The message says what to write."""
+    with pytest.raises(ValueError, match=expected):
+        parse_pool({**TABLE, **change})

@@ -16,7 +16,7 @@ import pytest
 
 from support.patience import PATIENCE_S
 from weaveipam.errors import ConfigError
-from weaveipam.managers.manager import AbsentError
+from weaveipam.managers.interface import AbsentError
 from weaveipam.rpc.external import ExternalManager
 from weaveipam.rpc.process import Settings, running
 

@@ -9,7 +9,7 @@ import pytest
 
 from simulations.netbox import database
 from simulations.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
-from weaveipam.managers.manager import AbsentError, ManagerError
+from weaveipam.managers.interface import AbsentError, ManagerError
 from weaveipam.netbox.client import ADDRESSES, DeniedError, NetBox, RejectedError, api_url, token_reader
 from weaveipam.netbox.marks import Mark
 

@@ -11,7 +11,7 @@ import pytest
 from ring.address import Family
 from simulations.netbox.database import ADDRESSES, TENANTS
 from simulations.netbox.server import TOKEN, Fault, NetBoxServer
-from weaveipam.managers.manager import AbsentError, FullError, ManagerError, Wanted
+from weaveipam.managers.interface import AbsentError, FullError, ManagerError, Wanted
 from weaveipam.netbox.reserved import ReservedAddresses
 
 Build = Callable[..., ReservedAddresses]

@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from ring.address import Family
-from weaveipam.managers.manager import AbsentError, FullError, ManagerError, Usage, Wanted
+from weaveipam.managers.interface import AbsentError, FullError, ManagerError, Usage, Wanted
 from weaveipam.rpc import schemas
 from weaveipam.rpc.external import ExternalManager
 from weaveipam.rpc.schemas import Message

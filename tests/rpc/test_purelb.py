@@ -16,7 +16,7 @@ from ring.address import Family
 from simulations.hosts.cluster import Cluster, plan_cluster
 from simulations.hosts.relay import Relay
 from support.patience import PATIENCE_S
-from weaveipam.managers.manager import AbsentError, FullError, ManagerError, Wanted
+from weaveipam.managers.interface import AbsentError, FullError, ManagerError, Wanted
 from weaveipam.rpc import schemas
 from weaveipam.rpc.external import ExternalManager
 from weaveipam.rpc.process import Settings, running

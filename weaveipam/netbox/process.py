@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 from weaveipam.api.client import RefusedError, UnreachableError
 from weaveipam.config.netbox import NetBoxConfig
-from weaveipam.managers.manager import FullError, ManagerError
+from weaveipam.managers.interface import FullError, ManagerError
 from weaveipam.netbox.client import NetBox
 from weaveipam.netbox.cluster import Cluster, Difference
 from weaveipam.netbox.mirror import Mirror

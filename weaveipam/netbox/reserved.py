@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass, replace
 from ipaddress import ip_address, ip_interface
 
 from ring.address import Family
-from weaveipam.managers.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
+from weaveipam.managers.interface import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
 from weaveipam.netbox.client import ADDRESSES, Filters, NetBox, Record, RejectedError
 from weaveipam.netbox.marks import Mark, has_any_mark
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, subtract, union
 from weaveipam.config.netbox import NetBoxConfig, Source
-from weaveipam.managers.manager import FullError, ManagerError
+from weaveipam.managers.interface import FullError, ManagerError
 from weaveipam.netbox import blocks
 from weaveipam.netbox.client import ADDRESSES, PREFIXES, RANGES, TENANTS, NetBox, Record, RejectedError
 from weaveipam.netbox.cluster import Cluster, Difference

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import grpc
 
 from ring.address import Family, format_address, parse_address
-from weaveipam.managers.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
+from weaveipam.managers.interface import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
 from weaveipam.rpc import schemas
 from weaveipam.rpc.schemas import Message
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from weaveipam.controller.services.sources import External, NetBox
 from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
-from weaveipam.managers.manager import AbsentError, Manager, ManagerError
+from weaveipam.managers.interface import AbsentError, Manager, ManagerError
 
 SECRETS = Kind("secrets")
 SECRET, SECRET_KEY = "netbox-client", "user-token"

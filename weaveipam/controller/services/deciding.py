@@ -15,7 +15,7 @@ from weaveipam.controller.services.ledger import Ledger
 from weaveipam.controller.services.service import ADDRESSES, ALLOCATED_FROM, MULTI_POOL, Service
 from weaveipam.controller.services.sources import Part, Source
 from weaveipam.controller.services.waiting import NODES, RETRY
-from weaveipam.managers.manager import Wanted
+from weaveipam.managers.interface import Wanted
 
 
 @dataclass(slots=True, kw_only=True)

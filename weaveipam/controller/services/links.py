@@ -24,7 +24,7 @@ from weaveipam.controller.services.sources import External, NetBox
 from weaveipam.controller.services.waiting import Waiting
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
-from weaveipam.managers.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
+from weaveipam.managers.interface import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
 
 RETRY_S = 2.0
 """Seconds until a manager that has failed is asked again."""

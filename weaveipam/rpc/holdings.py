@@ -18,8 +18,8 @@ from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from ring.address import Family
+from weaveipam.api.async_client import RefusedError
 from weaveipam.protocol.requests import Reason
-from weaveipam.rpc.daemon import RefusedError
 from weaveipam.rpc.keys import Keys
 
 T = TypeVar("T")

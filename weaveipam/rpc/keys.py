@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from ring.address import Family, format_address, format_range, parse_range
+from weaveipam.api.async_client import Daemon, RefusedError
 from weaveipam.api.client import path_of, query_of
 from weaveipam.protocol.keys import cluster_name
 from weaveipam.protocol.requests import Reason
 from weaveipam.protocol.suggesting import did_you_mean
 from weaveipam.protocol.values import DEFAULT_NETWORK, NAMES
-from weaveipam.rpc.daemon import Daemon, RefusedError
 from weaveipam.state.sticky_names import name_address
 
 NAMES_RANGE = format_range(Family.V6, NAMES)

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import grpc
 
+from weaveipam.api.async_client import Daemon
 from weaveipam.protocol.effects import Report
 from weaveipam.rpc import purelb
-from weaveipam.rpc.daemon import Daemon
 from weaveipam.rpc.listening import listen_unix
 
 SERVICES = (purelb.served,)

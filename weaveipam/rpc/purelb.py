@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterable
 
 from ring.address import Family, format_address, parse_address, parse_range
+from weaveipam.api.async_client import Daemon, RefusedError
 from weaveipam.protocol.requests import Reason
 from weaveipam.protocol.values import LABEL_BYTES_MAX
 from weaveipam.rpc import schemas
-from weaveipam.rpc.daemon import Daemon, RefusedError
 from weaveipam.rpc.holdings import Holder, Holdings
 from weaveipam.rpc.keys import Keys
 from weaveipam.rpc.schemas import Message

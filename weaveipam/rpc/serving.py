@@ -9,8 +9,8 @@ from typing import TypeAlias
 
 import grpc
 
+from weaveipam.api.async_client import RefusedError
 from weaveipam.protocol.effects import Report
-from weaveipam.rpc.daemon import RefusedError
 from weaveipam.rpc.schemas import Message, Method, Service
 from weaveipam.rpc.status import code_of
 

@@ -1,0 +1,80 @@
+"""Reading the documents of k8s-ipam."""
+
+from __future__ import annotations
+
+from ipaddress import ip_interface
+from typing import Any
+
+import pytest
+
+from weaveipam.planning.documents import kind_of, read_claim, read_instance
+from weaveipam.planning.errors import PlanError, Reason
+from weaveipam.planning.values import Owner
+
+API = "ipam.resource.nephio.org/v1alpha1"
+
+
+def document(spec: dict[str, Any], kind: str = "IPClaim") -> dict[str, Any]:
+    """A document for the instance `vpc`."""
+    spec = {"networkInstance": {"name": "vpc"}, **spec}
+    return {"apiVersion": API, "kind": kind, "metadata": {"name": "a"}, "spec": spec}
+
+
+@pytest.mark.parametrize(
+    ("spec", "said"),
+    [
+        ({"kind": "aggregate"}, "cannot be claimed dynamically"),
+        ({"createPrefix": True}, "needs a length"),
+        ({"prefixLength": 24}, "Set spec.createPrefix"),
+        ({"kind": "pool"}, "kind pool needs a length"),
+        ({"kind": "aggregate", "prefix": "10.0.0.1/32"}, "single address"),
+        ({"prefix": "fd00::1/128"}, "length of its network"),
+        ({"kind": "pool", "prefix": "10.0.0.1/24"}, "Write 10.0.0.0/24."),
+        ({"kind": "loopback", "prefix": "10.0.0.1/32", "createPrefix": True}, "without createPrefix"),
+        ({"prefix": "10.0.0.1"}, "spec.prefix is '10.0.0.1'"),
+        ({"prefix": "10.0.0.1/24", "addressFamily": "ipv6"}, "is not IPv6"),
+        ({"createPrefix": True, "prefixLength": 64, "addressFamily": "ipv4"}, "32 or less"),
+        ({"kind": "subnet"}, "one of aggregate, network"),
+        ({"index": -1}, "spec.index is -1"),
+        ({"labels": {"nephio.org/gateway": True}}, "in quotes"),
+        ({"labels": {"weaveipam.io/services": "local"}}, "does not begin with"),
+        ({"selector": {"matchExpressions": [{"key": "a", "operator": "In"}]}}, "matchExpressions[0].values"),
+        ({"selector": []}, "spec.selector is []"),
+        ({"networkInstance": {}}, "networkInstance.name is missing"),
+    ],
+)
+def test_wrong_claims(spec: dict[str, Any], said: str) -> None:
+    """A wrong claim is refused with the field and what to do."""
+    with pytest.raises(PlanError) as refused:
+        read_claim(document(spec))
+    assert refused.value.reason is Reason.INVALID
+    assert said in str(refused.value)
+
+
+def test_all_fronts_name_an_owner_alike() -> None:
+    """The claims that Nokia's client makes of prefixes and instances have the owners of these documents."""
+    spec = {"prefix": "10.0.1.1/24", "labels": {"site": "a"}}
+    labels = {"site": "a", "nephio.org/owner-gvk": "IPPrefix.v1alpha1.ipam.resource.nephio.org"}
+    sent = document({**spec, "createPrefix": True, "prefixLength": 24, "labels": labels})
+    assert read_claim(sent) == read_claim(document(spec, "IPPrefix"))
+    (aggregate,) = read_instance(document({"prefixes": [{"prefix": "fd00::/32"}]})).aggregates
+    kind = "NetworkInstance.v1alpha1.ipam.resource.nephio.org"
+    assert aggregate.owner == Owner.of(kind, "", "fd00---32-a-aggregate", "default", "a")
+
+
+def test_retired_allocation() -> None:
+    """An IPAllocation names its instance in the selector, and needs no createPrefix."""
+    old = {
+        "apiVersion": "ipam.nephio.org/v1alpha1",
+        "kind": "IPAllocation",
+        "metadata": {"name": "a"},
+        "spec": {
+            "kind": "pool",
+            "prefixLength": 16,
+            "selector": {"matchLabels": {"nephio.org/network-instance": "vpc"}},
+        },
+        "status": {"allocatedPrefix": "10.1.0.0/16"},
+    }
+    claim = read_claim(old)
+    assert (kind_of(old), kind_of({"kind": "IPClaim"})) == ("IPClaim", None)
+    assert (claim.instance.name, claim.length, claim.hint) == ("vpc", 16, ip_interface("10.1.0.0/16"))

@@ -30,6 +30,7 @@ from weaveipam.netbox.metrics import serving
 from weaveipam.netbox.process import Synchroniser
 from weaveipam.protocol.reports import Level
 from weaveipam.routing.log import Log
+from weaveipam.rpc.holdings import SHARES_RANGE, SHARING_KEY
 
 pytestmark = pytest.mark.slow
 Build = Callable[..., Synchroniser]
@@ -232,6 +233,23 @@ async def test_the_mirror_follows_the_cluster(
     a.ask("DELETE", "/v1/allocations/rack")
     await until(lambda: not described(server, PREFIXES), build(mirror="bulk"))
     assert (described(server), server.database.all(ADDRESSES)[0]["comments"]) == (before, "kept")
+
+
+async def test_the_mirror_names_services(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """A shared address has the sharing key. The dummy addresses of shares are left out."""
+    a = daemons[0]
+    create(a, "lan", "10.9.0.0/24")
+    a.ask("POST", "/v1/pools", {"name": "shares", "ranges": [SHARES_RANGE], "manual": True})
+    service = {"namespace": "shop", "service": "web"}
+    allocate(a, "lan", "own", labels=service)
+    allocate(a, "lan", "shared", labels={SHARING_KEY: "dns"})
+    allocate(a, "shares", "share", labels={**service, SHARING_KEY: "dns"})
+
+    assert await build(mirror=["lan", "shares"]).once() == []
+    assert sorted(described(server).values()) == [
+        "[weaveipam:c] Service shop/web",
+        "[weaveipam:c] Services with the sharing key dns",
+    ]
 
 
 async def test_records_of_others_are_left_alone(

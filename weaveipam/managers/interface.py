@@ -9,6 +9,9 @@ from dataclasses import dataclass, field
 from ring.address import Family
 from weaveipam.errors import WeaveipamError
 
+SHARING_LABEL = "weaveipam.io/sharing-key"
+"""The label of an allocation that Services share. Its value is their sharing key."""
+
 
 class ManagerError(WeaveipamError):
     """The manager has refused. The message says why, and what to do."""

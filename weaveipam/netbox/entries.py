@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from ipaddress import ip_interface
+from ipaddress import ip_address, ip_interface, ip_network
 from typing import NamedTuple, Self
 
 from weaveipam.config.netbox import NetBoxConfig
+from weaveipam.managers.interface import SHARING_LABEL
 from weaveipam.netbox.client import ADDRESSES, PREFIXES, Record
 from weaveipam.netbox.cluster import Cluster
 from weaveipam.netbox.marks import Mark, vrf_of
 
 FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
 """The field with the addresses, and the filter for it, for each kind of record."""
+_NO_HOSTS = ip_network("100::/63")
+"""The pools of names and of shares. Their addresses only number the entries."""
 
 
 class Place(NamedTuple):
@@ -67,7 +70,7 @@ def read_entries(
 def _entries(allocation: Record, pool: str | None, vrf: str, mark: Mark) -> Iterator[tuple[Place, Entry]]:
     description = mark.describe(_user_of(allocation))
     for given in allocation["addresses"]:
-        if pool in {None, given["pool"]}:
+        if pool in {None, given["pool"]} and ip_address(given["address"]) not in _NO_HOSTS:
             is_block = "/" in given["range"]
             cidr = given["range"] if is_block else f"{given['address']}/{given['prefix_length']}"
             place = Place.of(PREFIXES if is_block else ADDRESSES, vrf, cidr)
@@ -76,6 +79,8 @@ def _entries(allocation: Record, pool: str | None, vrf: str, mark: Mark) -> Iter
 
 def _user_of(allocation: Record) -> str:
     labels = allocation["labels"]
+    if SHARING_LABEL in labels:
+        return f"Services with the sharing key {labels[SHARING_LABEL]}"
     if "namespace" in labels and "service" in labels:
         return f"Service {labels['namespace']}/{labels['service']}"
     if "namespace" in labels and "pod" in labels:

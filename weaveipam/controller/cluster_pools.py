@@ -25,6 +25,8 @@ class ClusterPools:
         """Does not read anything yet."""
         self.cluster = ""
         """The id of the cluster; empty until it is known."""
+        self.members = (0, 0)
+        """How many members are alive, and how many are known."""
         self.tables: dict[str, Table] = {}
         """The definition of each pool, by name. It is the same object until the pool changes."""
         self.counts: dict[str, list[Mapping[str, Any]]] = {}
@@ -55,6 +57,7 @@ class ClusterPools:
             before = self.tables if self.cluster == status["cluster_id"] else {}
             read = {pool["name"]: pool["definition"] for pool in status["pools"]}
             self.cluster = status["cluster_id"]
+            self.members = (status["members_alive"], status["members_total"])
             self.tables = {
                 name: before[name] if before.get(name) == table else table for name, table in read.items()
             }

@@ -11,7 +11,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.controller.book import Place
 from weaveipam.controller.services import outputs
 from weaveipam.controller.services.catalog import Catalog
-from weaveipam.controller.services.deciding import World, decide
+from weaveipam.controller.services.deciding import Plan, World, decide
 from weaveipam.controller.services.ledger import key_for
 from weaveipam.controller.services.service import Service, reduced
 from weaveipam.controller.services.sources import of_group, of_pool
@@ -298,3 +298,13 @@ def test_a_free_address_calls_few_services() -> None:
     waiting.wait(("shop", "1"), [topic])
 
     assert called == [("shop", "0"), ("shop", "1")]
+
+
+def test_annotations_that_are_removed() -> None:
+    """What PureLB's nodes have written is out of date. GitOps tools would write the other one again."""
+    notes = {"purelb.io/announcing-IPv4": "node,eth0,10.1.0.1", "purelb.io/re-evaluate": "false"}
+    service = Service(reduced({"metadata": {"namespace": "a", "name": "b", "annotations": notes}}))
+
+    change = outputs.metadata_change(service, Plan(addresses={}))
+
+    assert change == {"annotations": {"purelb.io/announcing-IPv4": None}}

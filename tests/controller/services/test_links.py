@@ -20,6 +20,7 @@ from weaveipam.controller.services.connecting import SECRETS
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.service import FINALIZER, MANAGED
 from weaveipam.kube.announced import SERVICES
+from weaveipam.kube.client import EVENTS
 
 pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
 
@@ -114,3 +115,29 @@ async def test_an_external_group(any_kubeconfig: Path, daemon: Daemon) -> None:
                 await cluster.served("b", "192.0.2.0")
                 item = await cluster.until(SERVICES, "b", lambda item: not item["metadata"].get("finalizers"))
                 assert (used(), MANAGED in item["metadata"]["annotations"]) == ([], False)
+
+
+async def test_changes_in_a_netbox_group(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A Service keeps its address if it is replaced or its group is renamed. One family may be enough."""
+    async with NetBoxServer() as netbox, serving_services(any_kubeconfig, daemon, "renamed") as cluster:
+        tenant = netbox.database.add(TENANTS, slug="shop")["id"]
+        for last in (1, 2):
+            netbox.database.add(ADDRESSES, address=f"10.1.0.{last}/24", tenant=tenant, status="reserved")
+        secret = {"metadata": {"name": "netbox-client"}, "stringData": {"user-token": TOKEN}}
+        await cluster.client.create(SECRETS, secret, "renamed")
+        for name in ("default", "other"):
+            await cluster.make(GROUPS, name, {"netbox": {"url": netbox.url, "tenant": "shop"}})
+        await cluster.service("a")
+        await cluster.served("a", "10.1.0.1")
+        await cluster.change(SERVICES, "a", metadata={"annotations": OTHER})
+        managed = '{"other":["10.1.0.1"]}'
+        await cluster.until(SERVICES, "a", lambda item: item["metadata"]["annotations"][MANAGED] == managed)
+
+        await cluster.service("b", ipFamilyPolicy="PreferDualStack")
+        await cluster.served("b", "10.1.0.2")
+        await cluster.replace("a", OTHER)
+        assert (await cluster.served("a", "10.1.0.1"))["metadata"]["annotations"][MANAGED] == managed
+        await cluster.delete(SERVICES, "b")
+        await cluster.eventually(lambda: netbox.database.all(ADDRESSES)[1]["status"] == "reserved")
+        assert netbox.database.all(ADDRESSES)[0]["status"] == "active"
+        assert not [event for event in await cluster.items(EVENTS) if event["type"] == "Warning"]

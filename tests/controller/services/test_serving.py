@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from simulations.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.machine_claims import ON_ANY_SERVER
+from weaveipam.cli.program import program
+from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.outputs import CONDITION
 from weaveipam.controller.services.service import RE_EVALUATE
@@ -79,6 +83,8 @@ async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:
         assert cluster.keys() == {"service/shared:web%20%C3%BC/192.0.2.0": "192.0.2.0"}
         await cluster.delete(SERVICES, "a")
         await cluster.served("c", "192.0.2.0")
+        (allocation,) = daemon.ask("GET", "/v1/allocations")
+        assert allocation["labels"] == {"weaveipam.io/sharing-key": "web ü", MANAGED_BY: "services"}
         await annotate(cluster, "b", {SHARING: None})
         await cluster.served("b", "192.0.2.1")
         await annotate(cluster, "c", {SHARING: None})
@@ -215,3 +221,82 @@ async def test_a_lost_node_stops_no_service(any_kubeconfig: Path, pair: list[Dae
         await cluster.waits("exact", "DaemonsNotReady")
         pair[0].start()
         await cluster.served("exact", "192.0.2.1")
+
+
+@pytest.mark.nightly
+async def test_a_removed_node(any_kubeconfig: Path, pair: list[Daemon]) -> None:
+    """Its allocations are gone. So those of Services are made again, and the others are free."""
+    left, lost = pair
+    async with serving_services(any_kubeconfig, lost, "removed") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/31")})
+        for name, address in (("a", "192.0.2.0"), ("b", "192.0.2.1")):
+            await cluster.service(name)
+            await cluster.served(name, address)
+        await cluster.stop()
+        cluster.daemon = left
+        cluster.start()
+        await cluster.service("c")
+        await cluster.waits("c", "Exhausted")
+        lost.kill()
+        await cluster.delete(SERVICES, "b")
+        await cluster.eventually(lambda: left.ask("GET", "/v1/status")["members_alive"] == 1)
+        command = ["peer", "remove", "b", "--socket", str(left.socket)]
+        assert (await asyncio.to_thread(CliRunner().invoke, program, command)).exit_code == 0
+        await cluster.served("c", "192.0.2.1")
+        await cluster.eventually(lambda: set(cluster.keys().values()) == {"192.0.2.0", "192.0.2.1"})
+
+
+@pytest.mark.nightly
+async def test_sharing_while_a_node_is_lost(any_kubeconfig: Path, pair: list[Daemon]) -> None:
+    """A Service joins an address whose allocation the new leader cannot see."""
+    left, lost = pair
+    async with serving_services(any_kubeconfig, lost, "joining") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/29")})
+        await cluster.service("a", {SHARING: "key"})
+        await cluster.served("a", "192.0.2.0")
+        await cluster.stop()
+        lost.kill()
+        cluster.daemon = left
+        cluster.start()
+        await cluster.service("b", {SHARING: "key"}, port=443)
+        await cluster.served("b", "192.0.2.0")
+
+
+@pytest.mark.nightly
+async def test_a_busy_pool_of_pods(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A Service finds the first address that no pod has, also while another one waits for a full group."""
+    daemon.ask("POST", "/v1/pools", {"name": "busy", "ranges": ["10.1.0.0/22"]})
+    for number in range(2, 700):
+        address = f"10.1.{number // 256}.{number % 256}"
+        daemon.ask("POST", "/v1/allocations", {"key": f"pod-{number}", "address": address})
+    async with serving_services(any_kubeconfig, daemon, "busy") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/32")})
+        await cluster.service("a")
+        await cluster.served("a", "192.0.2.0")
+        await cluster.service("b")
+        await cluster.waits("b", "Exhausted")
+        await cluster.service("late", {"weaveipam.io/pools": "busy"})
+        await cluster.served("late", "10.1.2.188")
+
+
+async def test_a_replaced_service(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """`kubectl replace` and Terraform remove the annotations that their user has not written."""
+    async with serving_services(any_kubeconfig, daemon, "replaced") as cluster:
+        await cluster.make(GROUPS, "default", {"remote": v4("192.0.2.0/30")})
+        await cluster.service("a", {"purelb.io/addresses": "192.0.2.1"})
+        await cluster.served("a", "192.0.2.1")
+        await cluster.replace("a", {"purelb.io/addresses": "192.0.2.2"})
+        announced = announced_by(await cluster.served("a", "192.0.2.2"))
+
+        await cluster.change(GROUPS, "default", spec={"remote": v4("192.0.2.8/30")})
+        await cluster.service("b")
+        await cluster.served("b", "192.0.2.8")
+        await cluster.replace("a", {"purelb.io/addresses": "192.0.2.2"})
+        item = await cluster.served("a", "192.0.2.2")
+        assert announced_by(item) == announced
+
+        if condition_of(item, CONDITION):  # old API servers store none
+            await cluster.stop()
+            await cluster.replace("a", {"purelb.io/addresses": "192.0.2.2"})
+            cluster.start()
+            await cluster.served("a", "192.0.2.2")

@@ -78,6 +78,12 @@ class ServiceCluster(ClaimCluster):
         spec = {"type": "LoadBalancer", "ports": [{"port": port}], **spec}
         return await self.make(SERVICES, name, spec, annotations=notes)
 
+    async def replace(self, name: str, notes: Mapping[str, str]) -> None:
+        """As `kubectl replace`: leaves only these annotations, and neither labels nor finalizers."""
+        item = await self.item(SERVICES, name)
+        about = {"namespace": self.namespace, "name": name, "annotations": notes}
+        await self.client.update(SERVICES, {**item, "metadata": about})
+
     async def served(self, name: str, *expected: str) -> Object:
         """Waits until a Service has exactly these addresses, and says so."""
 

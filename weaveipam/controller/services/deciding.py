@@ -44,12 +44,30 @@ class Plan:
     """In their order. Without a source, an address is in no group or pool any more."""
     ask: tuple[Source, Wanted] | None = None
     """What a manager must add. If it fails, the Service keeps what it has."""
+    is_optional: bool = False
+    """Whether the Service can do without `ask`."""
     wait: Finding | None = None
     """Why it does not get all that it asks for."""
     topics: list[Hashable] = field(default_factory=list)
     """As in `Waiting`: what can change the decision."""
     notes: list[Finding] = field(default_factory=list)
     """For events."""
+
+    def has(self, place: Place, group: str) -> bool:
+        """Whether the Service keeps an address, and no other manager than that of this group has given it."""
+        source = self.addresses.get(place)
+        return place in self.addresses and not (source and source.manager and source.name != group)
+
+    def fail(self, error: WaitError, has: dict[Place, Source | None]) -> None:
+        """Notes that the new addresses cannot be had, so that the Service keeps those that it has."""
+        self.addresses = has
+        if self.is_optional:
+            self.ask = None
+        else:
+            self.wait = error.finding
+        # A manager without the second family is not asked again every few seconds.
+        if not self.is_optional or error.finding.reason == "ManagerFailed":
+            self.topics += error.topics
 
 
 def homes(service: Service, catalog: Catalog) -> dict[Place, Source | None]:
@@ -92,8 +110,8 @@ class _Decision:
             else:
                 self._any(has)
         except WaitError as error:
-            plan.addresses, plan.ask, plan.wait = has, None, error.finding
-            plan.topics += error.topics
+            plan.ask = None
+            plan.fail(error, has)
         plan.addresses = in_order(plan.addresses, service)
         return plan
 
@@ -182,7 +200,8 @@ class _Decision:
             self._from_each(sources)
         elif sources[0].manager:
             if lacking := self._lacking():
-                self._ask(sources[0], families=lacking)
+                self._ask(sources[0], families=lacking[:1] if self._is_optional(lacking[-1]) else lacking)
+                plan.is_optional = self._is_optional(lacking[0])
         elif self._families:
             for family in self._lacking():
                 self._add_family(family, sources)
@@ -196,6 +215,9 @@ class _Decision:
     def _is_multi(self, source: Source) -> bool:
         wanted = self._service.switch(MULTI_POOL)
         return source.is_multi if wanted is None else wanted
+
+    def _is_optional(self, family: Family) -> bool:
+        return family in self._families[1:] and self._service.spec.get("ipFamilyPolicy") == "PreferDualStack"
 
     def _lacking(self) -> list[Family]:
         """The families that still need an address."""
@@ -232,7 +254,7 @@ class _Decision:
         try:
             self._add_one([family], sources)
         except WaitError as error:
-            if family is self._families[0] or self._service.spec.get("ipFamilyPolicy") != "PreferDualStack":
+            if not self._is_optional(family):
                 raise
             self._plan.topics += error.topics
 

@@ -69,6 +69,8 @@ class Engine:
         self._world = parts.world
         self._ledger = parts.world.ledger
         self._ledger.changed = self.waiting.wake
+        self._complete: dict[Key, Service] = {}
+        """The state of Services before another program removed our annotations."""
 
     def find(self, key: Key) -> Service | None:
         """A Service as it was last seen."""
@@ -84,6 +86,8 @@ class Engine:
             for link in self._parts.links.values():
                 if owed := lost.intersection(link.given(before)):
                     link.owe(key, owed)
+        if before and now and outputs.erased(before, now):
+            self._complete[key] = before
         self._ledger.note(key, now, offers)
 
     def _forget(self, item: Object) -> None:
@@ -97,8 +101,8 @@ class Engine:
         await self.ready.wait()
         await asyncio.sleep(0)  # many Services in a row may need no request
         self._see(key)
-        service = self.find(key)
         try:
+            service = await self._restored(key)
             if service and self._is_served(service):
                 return await self._serve(service)
             self._see(key, offers=())
@@ -109,6 +113,15 @@ class Engine:
                 raise RepeatError from None  # its deletion is seen soon
         return None
 
+    async def _restored(self, key: Key) -> Service | None:
+        """A Service with our annotations, also after `kubectl replace` has removed them."""
+        before, service = self._complete.get(key), self.find(key)
+        if before and service and (notes := outputs.erased(before, service)):
+            service = await self._write(service, {"metadata": {"annotations": notes}})
+        if self._complete.get(key) is before:
+            self._complete.pop(key, None)
+        return service
+
     def _is_served(self, service: Service) -> bool:
         if not service.is_balancer or "deletionTimestamp" in service.about:
             return False
@@ -116,8 +129,10 @@ class Engine:
         if not (name in CLASSES if name else self._parts.serves_classless):
             return False
         self._parts.prepare(service)
+        if service.is_marked or not service.ingress or outputs.was_assigned(service):
+            return True
         # Another controller may have given addresses that are in no group or pool.
-        return service.is_marked or not service.ingress or any(homes(service, self._world.catalog).values())
+        return any(homes(service, self._world.catalog).values())
 
     @staticmethod
     def _was_served(service: Service) -> bool:
@@ -147,6 +162,7 @@ class Engine:
 
     async def _obtain(self, service: Service) -> tuple[Service, Plan]:
         """Returns the Service, and a plan whose new addresses are allocated."""
+        blocked = len(self._ledger.blocked)
         for _ in range(ATTEMPTS):
             self._parts.prepare(service)
             plan = decide(service, self._world)
@@ -159,9 +175,10 @@ class Engine:
                     service = await self._ask(service, plan, new)
             except WaitError as error:
                 service = self._marked(service)
-                plan.addresses, plan.wait = homes(service, self._world.catalog), error.finding
-                plan.topics += error.topics
+                plan.fail(error, homes(service, self._world.catalog))
             return service, plan
+        if len(self._ledger.blocked) > blocked:
+            self.objects.again(service.key)  # without a pause, because the next addresses may be free
         raise RepeatError
 
     def _marked(self, service: Service) -> Service:
@@ -172,6 +189,8 @@ class Engine:
     async def _secure_new(self, service: Service, places: Sequence[Place]) -> bool:
         """Allocates addresses. Returns False if others must be chosen."""
         for place in places:
+            if any(place in other.addresses for other in sharing.others(service, place, self._ledger)):
+                continue  # it is shared, so it is not free even if its daemon is away
             try:
                 await self._parts.holdings.secure(service, place)
             except TakenError as error:
@@ -235,7 +254,7 @@ class Engine:
             if source and source.manager and place not in marks.get(source.name, ()):
                 marks[source.name] = (*marks.get(source.name, ()), place)
         for name, marked in marks.items():
-            used = [place for place in marked if place in plan.addresses]
+            used = [place for place in marked if plan.has(place, name)]
             is_needed = bool(used) or bool(plan.ask and plan.ask[0].name == name)
             link = self._parts.links.get(name)
             if is_needed:

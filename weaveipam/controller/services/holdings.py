@@ -11,7 +11,7 @@ from weaveipam.api.client import RefusedError, UnreachableError
 from weaveipam.controller.allocations import Allocations, TakenError
 from weaveipam.controller.book import Place
 from weaveipam.controller.diary import Diary
-from weaveipam.controller.services.ledger import Ledger, key_for
+from weaveipam.controller.services.ledger import Ledger, key_for, labels_for
 from weaveipam.controller.services.service import Service
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
@@ -82,9 +82,8 @@ class Holdings:
                 return
             await self._release(place)  # an earlier Service had it, or the sharing key has changed
             key = key_for(service, place)
-            labels = {"namespace": service.key[0], "service": service.key[1]}
             try:
-                await self._allocations.allocate(key, place, labels)
+                await self._allocations.allocate(key, place, labels_for(service))
             except TakenError:
                 if place not in service.addresses or not await self._is_allocated(key, place):
                     raise

@@ -10,6 +10,7 @@ from weaveipam.controller.book import Place
 from weaveipam.controller.reconciling import Key
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.sources import Part, Source
+from weaveipam.managers.interface import SHARING_LABEL
 
 PREFIX = "service/"
 SHARED = "shared:"
@@ -25,6 +26,13 @@ def key_for(service: Service, place: Place) -> str:
     if len(text) > SHARING_CHARACTERS_MAX:
         text = hashlib.sha256(text.encode()).hexdigest()
     return f"{PREFIX}{SHARED}{text}/{place.address}"
+
+
+def labels_for(service: Service) -> dict[str, str]:
+    """The labels of an allocation. They cannot change, so those of a shared address name no Service."""
+    if key := service.sharing_key:
+        return {SHARING_LABEL: (key if key.isprintable() else quote(key))[:SHARING_CHARACTERS_MAX]}
+    return {"namespace": service.key[0], "service": service.key[1]}
 
 
 class Ledger:

@@ -218,15 +218,18 @@ class Link:
     async def _send(self, manager: Manager, key: Key, places: Collection[Place]) -> None:
         if not await self._around.still_leads():
             raise ApiError("another controller leads")
-        name, has, service = "/".join(key), self._has(key), self._around.find(key)
-        keeps = bool(self._around.ledger.offers(key)) or bool(service and self.given(service))
-        if not keeps:
+        name, ledger, service = "/".join(key), self._around.ledger, self._around.find(key)
+        if self.can_list:
+            # Never all at once: the Service may now have the address from another group of the same tenant.
+            # NetBox does not know which Services have an address that PureLB gave.
+            listed = places_in((await manager.holders()).get(name, ()))
+            places = {*listed, *(place for place in places if not ledger.users(place))}
+        elif not ledger.offers(key) and not (service and self.given(service)):
             await manager.release(name)
-        if keeps or self.can_list:  # NetBox does not know which Service has an address that PureLB gave
-            for place in (place for place in places if place not in has):
-                is_shared = self.can_list and bool(self._around.ledger.users(place))
-                if not is_shared or place.address in (await manager.holders()).get(name, ()):
-                    await manager.release(name, place.address)
+            return
+        for place in places:
+            if place not in self._has(key):
+                await manager.release(name, place.address)
 
     def given(self, service: Service) -> list[Place]:
         """The addresses in the status of a Service that come from this manager."""

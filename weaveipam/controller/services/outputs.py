@@ -28,19 +28,33 @@ CONDITION = "weaveipam.io/AddressAssigned"
 BRAND = "PureLB"
 """PureLB only recognises addresses with this value, so users can switch back."""
 _OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
+_OF_PURELB_NODES = "purelb.io/announcing"
+"""These annotations name the node of PureLB that announced an address. Nobody updates them any more."""
 
 
 def metadata_change(service: Service, plan: Plan) -> Object:
     """The merge patch for the labels and annotations. It is empty if they are right."""
-    notes = {key: text for key, text in service.annotations.items() if key not in _OF_ADDRESSES}
+    notes = {
+        key: text
+        for key, text in service.annotations.items()
+        if key not in _OF_ADDRESSES and not key.startswith(_OF_PURELB_NODES)
+    }
     labels = {key: text for key, text in service.about.get("labels", {}).items() if key != LABEL}
-    if plan.wait is None:
-        notes.pop(RE_EVALUATE, None)
+    if plan.wait is None and service.switch(RE_EVALUATE):
+        del notes[RE_EVALUATE]
     if plan.addresses:
         labels[LABEL] = "true"
         notes |= _annotations(service, plan)
     before = {"annotations": service.annotations, "labels": service.about.get("labels", {})}
     return difference(before, {"annotations": notes, "labels": labels})
+
+
+def erased(before: Service, now: Service) -> dict[str, str]:
+    """Our annotations that another program has removed from a Service with addresses."""
+    is_erased = ALLOCATED_FOR in before.annotations and ALLOCATED_FOR not in now.annotations
+    if not (is_erased and now.addresses and before.about["uid"] == now.about["uid"]):
+        return {}
+    return {key: text for key, text in before.annotations.items() if key in {*_OF_ADDRESSES, MANAGED}}
 
 
 def _annotations(service: Service, plan: Plan) -> dict[str, str]:
@@ -111,6 +125,11 @@ def managed_change(service: Service, managed: Mapping[str, Sequence[Place]], *, 
 def has_condition(service: Service) -> bool:
     """Whether the status has our condition."""
     return bool(condition_of(service.item, CONDITION))
+
+
+def was_assigned(service: Service) -> bool:
+    """Whether our condition says that the Service has its addresses. Users cannot remove it."""
+    return condition_of(service.item, CONDITION).get("status") == "True"
 
 
 def findings(before: Service, plan: Plan) -> Iterator[Finding]:

@@ -7,7 +7,7 @@ Without it, this part only looks for it now and then.
 from __future__ import annotations
 
 import asyncio
-import itertools
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, NamedTuple
 
@@ -41,6 +41,10 @@ RETRY_S = 2.0
 """Seconds until something that has failed is tried again."""
 COMPARE_S = 300.0
 """Seconds between two comparisons of all Services with all allocations."""
+MEMBERS_S = 10.0
+"""Least seconds between two such comparisons."""
+BLOCKED_S = 0.05
+"""Seconds for each address that somebody else has, until Services try all of them again."""
 CLASSLESS_KEY = "without-class"
 PURELB_NAMESPACES = "purelb, purelb-system"
 
@@ -130,7 +134,7 @@ class Serving:
                     await asyncio.sleep(RETRY_S)
                 self._engine.ready.set()
                 self._groups.ready.set()
-                for work in (self._holdings.run, self._cover, self._poll, self._repeat):
+                for work in (self._holdings.run, self._cover, self._poll, self._repeat, self._compare):
                     self._tasks.create_task(work())
         finally:
             await self._connections.close()
@@ -268,14 +272,25 @@ class Serving:
 
     async def _repeat(self) -> None:
         ledger, waiting = self._world.ledger, self._engine.waiting
-        for turn in itertools.count(1):
+        calm_s = 0.0  # since the last address was blocked
+        while True:
+            blocked = len(ledger.blocked)
             await asyncio.sleep(RETRY_S)
-            compares = turn % int(COMPARE_S / RETRY_S) == 0
-            if compares or waiting.needs_addresses(ledger.blocked):
+            calm_s = 0.0 if len(ledger.blocked) > blocked else calm_s + RETRY_S
+            is_needed = waiting.needs_addresses(ledger.blocked)
+            if calm_s >= (BLOCKED_S * len(ledger.blocked) if is_needed else COMPARE_S):
                 ledger.unblock()
             waiting.retry()
             self._holdings.retry()
-            if compares and await self._try(self._holdings.look):
+
+    async def _compare(self) -> None:
+        """Also when members come or go, because their allocations appear, move, or are gone."""
+        members, due = self._pools.members, time.monotonic() + COMPARE_S
+        while True:
+            await asyncio.sleep(MEMBERS_S)
+            now = self._pools.members
+            if (now != members or time.monotonic() >= due) and await self._try(self._holdings.look):
+                members, due = now, time.monotonic() + COMPARE_S
                 self._must_cover.set()  # the pool can lose addresses that were in use before
                 for key in self._insecure():
                     self._engine.objects.again(key)

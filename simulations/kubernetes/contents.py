@@ -160,12 +160,14 @@ def _standard_library() -> Iterator[tuple[Path, PurePosixPath]]:
 
 
 def _dependencies() -> Iterator[metadata.Distribution]:
-    """The packages that weaveipam requires, and their own requirements."""
+    """The installed packages that weaveipam and its extra `grpc` require, and their own requirements."""
     waiting, seen = ["weaveipam"], {"weaveipam"}
     while waiting:
-        for requirement in metadata.requires(waiting.pop()) or ():
+        package = waiting.pop()
+        for requirement in metadata.requires(package) or ():
+            extra = re.search(r"extra == .(\w+)", requirement)
             name = re.split(r"[^\w.-]", requirement)[0].lower().replace("_", "-")
-            if "extra ==" in requirement or name in seen:
+            if name in seen or (extra and (package, extra[1]) != ("weaveipam", "grpc")):
                 continue
             seen.add(name)
             try:

@@ -19,7 +19,9 @@ def test_only_addresses_in_the_status() -> None:
     assert [OWN] == announced_by(service(text_of([Announced("192.0.2.1", "local"), OWN])))
 
 
-@pytest.mark.parametrize("text", ["", "7", "[7]", "[{}]", '[{"address": "192.0.2.5"}]'])
+@pytest.mark.parametrize(
+    "text", ["", "7", "[7]", "[{}]", '[{"address": "192.0.2.5"}]', pytest.param("[" * 100_000, id="deep")]
+)
 def test_damaged_annotation(text: str) -> None:
     """It announces nothing."""
     assert [] == announced_by(service(text))

@@ -52,5 +52,5 @@ def announced_by(service: Object) -> list[Announced]:
     try:
         entries = json.loads((service["metadata"].get("annotations") or {}).get(ANNOTATION, "[]"))
         return [Announced(**entry) for entry in entries if entry["address"] in given]
-    except (ValueError, TypeError, KeyError):
+    except (ValueError, TypeError, KeyError, RecursionError):
         return []  # the controller writes it again

@@ -26,6 +26,8 @@ SUSPECT_S = 2.0
 """Seconds after which a suspect loses its addresses. A member that runs refutes much sooner."""
 MEETING_S = 5.0
 """Seconds for which a daemon that has just started counts nodes as alive that it has not heard of."""
+AGAIN_S = 10.0
+"""Seconds until the Services are read again after a mistake in the program."""
 STORE_S = 5.0
 """Least seconds between two writes of the facts to the disk."""
 
@@ -89,7 +91,7 @@ class Announcements:
     async def follow(self) -> None:
         """Runs until it is cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._services.follow())
+            group.create_task(self._read())
             group.create_task(self._store())
             while True:
                 if self._due.is_set():
@@ -101,6 +103,16 @@ class Announcements:
                 )
                 if self._facts is None or not self._facts.services:
                     await self._due.wait()
+
+    async def _read(self) -> None:
+        """Follows the Services. After a mistake in the program, failover goes on with the last facts."""
+        while True:
+            try:
+                await self._services.follow()
+            except Exception as error:  # noqa: BLE001 - the log gets it
+                message = "the daemon failed to read the Services, and tries again"
+                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
+            await asyncio.sleep(AGAIN_S)
 
     def _take_facts(self) -> None:
         facts = self._services.facts()

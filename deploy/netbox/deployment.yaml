@@ -44,8 +44,11 @@ spec:
           args:
             - netbox
             - sync
-            - --config=/etc/weaveipam/config/netbox.toml
             - --http=127.0.0.1:6790
+          env:
+            # A variable, so that `kubectl exec ... -- weaveipam netbox diff` has the settings too.
+            - name: WEAVEIPAM_CONFIG
+              value: /etc/weaveipam/config/netbox.toml
           livenessProbe:
             httpGet:
               host: 127.0.0.1

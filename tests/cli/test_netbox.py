@@ -134,9 +134,10 @@ def test_the_manifest_has_valid_settings(site: Site, tmp_path: Path) -> None:
     pod = yaml.safe_load((deploy / "deployment.yaml").read_text())["spec"]["template"]["spec"]
     file = tmp_path / "netbox.toml"
     file.write_text(re.sub(r"(?m)^# (?!docs)", "", (deploy / "netbox.toml").read_text()))
-    arguments = [
-        each.replace("/etc/weaveipam/config", str(tmp_path)) for each in pod["containers"][0]["args"]
-    ]
+    (container,) = pod["containers"]
+    variables = {each["name"]: each["value"] for each in container["env"]}
+    path = variables["WEAVEIPAM_CONFIG"].replace("/etc/weaveipam/config", str(tmp_path))
+    arguments = [*container["args"], f"--config={path}"]
     home = site.config.parent
     here = [f"--url={site.server.url}", f"--ca-file={home}/ca", f"--netbox-token-file={home}/netbox.token"]
 

@@ -1,0 +1,133 @@
+"""Allocates and releases the addresses of claims, and their references to the addresses of others."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from ipaddress import ip_network
+
+from weaveipam.api.async_client import RefusedError
+from weaveipam.planning import deciding, naming
+from weaveipam.planning.errors import PlanError, Reason
+from weaveipam.planning.plan import Address, Ip, Plan
+from weaveipam.planning.store import Store
+from weaveipam.planning.values import GATEWAY_LABEL, Claim
+from weaveipam.protocol.nesting import Kind
+from weaveipam.protocol.requests import Reason as Refusal
+
+
+async def fits(store: Store, plan: Plan, claim: Claim, held: Address) -> bool:
+    """Whether a claim keeps its address."""
+    if claim.is_prefix or held.labels.get(naming.KIND) != claim.kind:
+        return False
+    if not held.is_reference:
+        return deciding.suits(plan, claim, held.block)
+    if claim.static is not None or not plan.around(held.ip):
+        return False
+    target = await store.find(plan.instance, str(held.ip))
+    return held.ip in deciding.selected_addresses(plan, claim, [target] if target else [])
+
+
+def _stored(claim: Claim, labels: Mapping[str, str], refers_to: Ip | None = None) -> dict[str, str]:
+    stored = {**labels, naming.KIND: claim.kind.value}
+    if claim.static is not None:
+        stored[naming.STATIC] = "true"
+    return stored | ({naming.REFERS: str(refers_to)} if refers_to else {})
+
+
+async def update(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str], held: Address) -> Address:
+    """Changes the labels of an address. The daemons cannot, so it is released and allocated again."""
+    stored = _stored(claim, labels, held.ip if held.is_reference else None)
+    if stored == held.labels:
+        return held
+    if naming.STATIC not in stored:
+        await _check_unreferred(store, plan, held)
+    await store.release(plan.instance, [held])
+    if held.is_reference:
+        return await store.allocate(plan.instance, held.key, stored, ())
+    return await _allocate_at(store, plan, claim, stored, held.ip, list(Kind))
+
+
+async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Address:
+    """Gives an address to a claim that has nothing."""
+    stored = _stored(claim, labels)
+    if claim.static is not None:
+        return await _allocate_at(store, plan, claim, stored, claim.static.ip)
+    sources, kinds = deciding.sources(plan, claim), deciding.source_kinds(claim)
+    if not sources:
+        return await _refer(store, plan, claim, labels)
+    if claim.hint is not None and deciding.suits(plan, claim, ip_network(claim.hint.ip)):
+        try:
+            return await _allocate_at(store, plan, claim, stored, claim.hint.ip, kinds)
+        except PlanError as error:
+            if error.reason is Reason.UNAVAILABLE:
+                raise
+    if claim.index is not None:
+        address = deciding.indexed(sources[0], claim, claim.index)[0]
+        return await _allocate_at(store, plan, claim, stored, address, kinds)
+    open_sources = [source for source in sources if not plan.is_filled(source)]
+    if not open_sources:
+        raise deciding.no_room(claim, sources)
+    try:
+        return await store.allocate(plan.instance, naming.key_of(claim.owner), stored, open_sources)
+    except RefusedError as error:
+        if error.reason == Refusal.EXHAUSTED:
+            await store.records(plan.instance)  # refused if the free addresses may be at a silent daemon
+            raise deciding.no_room(claim, sources) from None
+        raise
+
+
+async def _allocate_at(
+    store: Store, plan: Plan, claim: Claim, stored: Mapping[str, str], address: Ip, kinds: Sequence[Kind] = ()
+) -> Address:
+    parent = deciding.parent_of_address(plan, claim.kind, address, kinds)
+    try:
+        return await store.allocate(plan.instance, naming.key_of(claim.owner), stored, [parent], address)
+    except RefusedError as error:
+        if error.reason not in {Refusal.IN_USE, Refusal.NOT_OWNER, Refusal.EXHAUSTED}:
+            raise
+        user = await store.find(plan.instance, str(address))
+        if user is None or user.owner == claim.owner:
+            raise
+        detail = f"The {user} is in use. Choose another address, or delete that claim."
+        raise PlanError(Reason.TAKEN, detail) from None
+
+
+async def _refer(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Address:
+    """Gives a claim that selects no prefix the static address that it selects."""
+    statics = await store.addresses(plan.instance, label=f"{naming.STATIC}=true")
+    selected = deciding.selected_addresses(plan, claim, statics)
+    if not selected:
+        raise deciding.no_source(plan, claim)
+    address = claim.hint.ip if claim.hint is not None and claim.hint.ip in selected else selected[0]
+    return await store.allocate(
+        plan.instance, naming.key_of(claim.owner), _stored(claim, labels, address), ()
+    )
+
+
+async def note_gateway(store: Store, plan: Plan, held: Address, *, goes: bool = False) -> None:
+    """Notes in a network whether an address is its gateway, so that other claims need not search for it."""
+    around = plan.around(held.ip)
+    if held.is_reference or not around or around[0].kind is not Kind.NETWORK:
+        return
+    host, noted = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(naming.GATEWAY)
+    is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not goes
+    if noted == (None if is_gateway else host):
+        await store.label(around[0], naming.GATEWAY, host if is_gateway else None)
+
+
+async def delete(store: Store, plan: Plan, held: Address) -> None:
+    """Releases an address, unless other claims refer to it."""
+    await _check_unreferred(store, plan, held)
+    await note_gateway(store, plan, held, goes=True)
+    await store.release(plan.instance, [held])
+
+
+async def _check_unreferred(store: Store, plan: Plan, held: Address) -> None:
+    if naming.STATIC not in held.labels:
+        return
+    if references := await store.addresses(plan.instance, label=f"{naming.REFERS}={held.ip}"):
+        more = f" and {len(references) - 1} more" if references[1:] else ""
+        detail = (
+            f"The {held} stays, because it is selected by {references[0].owner}{more}. Delete these first."
+        )
+        raise PlanError(Reason.REFERRED, detail)

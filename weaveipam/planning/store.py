@@ -1,0 +1,221 @@
+"""Reads and changes pools and allocations at the daemon, in the terms of `plan`."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from ipaddress import ip_network
+from typing import Any
+
+from weaveipam.api.async_client import Daemon, RefusedError
+from weaveipam.api.client import path_of, query_of
+from weaveipam.planning import naming
+from weaveipam.planning.errors import PlanError, Reason
+from weaveipam.planning.plan import Address, Ip, Plan, Prefix, order
+from weaveipam.planning.values import Block, InstanceName, Owner
+from weaveipam.protocol.nesting import Kind
+from weaveipam.protocol.requests import Reason as Refusal
+
+AT_ONCE = 16
+"""Allocations that are released at the same time."""
+FIRST_WAITS_S = (0.3, 0.6, 1.2)
+"""How long the first tries of an allocation wait, at least. The last one has the daemon's default."""
+
+
+class Store:
+    """One daemon. Methods raise its RefusedError, and PlanError if members do not answer."""
+
+    def __init__(self, daemon: Daemon) -> None:
+        self._ask = daemon.ask
+        self._reading = asyncio.Lock()
+        self._revision = ""
+        """At which the pools were read."""
+        self._pools: Mapping[str, list[Mapping[str, Any]]] = {}
+        """By network."""
+        self._plans: dict[InstanceName, Plan] = {}
+
+    async def revision(self) -> str:
+        """Changes with each decision of the members. A new cluster has other electors."""
+        roll_call = await self._ask("GET", "/v1/decisions")
+        return naming.digest(roll_call["decisions"], roll_call["electors"])
+
+    async def plans(self) -> Mapping[InstanceName, Plan]:
+        """All instances. The pools are only read again after a decision."""
+        async with self._reading:
+            revision = await self.revision()
+            if revision != self._revision:
+                await self._ask("GET", "/readyz")  # otherwise the daemon may not know the pools yet
+                pools = defaultdict(list)
+                for pool in await self._ask("GET", "/v1/pools"):
+                    pools[pool["network"]].append(pool)
+                plans = filter(None, map(_plan, pools.values()))
+                self._plans = {plan.instance: plan for plan in plans}
+                self._revision, self._pools = revision, dict(pools)
+            return self._plans
+
+    async def plan(self, instance: InstanceName) -> Plan:
+        """The prefixes of an instance, which must exist."""
+        if plan := (await self.plans()).get(instance):
+            return plan
+        detail = f"The network instance {instance} does not exist. Create it, or name another one."
+        raise PlanError(Reason.NO_INSTANCE, detail)
+
+    async def open(self, instance: InstanceName) -> None:
+        """Creates the network of an instance and its own pools. The last one marks it as complete."""
+        network = naming.network_of(instance)
+        await self._ask("POST", "/v1/networks", {"name": network})
+        for block, labels in ((naming.RECORDS, {}), (naming.NAMES, naming.instance_labels(instance))):
+            table = _table(instance, naming.own_pool_of(instance, block), block, labels)
+            await self._ask("POST", "/v1/pools", table)
+
+    async def close(self, instance: InstanceName) -> None:
+        """Deletes the network of an instance with all pools and allocations."""
+        network = naming.network_of(instance)
+        await self.plans()
+        pools = self._pools.get(network, [])
+        if pools:
+            await self.release(instance, await self.addresses(instance))
+        nested = sorted(_prefixes(pools), key=lambda prefix: order(prefix.block), reverse=True)
+        for name in [prefix.pool for prefix in nested] + [pool["name"] for pool in pools if not pool["kind"]]:
+            await self.delete_pool(name)
+        await self._ask("DELETE", path_of("v1", "networks", network))
+
+    async def put(self, instance: InstanceName, prefix: Prefix, *, exists: bool = False) -> None:
+        """Creates the pool of a prefix, or replaces it."""
+        table = _table(instance, prefix.pool, prefix.block, prefix.labels)
+        table |= {"kind": prefix.kind.value, "order": "sequential"}
+        if prefix.own_gateway:
+            table["gateway"] = str(prefix.own_gateway)
+        elif prefix.own_address:
+            table["exclude"] = [str(prefix.own_address)]
+        if exists:
+            await self._ask("PUT", path_of("v1", "pools", prefix.pool), table)
+        else:
+            await self._ask("POST", "/v1/pools", table)
+
+    async def label(self, prefix: Prefix, name: str, value: str | None) -> None:
+        """Sets or removes one label of a prefix."""
+        await self._ask("PATCH", path_of("v1", "pools", prefix.pool), {"labels": {name: value}})
+
+    async def delete_pool(self, name: str) -> None:
+        """Deletes a pool that is empty."""
+        await self._ask("DELETE", path_of("v1", "pools", name))
+
+    async def find(self, instance: InstanceName, subject: str, *, is_sure: bool = True) -> Address | None:
+        """The allocation of a key or an address. Without `is_sure`, None may mean that its daemon is away."""
+        target = path_of("v1", "cluster", "lookup", subject) + query_of(network=naming.network_of(instance))
+        answer = await self._ask("GET", target)
+        if is_sure and not answer["found"]:
+            _check_complete(answer)
+        return next(iter(_addresses(answer["found"])), None)
+
+    async def addresses(self, instance: InstanceName, **filters: str) -> list[Address]:
+        """The allocations of all members. The filters are `pool`, `range` and `label` of the HTTP API."""
+        query = query_of(network=naming.network_of(instance), **filters)
+        answer = await self._ask("GET", f"/v1/cluster/allocations{query}")
+        _check_complete(answer)
+        return _addresses(answer["allocations"])
+
+    async def records(self, instance: InstanceName) -> list[Address]:
+        """All references and timers."""
+        return await self.addresses(instance, range=str(naming.RECORDS))
+
+    async def allocate(
+        self,
+        instance: InstanceName,
+        key: str,
+        labels: Mapping[str, str],
+        parents: Sequence[Prefix],
+        address: Ip | None = None,
+    ) -> Address:
+        """Allocates an address of the first parent that has one. Without parents, it stores a reference."""
+        request: dict[str, Any] = {"pools": [naming.own_pool_of(instance, naming.RECORDS)]}
+        if parents:
+            # For the daemon, an aggregate only has addresses of hosts without a subnet.
+            kind = Kind.LOOPBACK if parents[0].kind is Kind.AGGREGATE else parents[0].kind
+            request = {"pools": [parent.pool for parent in parents], "kind": kind.value}
+        request |= {"cluster_key": True, "labels": labels, "address": str(address) if address else None}
+        return _addresses([await self._allocate(instance, key, request)])[0]
+
+    async def start_timer(self, instance: InstanceName, owner: Owner, ttl_s: int) -> None:
+        """Stores a record that the daemon releases after some seconds. Several daemons can have one."""
+        request = {"pool": naming.own_pool_of(instance, naming.RECORDS), "ttl": ttl_s}
+        await self._allocate(instance, naming.timer_key_of(owner), request)
+
+    async def _allocate(self, instance: InstanceName, key: str, request: Mapping[str, Any]) -> Any:
+        request = {"key": key, "network": naming.network_of(instance), "durable": True, **request}
+        # Two daemons that want the same key at once can take it from each other until one of them pauses.
+        for wait_s in FIRST_WAITS_S:
+            try:
+                target = f"/v1/allocations?wait={wait_s * random.uniform(1, 2):.2f}"
+                return await self._ask("POST", target, request)
+            except RefusedError as error:
+                if error.reason != Refusal.NOT_READY:
+                    raise
+            await asyncio.sleep(wait_s * random.uniform(0.2, 1))
+        return await self._ask("POST", "/v1/allocations", request)
+
+    async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
+        """Releases allocations that `find` or `addresses` has returned."""
+        targets = [
+            path_of("v1", "cluster", "allocations", address.key)
+            + query_of(network=naming.network_of(instance), node=address.node)
+            for address in addresses
+        ]
+        for start in range(0, len(targets), AT_ONCE):
+            some = (self._ask("DELETE", target) for target in targets[start : start + AT_ONCE])
+            for answer in await asyncio.gather(*some):
+                _check_complete(answer)
+
+
+def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str, str]) -> dict[str, Any]:
+    return {
+        "name": pool,
+        "network": naming.network_of(instance),
+        "ranges": [str(block)],
+        "gateway": "none",
+        "manual": True,
+        "labels": dict([*labels.items(), naming.MANAGED]),
+    }
+
+
+def _plan(pools: Sequence[Mapping[str, Any]]) -> Plan | None:
+    """The plan in the pools of one network, if that is an instance."""
+    marks = (naming.instance_in(_labels(pool)) for pool in pools if not pool["kind"])
+    instance = next(filter(None, marks), None)
+    return Plan(instance, _prefixes(pools)) if instance else None
+
+
+def _prefixes(pools: Iterable[Mapping[str, Any]]) -> list[Prefix]:
+    return [
+        Prefix(pool["name"], Kind(pool["kind"]), ip_network(pool["ranges"][0]), _labels(pool))
+        for pool in pools
+        if pool["kind"] in list(Kind)
+    ]
+
+
+def _labels(pool: Mapping[str, Any]) -> dict[str, str]:
+    labels = pool["definition"].get("labels") or {}
+    return {name: value for name, value in labels.items() if (name, value) != naming.MANAGED}
+
+
+def _addresses(allocations: Iterable[Mapping[str, Any]]) -> list[Address]:
+    return [
+        Address(
+            allocation["key"], allocation.get("node", ""), ip_network(given["range"]), allocation["labels"]
+        )
+        for allocation in allocations
+        for given in allocation["addresses"]
+    ]
+
+
+def _check_complete(answer: Mapping[str, Any]) -> None:
+    if answer["unanswered"]:
+        name = answer["unanswered"][0]["name"]
+        raise PlanError(
+            Reason.UNAVAILABLE,
+            f"The daemon {name} does not answer, and may have addresses of this network instance. "
+            f"Start it, or if it is gone for good, run: weaveipam peer remove {name}",
+        )

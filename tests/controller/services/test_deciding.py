@@ -233,6 +233,18 @@ def test_namespaces(first: Object, second: Object, asks: Object, expected: str) 
     assert Cluster((), default=ranges("10.0.0.0/30"), **groups).apply("a", asks) == expected
 
 
+def test_a_pool_is_no_way_into_a_bound_group() -> None:
+    """Services of other namespaces can neither name nor share an address that both have."""
+    lan = {"name": "lan", "ranges": ["10.1.0.0/24"], "services": "local"}
+    cluster = Cluster([lan], shop=ranges("10.1.0.8/30") | {"namespaces": ["shop"], "enforceNamespaces": True})
+    other = {"namespace": "other", "weaveipam.io/pools": "lan"}
+
+    assert cluster.apply("a", share("k", 80)) == "10.1.0.8"
+    assert cluster.apply("b", share("k", 81, **other)) == "NamespaceDenied"
+    assert cluster.apply("c", {**other, "addresses": "10.1.0.9"}) == "NamespaceDenied"
+    assert cluster.apply("d", {**other, "addresses": "10.1.0.20"}) == "10.1.0.20"
+
+
 def test_pools() -> None:
     """Pools with selectors come first, and reserved addresses are only given on request."""
     lan = {"name": "lan", "ranges": ["10.1.0.0/30"], "services": "local", "reserve": ["10.1.0.0"]}

@@ -141,6 +141,12 @@ class Catalog:
             raise WaitError("NamespaceDenied", message)
         return source
 
+    def check_address(self, place: Place, service: Service) -> None:
+        """As `permitted`, for the group that has an address, which a pool may have too."""
+        for name in self._confined:
+            if self.groups[name].part_of(place):
+                self.permitted(self.groups[name], service)
+
     def _find(self, name: str, service: Service) -> Source | None:
         if service.names_group:
             return self.groups.get(name) or self.pools.get(name)

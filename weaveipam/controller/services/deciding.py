@@ -169,6 +169,7 @@ class _Decision:
 
     def _check(self, place: Place, source: Source) -> None:
         """Raises WaitError unless the Service can have an address."""
+        self._world.catalog.check_address(place, self._service)
         if source.is_disabled:
             raise WaitError("PoolDisabled", f"{source} is disabled. Enable it, or ask for another address")
         if why := self._ledger.blocked.get(place):
@@ -265,6 +266,7 @@ class _Decision:
             for source in sources:
                 parts = [part for part in source.parts if part.family is family]
                 if bound and source.part_of(bound[0]):
+                    self._world.catalog.check_address(bound[0], self._service)
                     sharing.check(self._service, bound[0], self._ledger)
                     self._plan.addresses[bound[0]] = source
                     return

@@ -238,14 +238,14 @@ async def test_the_mirror_follows_the_cluster(
 async def test_the_mirror_names_services(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
     """A shared address has the sharing key. The dummy addresses of shares are left out."""
     a = daemons[0]
-    create(a, "lan", "10.9.0.0/24")
-    a.ask("POST", "/v1/pools", {"name": "shares", "ranges": [SHARES_RANGE], "manual": True})
+    create(a, "balanced", "10.99.0.0/24")
+    create(a, "shares", SHARES_RANGE, manual=True)
     service = {"namespace": "shop", "service": "web"}
-    allocate(a, "lan", "own", labels=service)
-    allocate(a, "lan", "shared", labels={SHARING_KEY: "dns"})
+    allocate(a, "balanced", "own", labels=service)
+    allocate(a, "balanced", "shared", labels={SHARING_KEY: "dns"})
     allocate(a, "shares", "share", labels={**service, SHARING_KEY: "dns"})
 
-    assert await build(mirror=["lan", "shares"]).once() == []
+    assert await build(mirror=["balanced", "shares"]).once() == []
     assert sorted(described(server).values()) == [
         "[weaveipam:c] Service shop/web",
         "[weaveipam:c] Services with the sharing key dns",

@@ -21,7 +21,7 @@ from weaveipam.controller.services.ledger import key_for
 from weaveipam.controller.services.service import Service, reduced
 from weaveipam.controller.services.serving import serve_services
 from weaveipam.kube.announced import SERVICES, announced_by
-from weaveipam.kube.client import ExistsError, NotFoundError, Object
+from weaveipam.kube.client import ConflictError, ExistsError, NotFoundError, Object
 
 STEPS = 120
 SHARING = "purelb.io/allow-shared-ip"
@@ -56,7 +56,7 @@ async def change(cluster: ServiceCluster, chance: random.Random) -> None:
     """Makes one random change. Each Service has its own port."""
     number = chance.randrange(10)
     name, notes = f"s{number}", {SHARING: chance.choice(["", "", "red", "blue"])}
-    with suppress(ExistsError, NotFoundError):
+    with suppress(ConflictError, ExistsError, NotFoundError):  # old API servers do not repeat a patch
         match chance.choices(["create", "delete", "share", "type", "group"], [8, 4, 3, 2, 1])[0]:
             case "create":
                 await cluster.service(name, notes, port=1000 + number)

@@ -22,7 +22,7 @@ from weaveipam.controller.services.groups import GROUPS, SETTINGS
 from weaveipam.controller.services.outputs import CONDITION
 from weaveipam.controller.services.serving import serve_services
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import SERVICES
+from weaveipam.kube.announced import SERVICES, announced_by
 from weaveipam.kube.client import (
     CONFIG_MAPS,
     EVENTS,
@@ -80,16 +80,15 @@ class ServiceCluster(ClaimCluster):
 
     async def replace(self, name: str, notes: Mapping[str, str]) -> None:
         """As `kubectl replace`: leaves only these annotations, and neither labels nor finalizers."""
-        item = await self.item(SERVICES, name)
-        about = {"namespace": self.namespace, "name": name, "annotations": notes}
-        await self.client.update(SERVICES, {**item, "metadata": about})
+        old = dict.fromkeys((await self.item(SERVICES, name))["metadata"]["annotations"])
+        about = {"annotations": {**old, **notes}, "labels": None, "finalizers": None}
+        await self.change(SERVICES, name, metadata=about)
 
     async def served(self, name: str, *expected: str) -> Object:
         """Waits until a Service has exactly these addresses, and says so."""
 
         def has(item: Object) -> bool:
-            is_marked = "weaveipam.io/announce-as" in item["metadata"].get("annotations", {})
-            return addresses_of(item) == list(expected) and is_marked
+            return addresses_of(item) == [entry.address for entry in announced_by(item)] == list(expected)
 
         return await self.until(SERVICES, name, has)
 

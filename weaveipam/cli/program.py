@@ -30,6 +30,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "controller": ("controller", "Follow the nodes and pools of a Kubernetes cluster."),
     "demo": ("demo", "Show a cluster of three daemons that is cut in two and heals."),
     "events": ("events", "Show what happened to members, pools and addresses, as this daemon saw it."),
+    "fill": ("fill", "Allocate addresses for the claims in resource files, and write them into the files."),
     "grpc": ("grpc", "Give addresses to the Services of PureLB, over gRPC."),
     "import": ("imports", "Take over the addresses that another address manager has given out."),
     "join": ("leave", "Join the cluster again after a leave."),

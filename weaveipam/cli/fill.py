@@ -1,0 +1,116 @@
+"""The command that writes allocated addresses into resource files."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from weaveipam.cli.common import Failure, ask, common, filled, format_flag, socket_flag
+from weaveipam.cli.output import Table, emit, printable
+
+if TYPE_CHECKING:
+    from weaveipam.filling.resources import Checkout, Resource
+
+COLUMNS = "where kind namespace+ name prefix gateway? outcome"
+
+
+@common(
+    "weaveipam fill plan.yaml packages/",
+    "weaveipam fill --dry-run .",
+    "kustomize build | weaveipam fill - | kubectl apply -f -",
+    "weaveipam fill --release packages/edge",
+    remote=False,
+)
+@click.command()
+@click.argument(
+    "files", nargs=-1, required=True, metavar="FILE...", type=click.Path(exists=True, allow_dash=True)
+)
+@click.option("--dry-run", is_flag=True, help="Print a diff. Change no file, and keep no address.")
+@click.option(
+    "--release", is_flag=True, help="Release the claims, and remove their addresses from the files."
+)
+@click.option(
+    "--release-all",
+    is_flag=True,
+    help="Also delete the prefixes and network instances, with the claims of all files in them.",
+)
+@click.option("--adopt", is_flag=True, help="A claim gets the address that its name has already.")
+@click.option(
+    "-n",
+    "--namespace",
+    default="default",
+    show_default=True,
+    metavar="NAME",
+    callback=filled,
+    help="For resources that name none.",
+)
+def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
+    """
+    Allocate addresses for the claims in resource files, and write them into the files.
+
+    It carries out NetworkInstance, IPPrefix and IPClaim documents in YAML or JSON, in any order, and sets the
+    status of each claim. Everything else in a file stays as it is. FILE can be a directory. With -, it reads
+    standard input, and prints the filled text.
+    """
+    # Imported here because they are slow, and help must be quick.
+    import asyncio  # noqa: PLC0415 - see above
+
+    from weaveipam.api.client import Client  # noqa: PLC0415 - see above
+    from weaveipam.filling.process import Settings, run  # noqa: PLC0415 - see above
+    from weaveipam.filling.resources import PIPE, Checkout  # noqa: PLC0415 - see above
+
+    settings = Settings(**options)
+    if PIPE in files and format_flag() is not None:
+        raise click.UsageError("--output cannot be used with -, which prints the filled text")
+    checkout = Checkout(namespace)
+    checkout.read(files, lambda: sys.stdin.buffer.read())  # noqa: PLW0108 - standard input can be closed
+    if checkout.resources:
+        ask("GET", "/v1/status")  # ends with the usual status if there is no daemon
+        asyncio.run(run(checkout, Client.of(socket_flag(), os.environ).path, settings))
+    elif not checkout.problems:
+        checkout.notes.append("the files contain no NetworkInstance, IPPrefix or IPClaim")
+    _print(checkout, dry_run=settings.dry_run)
+    _complain(checkout)
+
+
+def _print(checkout: Checkout, *, dry_run: bool) -> None:
+    if dry_run and format_flag() is None:
+        click.echo(b"".join(file.diff() for file in checkout.documents), nl=False)
+    elif checkout.piped is not None:
+        click.echo(checkout.piped.encoded(), nl=False)
+    else:
+        rows = [_row(resource) for resource in checkout.resources]
+        document = {"dry_run": dry_run, "resources": rows, "problems": checkout.problems}
+        emit(document, *([Table(COLUMNS, rows)] if rows else []))
+
+
+def _row(resource: Resource) -> dict[str, Any]:
+    fields = resource.fields or {}
+    return {
+        "where": resource.where,
+        "kind": resource.document["kind"],
+        "namespace": resource.about("namespace"),
+        "name": resource.about("name"),
+        "prefix": fields.get("prefix"),
+        "gateway": fields.get("gateway"),
+        "outcome": resource.outcome,
+        "detail": resource.problem,
+    }
+
+
+def _complain(checkout: Checkout) -> None:
+    """Prints the notes, and raises Failure if there are problems."""
+    notes, problems = list(checkout.notes), []
+    for resource in checkout.resources:
+        subject = f"{resource.where}: {resource.kind} {resource.about('namespace')}/{resource.about('name')}"
+        if resource.problem is not None:
+            problems.append(f"{subject}: {resource.problem}")
+        elif resource.outcome == "unknown":
+            notes.append(f"{subject}: a dry run cannot know what this gets, or whether it is refused")
+    for note in notes:
+        print(f"weaveipam: {printable(note)}", file=sys.stderr)
+    if problems or checkout.problems:
+        raise Failure(*map(printable, problems + checkout.problems))

@@ -1,0 +1,58 @@
+"""One run of `weaveipam fill`."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
+
+from weaveipam.api.async_client import Daemon
+from weaveipam.filling.claiming import Claiming
+from weaveipam.filling.rehearsal import Rehearsal
+from weaveipam.filling.resources import Checkout
+from weaveipam.filling.writing import write
+from weaveipam.planning.errors import PlanError
+from weaveipam.planning.planner import Planner
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The options of the command."""
+
+    dry_run: bool
+    adopt: bool
+    release: bool
+    release_all: bool
+
+
+async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
+    """
+    Carries out the resources, and writes the files. Outcomes and problems are in the checkout afterwards.
+
+    If a signal or an unavailable daemon ends the work, the files get what was allocated until then.
+    """
+    work = asyncio.current_task()
+    assert work is not None
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, work.cancel)
+    again = "Repeat the command" + ("" if settings.dry_run else ", and add --adopt if it asks for that")
+    try:
+        await _work(checkout, socket, settings)
+    except PlanError as error:
+        checkout.problems.append(f"stopped: {str(error).removesuffix('.')}. {again}")
+    except asyncio.CancelledError:
+        checkout.problems.append(f"stopped by a signal. {again}")
+    finally:
+        write(checkout, save=not settings.dry_run)
+
+
+async def _work(checkout: Checkout, socket: str, settings: Settings) -> None:
+    async with AsyncExitStack() as stack:
+        planner = Planner(await stack.enter_async_context(aclosing(Daemon(socket))))
+        chosen = Rehearsal(planner, stack) if settings.dry_run else planner
+        claiming = Claiming(checkout, chosen, adopt=settings.adopt)
+        if settings.release or settings.release_all:
+            await claiming.release(everything=settings.release_all)
+        else:
+            await claiming.allocate()

@@ -11,6 +11,7 @@ from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, path_of, query_of
 from weaveipam.controller.deletion import Finding
 from weaveipam.controller.pool_spec import Places, Table, camel, texts_of
+from weaveipam.planning.naming import MANAGED
 from weaveipam.protocol.keys import KEPT
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
@@ -19,7 +20,7 @@ AGREE_S = 8.0
 
 
 class ClusterPools:
-    """All pools, as they were last read or changed."""
+    """All pools but those of network instances, as they were last read or changed."""
 
     def __init__(self, daemon: Daemon) -> None:
         """Does not read anything yet."""
@@ -55,7 +56,12 @@ class ClusterPools:
             if status["state"] != "ready":  # it may not know the latest pools yet
                 return ()
             before = self.tables if self.cluster == status["cluster_id"] else {}
-            read = {pool["name"]: pool["definition"] for pool in status["pools"]}
+            # The prefixes of network instances have objects of their own, or belong to other clients.
+            read = {
+                pool["name"]: pool["definition"]
+                for pool in status["pools"]
+                if MANAGED not in (pool["definition"].get("labels") or {}).items()
+            }
             self.cluster = status["cluster_id"]
             self.members = (status["members_alive"], status["members_total"])
             self.tables = {

@@ -18,7 +18,7 @@ Its rights at the API server:
 
 It also has the rights in `deploy/claims` if the cluster has claims of machines, and those in
 `deploy/claims-webhook` if the cluster has the admission webhook. Those in `deploy/services` let it serve
-Services of type LoadBalancer.
+Services of type LoadBalancer, and those in `deploy/nephio` network instances.
 
 The manifest contains the Lease and the ConfigMap without data, because a right to create objects would apply
 to all names. If they are missing, the controller tries to create them.
@@ -46,6 +46,7 @@ from weaveipam.controller.election import Election
 from weaveipam.controller.health import serving
 from weaveipam.controller.ipam_claims import IpamClaims
 from weaveipam.controller.keeping import Keeper
+from weaveipam.controller.network_plans.engine import serve_plans
 from weaveipam.controller.own_daemon import until_useless
 from weaveipam.controller.parts import Part, run_beside, running
 from weaveipam.controller.pools import WeavePools
@@ -73,7 +74,7 @@ class Settings:
     outside: Sequence[str] = ()
     """Patterns for the names of daemons on hosts outside this Kubernetes cluster."""
     only_claims: bool = False
-    """Whether it only serves the claims of machines, with a daemon that nobody else uses."""
+    """Whether it only serves machines and network instances, with a daemon that nobody else uses."""
     http: tuple[str, int] | None = None
     """Host and port for health checks; None for no port."""
     webhook_port: int = PORT
@@ -126,5 +127,14 @@ async def run(settings: Settings, report: Callable[[Report], None]) -> None:
             others["services"] = partial(serve_services, access)
             if settings.only_claims:
                 others = {"machines": serve_machines}
+            others["plans"] = partial(
+                serve_plans,
+                client,
+                settings.daemon.path,
+                announcer,
+                diary,
+                election.still_leads,
+                is_private=settings.only_claims,
+            )
             main = watch_daemon if settings.only_claims else keep
             await election.run(lambda: run_beside(main, others, diary))

@@ -117,6 +117,11 @@ class Plan:
         self._lengths = sorted({prefix.block.prefixlen for prefix in self.prefixes}, reverse=True)
         self._matching: dict[Selector, list[Prefix]] = {}
 
+    @cached_property
+    def digest(self) -> str:
+        """Differs if a prefix differs."""
+        return naming.digest([(str(prefix), prefix.labels) for prefix in self.prefixes])
+
     def of(self, owner: Owner) -> Prefix | None:
         """The prefix of an owner."""
         return self._by_pool.get(naming.pool_of(self.instance, owner))

@@ -50,6 +50,10 @@ class Planner:
         await self._in_turn(instance.name, partial(self._open, instance, prune=prune))
         return [await self.claim(aggregate) for aggregate in instance.aggregates]
 
+    async def instances(self) -> list[InstanceName]:
+        """All instances."""
+        return list(await _repeated(self._store.plans))
+
     async def delete_instance(self, name: InstanceName) -> None:
         """Deletes an instance and everything in it. It is no error if there is none."""
         await self._in_turn(name, partial(self._store.close, name))
@@ -83,9 +87,12 @@ class Planner:
         """
         await self._in_turn((instance, owner), partial(self._delete, instance, owner))
 
-    async def revision(self) -> str:
-        """A text that changes when any planner changes an instance or a prefix. It is cheap."""
-        return await _repeated(self._store.revision)
+    async def revision(self, instance: InstanceName | None = None) -> str:
+        """A text that changes when anybody changes one instance or its prefixes, or any. It is cheap."""
+        if instance is None:
+            return await _repeated(self._store.revision)
+        plan = (await _repeated(self._store.plans)).get(instance)
+        return naming.digest(self._store.electors, plan.digest if plan else None)
 
     async def stale(self, holdings: Iterable[Holding]) -> list[Holding]:
         """
@@ -102,7 +109,7 @@ class Planner:
     async def expire(self) -> list[tuple[InstanceName, Owner]]:
         """Deletes the claims whose time is over, and returns them. With `ttl_s`, call it now and then."""
         deleted = []
-        for instance in list(await _repeated(self._store.plans)):
+        for instance in await self.instances():
             for owner in await _repeated(partial(self._overdue, instance)):
                 if await self._in_turn((instance, owner), partial(self._expire, instance, owner)):
                     deleted.append((instance, owner))  # noqa: PERF401 - each step waits

@@ -28,6 +28,8 @@ class Store:
     """One daemon. Methods raise its RefusedError, and PlanError if members do not answer."""
 
     def __init__(self, daemon: Daemon) -> None:
+        self.electors = ""
+        """Differs after the daemons have lost their stores. It is as old as the last `revision`."""
         self._ask = daemon.ask
         self._reading = asyncio.Lock()
         self._revision = ""
@@ -39,6 +41,7 @@ class Store:
     async def revision(self) -> str:
         """Changes with each decision of the members. A new cluster has other electors."""
         roll_call = await self._ask("GET", "/v1/decisions")
+        self.electors = naming.digest(roll_call["electors"])
         return naming.digest(roll_call["decisions"], roll_call["electors"])
 
     async def plans(self) -> Mapping[InstanceName, Plan]:

@@ -1,0 +1,178 @@
+"""The objects of a plan on a real API server, with the rights of the manifest and a real daemon."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.hosts.cluster import plan_cluster
+from simulations.hosts.processes import Daemon
+from simulations.hosts.relay import Relay
+from simulations.installation import apply, install_controller
+from support.machine_claims import DEPLOY, ON_ANY_SERVER, ClaimCluster
+from support.network_plans import GATEWAY, claim, instance, prefix
+from weaveipam.api import async_client
+from weaveipam.api.client import Client as HttpClient
+from weaveipam.controller.announcing import Announcer
+from weaveipam.controller.cluster_pools import ClusterPools
+from weaveipam.controller.diary import Diary
+from weaveipam.controller.network_plans.engine import serve_plans
+from weaveipam.controller.network_plans.objects import CLAIMS, INSTANCES, PREFIXES
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import Client, NotFoundError, Object
+from weaveipam.kube.objects import condition_of
+from weaveipam.planning.documents import read_claim
+from weaveipam.planning.planner import Planner
+from weaveipam.protocol.effects import Level
+
+pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
+
+KINDS = {kind.name: kind for kind in (INSTANCES, PREFIXES, CLAIMS)}
+NET = {"net": "one"}
+
+
+async def leads() -> bool:
+    """There is no other controller."""
+    return True
+
+
+class Plans(ClaimCluster):
+    """Runs the part of the controller for network instances."""
+
+    def start(self, *, is_private: bool = False) -> None:
+        """Starts a controller that leads."""
+        diary = Diary(self.reports.append)
+        announcer = Announcer(self._own, "kube-system", "test", diary)
+        part = serve_plans(self._own, str(self.daemon.socket), announcer, diary, leads, is_private=is_private)
+        self._running = asyncio.ensure_future(part)
+
+    async def add(self, *documents: dict[str, Any]) -> None:
+        """Creates objects."""
+        for document in documents:
+            await self.make(KINDS[document["kind"]], document["metadata"]["name"], document["spec"])
+
+    async def has(self, name: str, wanted: str) -> None:
+        """Waits until a claim is ready with a prefix."""
+
+        def is_served(item: Object) -> bool:
+            return condition_of(item, "Ready").get("status") == "True" and item["status"]["prefix"] == wanted
+
+        await self.until(CLAIMS, name, is_served)
+
+    async def waits(self, name: str, said: str) -> Object:
+        """Waits until a claim is refused with some words."""
+        return await self.until(
+            CLAIMS, name, lambda item: said in condition_of(item, "Ready").get("message", "")
+        )
+
+    def addresses(self) -> dict[str, str]:
+        """The addresses at the daemon, by the names of their claims."""
+        return {
+            allocation["key"].rpartition("/")[2]: allocation["addresses"][0]["range"]
+            for allocation in self.daemon.ask("GET", "/v1/allocations")
+        }
+
+
+@pytest.fixture
+async def plans(any_kubeconfig: Path, tmp_path: Path) -> AsyncIterator[Plans]:
+    """A running controller."""
+    text = any_kubeconfig.read_text().replace(": ca.crt", f": {any_kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
+    own = tmp_path / "own.kubeconfig"
+    async with Client(from_kubeconfig([any_kubeconfig])) as admin:
+        own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))
+        await apply(admin, DEPLOY / "nephio" / "network-instances.yaml")
+        for kind in KINDS.values():
+            while True:  # until the API server offers the new kind
+                with suppress(NotFoundError):
+                    await admin.listing(kind, "default")
+                    break
+                await asyncio.sleep(0.1)
+        with Relay(["a"]) as relay:
+            (plan,) = plan_cluster(("a",), relay, tmp_path, ("pods=10.0.1.0/24",))
+            daemon = Daemon(plan)
+            async with Client(from_kubeconfig([own])) as client:
+                cluster = Plans(admin, client, daemon, "default")
+                try:
+                    daemon.start()
+                    daemon.wait_ready()
+                    cluster.start()
+                    yield cluster
+                    await cluster.stop()
+                finally:
+                    daemon.close()
+    assert not [report for report in cluster.reports if report.level is Level.ERROR]
+
+
+async def test_waiting_and_changes(plans: Plans) -> None:
+    """Objects wait for what they need, follow their parents, and leave nothing behind."""
+    await plans.add(claim("vpc", "first", NET))
+    await plans.waits("first", "default/vpc does not exist")
+    await plans.add(instance("vpc", "10.0.0.0/8"))
+    await plans.waits("first", "matches the selector net=one")
+    await plans.add(prefix("vpc", "net", "10.0.1.1/30", labels=NET | GATEWAY))
+    await plans.has("first", "10.0.1.2/30")
+    await plans.add(claim("vpc", "second", NET))
+    await plans.waits("second", "no free address")
+    await plans.delete(CLAIMS, "first")
+    await plans.has("second", "10.0.1.2/30")
+    pools = ClusterPools(HttpClient(str(plans.daemon.socket)))
+    assert await pools.look() == ("pods",), "only this pool gets a WeavePool"
+
+    await plans.change(PREFIXES, "net", spec={"prefix": "10.0.2.1/24"})
+    await plans.has("second", "10.0.2.2/24")
+    await plans.add(claim("vpc", "user", {"port": "n3"}))
+    await plans.add(claim("vpc", "static", prefix="10.0.2.10/24", labels={"port": "n3"}))
+    await plans.has("user", "10.0.2.10/24")
+    await plans.client.delete(CLAIMS, "static", "default")
+    await plans.waits("static", "selected by IPClaim default/user")
+    await plans.delete(CLAIMS, "user")
+    await plans.until(CLAIMS, "static", lambda item: not item)
+
+    await plans.add(instance("other", "fd00::/32"))
+    await plans.change(
+        CLAIMS, "second", spec={"networkInstance": {"name": "other"}, "kind": "loopback", "selector": None}
+    )
+    await plans.has("second", "fd00::/128")
+    assert plans.addresses() == {"second": "fd00::"}
+    await plans.delete(INSTANCES, "vpc", "other")
+    assert "prefix" not in (await plans.waits("second", "does not exist"))["status"]
+    await plans.delete(CLAIMS, "second")
+    await plans.delete(PREFIXES, "net")
+    assert [network["name"] for network in plans.daemon.ask("GET", "/v1/networks")] == ["default"]
+
+
+async def test_restart_and_lost_store(plans: Plans) -> None:
+    """A new leader finishes deletions, keeps what others own, and rebuilds what is lost."""
+    await plans.add(instance("kept", "10.0.0.0/8"), prefix("kept", "lan", "10.0.1.1/24", labels=NET))
+    for number in (2, 3, 4):
+        await plans.add(claim("kept", f"host-{number}", NET))
+        await plans.has(f"host-{number}", f"10.0.1.{number}/24")
+    await plans.stop()
+    await plans.client.delete(CLAIMS, "host-2", "default")
+    async with aclosing(async_client.Daemon(str(plans.daemon.socket))) as daemon:
+        planner, foreign = Planner(daemon), read_claim(claim("kept", "foreign", NET))
+        await planner.claim(foreign)
+        plans.start()
+        await plans.until(CLAIMS, "host-2", lambda item: not item)
+        kept = {"host-3": "10.0.1.3", "host-4": "10.0.1.4"}
+        assert plans.addresses() == kept | {"foreign": "10.0.1.5"}
+        await planner.delete_instance(foreign.instance)
+    await plans.until(CLAIMS, "host-3", lambda _: plans.addresses() == kept)
+
+    await plans.stop()
+    plans.daemon.ask(
+        "POST", "/v1/allocations", {"key": "outdated", "network": "default.kept", "selector": "net"}
+    )
+    await plans.add(claim("kept", "a-new-one", NET), claim("kept", "another", NET))
+    plans.start(is_private=True)
+    await plans.until(CLAIMS, "another", lambda _: len(plans.addresses()) == len(kept) + 2)
+    assert plans.addresses().items() >= kept.items()
+    assert set(plans.addresses().values()) == {f"10.0.1.{number}" for number in (2, 3, 4, 5)}
+    await plans.delete(CLAIMS, "a-new-one", "another", *kept)
+    await plans.delete(PREFIXES, "lan")
+    await plans.delete(INSTANCES, "kept")

@@ -1,0 +1,1 @@
+"""Serves the NetworkInstance, IPPrefix and IPClaim objects of k8s-ipam."""

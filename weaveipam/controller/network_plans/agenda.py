@@ -1,0 +1,81 @@
+"""Which objects of one instance need work, and in which order. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable
+from dataclasses import dataclass, field
+from typing import TypeAlias
+
+from weaveipam.controller.network_plans.objects import is_going, shown_prefix
+from weaveipam.controller.reconciling import Key
+from weaveipam.kube.client import Kind, Object
+from weaveipam.planning.errors import Reason
+from weaveipam.planning.values import Claim, Holding
+
+Member: TypeAlias = tuple[Kind, Key]
+"""An IPPrefix or an IPClaim."""
+
+NEED_ROOM = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
+"""Refusals that can end when another claim gives something up."""
+
+
+@dataclass
+class Agenda:
+    """The objects of one instance."""
+
+    due: set[Member] = field(default_factory=set)
+    held: dict[Member, Holding] = field(default_factory=dict)
+    waiting: dict[Reason, set[Member]] = field(default_factory=dict)
+    failed: set[Member] = field(default_factory=set)
+    """Members whose last try got no answer. They come last, so that they delay no others."""
+    revision: str = ""
+    """Of the instance's prefixes, when `held` was last compared with the daemons."""
+    settled: Hashable = None
+    """The state of the NetworkInstance that was last carried out."""
+
+    def wake(self, reasons: Collection[Reason] = tuple(Reason)) -> None:
+        """Makes the members due that wait for one of some reasons."""
+        for reason in reasons:
+            self.due |= self.waiting.pop(reason, set())
+
+    def note(self, member: Member, holding: Holding | None, refusal: Reason | None = None) -> None:
+        """Notes what a member has and why it waits. If it gave something up, others may get that."""
+        for members in self.waiting.values():
+            members.discard(member)
+        before = self.held.pop(member, None)
+        if before is not None and (holding is None or holding.prefix != before.prefix):
+            self.wake(NEED_ROOM)
+        if holding is not None:
+            self.held[member] = holding
+        if refusal is not None:
+            self.waiting.setdefault(refusal, set()).add(member)
+        (self.failed.add if refusal is Reason.UNAVAILABLE else self.failed.discard)(member)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it has no members."""
+        return not (self.due or self.held or any(self.waiting.values()))
+
+
+def turn(item: Object | None, claim: Claim | None) -> tuple[int, int, int, str]:
+    """
+    Sorts the objects of an instance, so that no new claim takes what an older one had.
+
+    Deletions come first. Then come objects that show a prefix, those that had one, and new ones. In each
+    group outer prefixes come before inner ones, and static claims before dynamic ones.
+    """
+    if item is None or claim is None or is_going(item):
+        return 0, 0, 0, ""
+    group = 1 if shown_prefix(item) else 2 if claim.hint else 3
+    known = claim.static or claim.hint
+    age = item["metadata"]["creationTimestamp"]
+    if claim.is_prefix and known is not None:
+        return group, 0, known.network.prefixlen, age
+    if claim.is_prefix:
+        return group, 2, claim.length or 0, age
+    return group, 1 if claim.static else 3, int(claim.index is None), age
+
+
+def shape(claim: Claim) -> Hashable:
+    """Equal for claims that find no room if one of them finds none."""
+    return claim.kind, claim.family, claim.length, claim.index, claim.selector, claim.static

@@ -83,7 +83,7 @@ spec:
                         additionalProperties: {type: string}
                 conditions:
                   type: array
-                  description: Ready says whether it has what it asks for, and Synced whether the daemons answer.
+                  description: Ready says whether it is served, Synced whether the daemons answer.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
@@ -180,7 +180,7 @@ spec:
                   description: What it has.
                 conditions:
                   type: array
-                  description: Ready says whether it has what it asks for, and Synced whether the daemons answer.
+                  description: Ready says whether it is served, Synced whether the daemons answer.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
@@ -271,7 +271,7 @@ spec:
                   additionalProperties: {type: string}
                 prefix:
                   type: string
-                  description: Exactly this address or prefix, such as 10.0.1.10/24. Without it, a free one is chosen.
+                  description: Exactly this address or prefix, such as 10.0.1.10/24. By default, any.
                 createPrefix:
                   type: boolean
                   description: Whether it claims a prefix, in which others can claim.
@@ -319,7 +319,7 @@ spec:
                   description: Not used. The claim of an object never expires.
                 conditions:
                   type: array
-                  description: Ready says whether it has what it asks for, and Synced whether the daemons answer.
+                  description: Ready says whether it is served, Synced whether the daemons answer.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:

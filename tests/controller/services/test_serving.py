@@ -151,6 +151,15 @@ async def test_pools_without_groups(any_kubeconfig: Path, daemon: Daemon) -> Non
         assert daemon.ask("POST", "/v1/allocations", {"key": "pod"})["addresses"][0]["pool"] == "pods"
 
 
+async def test_a_pool_that_comes_later(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A Service that names a missing pool is served when somebody creates it."""
+    async with serving_services(any_kubeconfig, daemon, "later") as cluster:
+        await cluster.service("early", {"weaveipam.io/pools": "late"})
+        await cluster.waits("early", "NoPool")
+        daemon.ask("POST", "/v1/pools", {"name": "late", "ranges": ["192.0.2.7"], "manual": True})
+        await cluster.served("early", "192.0.2.7")
+
+
 async def test_groups_say_what_is_wrong(any_kubeconfig: Path, daemon: Daemon) -> None:
     """Wrong groups and those of other namespaces are not used. A local multiPool follows the nodes."""
     async with serving_services(any_kubeconfig, daemon, "wrong") as cluster:

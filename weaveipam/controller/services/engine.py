@@ -19,7 +19,7 @@ from weaveipam.controller.services.deciding import Plan, World, decide, homes, i
 from weaveipam.controller.services.holdings import Holdings
 from weaveipam.controller.services.links import BusyError, Link
 from weaveipam.controller.services.service import ALLOW_LOCAL, CLASSES, Service, reduced
-from weaveipam.controller.services.waiting import RETRY, Waiting
+from weaveipam.controller.services.waiting import CATALOG, RETRY, Waiting
 from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import Client, NotFoundError, Object
 
@@ -155,7 +155,7 @@ class Engine:
         service = await self._finish(service, plan, is_served=True)
         if service.sharing_key:
             await self._share(service, plan)
-        self.waiting.wait(service.key, plan.topics)
+        self.waiting.wait(service.key, [*plan.topics, CATALOG] if plan.wait else plan.topics)
         if plan.ask and not plan.wait:
             self.objects.again(service.key)  # it may need more than one request
         return await self._secure_old(service, plan)

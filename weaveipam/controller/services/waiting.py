@@ -14,6 +14,7 @@ their Services are called one after the other, until one of them has to wait aga
 | `sharing`, key | the Services with this sharing key have changed |
 | `namespace`, name | its labels have changed |
 | `nodes` | the networks of the nodes have changed |
+| `catalog` | a group or pool has changed. This calls the Services of all topics |
 | `retry` | some seconds have passed |
 """
 
@@ -25,6 +26,7 @@ from collections.abc import Callable, Hashable, Iterable
 from weaveipam.controller.reconciling import Key
 
 QUEUES = ("free", "manager", "full")
+CATALOG = ("catalog",)
 NODES = ("nodes",)
 RETRY = ("retry",)
 

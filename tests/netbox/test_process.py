@@ -24,13 +24,14 @@ from support.patience import PATIENCE_S
 from weaveipam.api.client import Client
 from weaveipam.cli.program import program
 from weaveipam.config.netbox import load_netbox
+from weaveipam.managers.interface import SHARING_LABEL
 from weaveipam.netbox.client import NetBox
 from weaveipam.netbox.cluster import Cluster
 from weaveipam.netbox.metrics import serving
 from weaveipam.netbox.process import Synchroniser
 from weaveipam.protocol.reports import Level
 from weaveipam.routing.log import Log
-from weaveipam.rpc.holdings import SHARES_RANGE, SHARING_KEY
+from weaveipam.rpc.holdings import SHARES_RANGE
 
 pytestmark = pytest.mark.slow
 Build = Callable[..., Synchroniser]
@@ -242,8 +243,8 @@ async def test_the_mirror_names_services(daemons: list[Daemon], server: NetBoxSe
     create(a, "shares", SHARES_RANGE, manual=True)
     service = {"namespace": "shop", "service": "web"}
     allocate(a, "balanced", "own", labels=service)
-    allocate(a, "balanced", "shared", labels={SHARING_KEY: "dns"})
-    allocate(a, "shares", "share", labels={**service, SHARING_KEY: "dns"})
+    allocate(a, "balanced", "shared", labels={SHARING_LABEL: "dns"})
+    allocate(a, "shares", "share", labels={**service, SHARING_LABEL: "dns"})
 
     assert await build(mirror=["balanced", "shares"]).once() == []
     assert sorted(described(server).values()) == [

@@ -19,13 +19,13 @@ from weakref import WeakValueDictionary
 
 from ring.address import Family
 from weaveipam.api.async_client import RefusedError
+from weaveipam.managers.interface import SHARING_LABEL
 from weaveipam.protocol.requests import Reason
 from weaveipam.rpc.keys import Keys
 
 T = TypeVar("T")
 
 MANAGED = {"weaveipam.io/managed-by": "grpc"}
-SHARING_KEY = "weaveipam.io/sharing-key"
 SHARE_OF = "weaveipam.io/share-of"
 """The label of a share. Its value is the key of the shared address."""
 SHARES_POOL = "grpc-shares"
@@ -116,7 +116,7 @@ class Holdings:
             shares = await keys.provide(
                 SHARES_POOL, SHARES_RANGE, manual=True, gateway="none", labels=MANAGED
             )
-            labels = {SHARING_KEY: sharing_key, **MANAGED}
+            labels = {SHARING_LABEL: sharing_key, **MANAGED}
             await keys.allocate(
                 holder.key(family), {**holder.labels, **labels, SHARE_OF: shared}, pool=shares
             )
@@ -142,7 +142,7 @@ class Holdings:
             if address in {None, own.address}:
                 await keys.release(own)
             return
-        async with self._lock("sharing", keys.pool, own.labels[SHARING_KEY]):
+        async with self._lock("sharing", keys.pool, own.labels[SHARING_LABEL]):
             shared = await keys.find(own.labels[SHARE_OF])
             if shared is not None:
                 if address not in {None, shared.address}:

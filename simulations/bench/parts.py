@@ -13,6 +13,7 @@ from typing import TypeAlias
 from simulations.bench import (
     allocating,
     balancing,
+    calling,
     claiming,
     cni,
     dividing,
@@ -49,6 +50,7 @@ PARTS: Mapping[str, Part] = {
     "cni": Part("ADD and DEL", cni.measure),
     "podnet": Part("The whole network of a pod", podnet.measure),
     "allocating": Part("Pools and allocations", allocating.measure),
+    "calling": Part("gRPC beside HTTP", calling.measure),
     "inside": Part("Inside the daemon", inside.measure),
     "ring": Part("The ring", ring.measure),
     "rushing": Part("Many pods at once", rushing.measure),

@@ -32,10 +32,9 @@ class Daemon:
         self._socket = socket
         self._session = aiohttp.ClientSession(
             connector=aiohttp.UnixConnector(socket, limit=CONNECTIONS_MAX),
-            timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
         )
 
-    async def ask(self, method: str, target: str, body: object = None) -> Any:
+    async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
         """
         Sends a request that can be repeated, and returns the decoded answer.
 
@@ -43,19 +42,20 @@ class Daemon:
             method: Of HTTP.
             target: Path and query, quoted.
             body: Sent as JSON, unless it is None.
+            waits_s: How long the daemon may wait before it answers, in addition to `TIMEOUT_S`.
 
         Raises:
             RefusedError: also if the daemon does not answer, as `not-ready`.
         """
         try:
             try:
-                return await self._send(method, target, body)
+                return await self._send(method, target, body, waits_s)
             except aiohttp.ClientConnectionError:  # the daemon may have closed an idle connection just now
-                return await self._send(method, target, body)
+                return await self._send(method, target, body, waits_s)
         except aiohttp.ClientConnectorError as error:
             why = f"{error.os_error.strerror}. Start `weaveipam agent`, or name its socket with --socket"
         except TimeoutError:
-            why = f"no answer within {TIMEOUT_S:g} s. See the daemon's log"
+            why = f"no answer within {TIMEOUT_S + waits_s:g} s. See the daemon's log"
         except (aiohttp.ClientError, ValueError) as error:
             why = f"{type(error).__name__}: {error}"
         raise RefusedError(Reason.NOT_READY, f"no daemon answers at {self._socket}: {why}")
@@ -64,9 +64,10 @@ class Daemon:
         """Closes all connections."""
         await self._session.close()
 
-    async def _send(self, method: str, target: str, body: object) -> Any:
+    async def _send(self, method: str, target: str, body: object, waits_s: float) -> Any:
         url = URL(f"http://localhost{target}", encoded=True)
-        async with self._session.request(method, url, json=body) as response:
+        timeout = aiohttp.ClientTimeout(total=TIMEOUT_S + waits_s)
+        async with self._session.request(method, url, json=body, timeout=timeout) as response:
             answer = await response.json(content_type=None)
         if response.status != HTTPStatus.OK:
             raise RefusedError(answer["type"], answer["detail"])

@@ -21,6 +21,7 @@ from aiohttp.http_exceptions import BadHttpMessage
 from ring.address import Family
 from weaveipam.api import schema
 from weaveipam.api.announcements import routes as announcement_routes
+from weaveipam.api.changes import routes as change_routes
 from weaveipam.api.cluster import routes as cluster_routes
 from weaveipam.api.config import routes as config_routes
 from weaveipam.api.connections import LIMITS, Connection, Connections, Limits, Tell, attended
@@ -126,6 +127,7 @@ def application(
             *cluster_routes(ask),
             *routing_routes(ask),
             *event_routes(),
+            *change_routes(),
             *announcement_routes(),
         ]
     )

@@ -131,7 +131,9 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reloader = Reloader(config, read, driver.ask, keeper, reporter)
         reloader.on_change = partial(_follow, reporter, place)
         pods = await follow_pods(stack, config, reporter)
-        polls = LongPolls(driver.turned, await follow_services(stack, config, driver.ask, place))
+        polls = LongPolls(
+            driver.turned, await follow_services(stack, config, driver.ask, place), driver.changes
+        )
         cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
         # container runtimes start after this unit.

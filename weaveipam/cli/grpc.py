@@ -7,14 +7,22 @@ import grp
 import os
 import sys
 from pathlib import Path
-from typing import Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
 from weaveipam.cli.common import Failure, common, socket_flag
 from weaveipam.errors import ConfigError
 
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from weaveipam.protocol.values import Endpoint
+    from weaveipam.rpc.process import Settings
+
 GROUP_MAX = (1 << 32) - 2
+PURELB_SOCKET = Path("/var/run/purelb/ipam.sock")
+_PATH = click.Path(path_type=Path)
 
 
 def _group(_context: click.Context, _option: click.Parameter, value: str | None) -> int | None:
@@ -28,41 +36,70 @@ def _group(_context: click.Context, _option: click.Parameter, value: str | None)
         raise click.BadParameter(f"this host has no group {value!r}. Give its number") from None
 
 
-@common("weaveipam grpc", "weaveipam grpc --listen /run/ipam/ipam.sock --group 65534", remote=False)
+def _endpoint(_context: click.Context, _option: click.Parameter, value: str | None) -> Endpoint | None:
+    from weaveipam.config.config import parse_endpoint  # noqa: PLC0415 - help must be quick
+
+    try:
+        return None if value is None else parse_endpoint(value)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+@common(
+    "weaveipam grpc --listen /run/weaveipam/grpc.sock",
+    "weaveipam grpc --tcp 0.0.0.0:6791 --tls-cert tls.crt --tls-key tls.key --client-ca ca.crt",
+    remote=False,
+)
 @click.command()
 @click.option(
     "--listen",
-    default="/var/run/purelb/ipam.sock",
-    show_default=True,
     metavar="PATH",
-    type=click.Path(path_type=Path),
-    help="The unix socket to serve on.",
+    type=_PATH,
+    help=f"The unix socket to serve on. Default without a port: {PURELB_SOCKET}, where PureLB looks.",
 )
 @click.option(
     "--group",
     metavar="GROUP",
     callback=_group,
-    help="Name or number of a group that may connect too. Default: only this user and root.",
+    help="Name or number of a group that may use the socket too. Default: only this user and root.",
+)
+@click.option("--tcp", metavar="HOST:PORT", callback=_endpoint, help="A port to serve on, with TLS.")
+@click.option("--tls-cert", metavar="FILE", type=_PATH, help="The certificate of --tcp, as PEM.")
+@click.option("--tls-key", metavar="FILE", type=_PATH, help="Its private key.")
+@click.option("--client-ca", metavar="FILE", type=_PATH, help="Clients need a certificate of this authority.")
+@click.option("--client-token", metavar="FILE", type=_PATH, help="Clients need the token in this file.")
+@click.option(
+    "--insecure-nephio",
+    metavar="HOST:PORT",
+    callback=_endpoint,
+    help="A port without TLS for clients of k8s-ipam. Anybody who reaches it can change network instances.",
+)
+@click.option(
+    "--max-calls",
+    default=600,
+    show_default=True,
+    metavar="N",
+    type=click.IntRange(min=1),
+    help="Calls at once, and as many streams. More are refused.",
 )
 @click.option(
     "--log-format",
     type=click.Choice(["json", "console"]),
     help="Default: console on a terminal, else json.",
 )
-def grpc(*, listen: Path, group: int | None, log_format: Literal["json", "console"] | None) -> None:
+def grpc(*, log_format: Literal["json", "console"] | None, **options: Any) -> None:
     """
-    Give addresses to the Services of PureLB, over gRPC.
+    Serve the gRPC API, beside the daemon on this host.
 
-    It serves PureLB's external groups. Each group gets addresses from the pool of the same name, through the
-    daemon on this host. It needs the extra weaveipam[grpc]. Logs go to standard error.
+    It serves weaveipam's own API, PureLB's external groups, and the API of Nokia's k8s-ipam. It needs the
+    extra weaveipam[grpc]. Logs go to standard error.
     """
     # Imported here because they are slow, and help must be quick.
-    from weaveipam.api.client import Client  # noqa: PLC0415 - see above
     from weaveipam.daemon.report import Reporter  # noqa: PLC0415 - see above
     from weaveipam.protocol.effects import Level  # noqa: PLC0415 - see above
 
     try:
-        from weaveipam.rpc.process import Settings, run  # noqa: PLC0415 - see above
+        from weaveipam.rpc.process import run  # noqa: PLC0415 - see above
     except ImportError as error:
         raise Failure(
             f"this command needs the extra weaveipam[grpc] ({error}). "
@@ -70,8 +107,35 @@ def grpc(*, listen: Path, group: int | None, log_format: Literal["json", "consol
         ) from None
     if log_format is None:
         log_format = "console" if sys.stderr.isatty() else "json"
-    settings = Settings(daemon=Client.of(socket_flag(), os.environ).path, listen=listen, group=group)
     try:
-        asyncio.run(run(settings, Reporter(log_format, Level.INFO, sys.stderr)))
+        asyncio.run(run(_settings(options), Reporter(log_format, Level.INFO, sys.stderr)))
     except ConfigError as error:
         raise Failure(str(error)) from None
+
+
+def _settings(options: Mapping[str, Any]) -> Settings:
+    """Refuses options that contradict each other."""
+    from weaveipam.api.client import Client  # noqa: PLC0415 - help must be quick
+    from weaveipam.rpc.process import Settings  # noqa: PLC0415 - it needs the extra
+    from weaveipam.rpc.tls import TlsPort  # noqa: PLC0415 - it needs the extra
+
+    tcp, listen, plain = None, options["listen"], options["insecure_nephio"]
+    files = [options[name] for name in ("tls_cert", "tls_key", "client_ca", "client_token")]
+    if options["tcp"] is not None:
+        if None in files[:2]:
+            raise click.UsageError("--tcp always uses TLS. Set --tls-cert and --tls-key")
+        tcp = TlsPort(options["tcp"], *files)
+    elif any(files):
+        raise click.UsageError("certificates and tokens are for a port. Set --tcp HOST:PORT")
+    if listen is None and tcp is None and plain is None:
+        listen = PURELB_SOCKET
+    if listen is None and options["group"] is not None:
+        raise click.UsageError("--group is for a unix socket. Set --listen PATH")
+    return Settings(
+        daemon=Client.of(socket_flag(), os.environ).path,
+        listen=listen,
+        group=options["group"],
+        tcp=tcp,
+        insecure_nephio=plain,
+        calls_max=options["max_calls"],
+    )

@@ -12,11 +12,13 @@ from cni.pods import plugin_of_host
 from cni.server import CniServer
 from cni.spool import Spool
 from weaveipam.api.announcements import ANNOUNCEMENTS, Answer
+from weaveipam.api.changes import CHANGES
 from weaveipam.api.events import EVENTS
 from weaveipam.api.http import application, serve
 from weaveipam.api.routes import TURNED, Turned
 from weaveipam.daemon import durable
 from weaveipam.daemon.addresses import is_here
+from weaveipam.daemon.changes import RecentChanges
 from weaveipam.daemon.keyring import Keeper
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reloading import Reloader
@@ -40,6 +42,7 @@ class LongPolls(NamedTuple):
 
     turned: Turned
     announcements: Answer
+    changes: RecentChanges
 
 
 async def open_listeners(
@@ -69,7 +72,7 @@ async def open_listeners(
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, keeper, reloader)
-    local[TURNED], local[ANNOUNCEMENTS] = polls
+    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES] = polls
     local[EVENTS] = reporter.recent
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
@@ -82,7 +85,7 @@ async def open_listeners(
             token=token,
             public=lambda: reloader.running.http_public,
         )
-        remote[TURNED], remote[ANNOUNCEMENTS] = polls
+        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES] = polls
         remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, missing=True)
         _warn_of_missing(tcp.getsockname()[0], config.http, reporter)

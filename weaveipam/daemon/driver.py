@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Protocol, assert_never
 
+from weaveipam.daemon.changes import RecentChanges
 from weaveipam.errors import DiskFullError
 from weaveipam.protocol.effects import (
     STREAM_BYTES_MAX,
@@ -225,6 +226,8 @@ class Driver:
         self._counts = dict.fromkeys(COUNTERS, 0)
         self.commit_seconds = {Durability.PROCESS: 0.0, Durability.HOST: 0.0}
         """Seconds spent in commits, by durability."""
+        self.changes = RecentChanges()
+        """The latest changes of allocations that are committed."""
         self.timer_lag_s = 0.0
         """Seconds by which the last timer was late, which shows how busy the event loop is."""
 
@@ -321,6 +324,7 @@ class Driver:
         persists = [effect for effect in effects if isinstance(effect, Persist)]
         if persists:
             await self._commit(persists)
+            self.changes.note(persists)
         self._perform(effects)
         if _ends(effects):
             await self._restart(effects[-1])
@@ -331,6 +335,7 @@ class Driver:
         assert self._rebuild is not None, "this node was not to ask for another one"
         loop = asyncio.get_running_loop()
         self._node = await loop.run_in_executor(self._executor, self._rebuild, last)
+        self.changes.reset()
         handed = [client for client in self._waiting.values() if client.handed]
         self._refuse(handed, "the daemon took a new identity before it could answer")
         self._waiting = {number: client for number, client in self._waiting.items() if not client.handed}

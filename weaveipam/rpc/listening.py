@@ -1,4 +1,4 @@
-"""Starts a gRPC server on a unix socket."""
+"""Starts a gRPC server on a unix socket or a TCP port."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from urllib.parse import quote
 import grpc
 
 from weaveipam.errors import ConfigError
+from weaveipam.protocol.values import Endpoint
 
 PATH_BYTES_MAX = 107
 
@@ -45,6 +46,24 @@ def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:
         except OSError as error:
             raise _cannot(path, f"{error.strerror} for --group {group}. Run as a member of it") from None
         path.chmod(0o660)
+
+
+def listen_tcp(server: grpc.aio.Server, endpoint: Endpoint, tls: grpc.ServerCredentials | None) -> None:
+    """
+    Adds a port to a server that has not started yet. Without `tls` it is not encrypted.
+
+    Raises:
+        ConfigError: the port is in use, or the address is not one of this host.
+    """
+    try:
+        if tls is None:
+            server.add_insecure_port(str(endpoint))
+        else:
+            server.add_secure_port(str(endpoint), tls)
+    except RuntimeError:
+        raise ConfigError(
+            f"cannot listen on {endpoint}. Name an address of this host, and a port that is free"
+        ) from None
 
 
 @contextmanager

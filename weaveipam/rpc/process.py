@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,13 +13,28 @@ import grpc
 
 from weaveipam.api.async_client import Daemon
 from weaveipam.protocol.effects import Report
-from weaveipam.rpc import purelb
-from weaveipam.rpc.listening import listen_unix
+from weaveipam.protocol.values import Endpoint
+from weaveipam.rpc import ipam, purelb
+from weaveipam.rpc.listening import listen_tcp, listen_unix
+from weaveipam.rpc.serving import CALLS_MAX, REQUEST_BYTES_MAX, Authenticate, Handlers, Load, Served
+from weaveipam.rpc.standard import Readiness, with_standard
+from weaveipam.rpc.tls import Credentials, TlsPort
+from weaveipam.rpc.watching import Watchers
 
-SERVICES = (purelb.served,)
-"""Each one makes a service for a daemon."""
 GRACE_S = 10.0
 """Seconds for calls under way when the process stops."""
+OPTIONS = (
+    # Otherwise a second server could take the same port, and get half of the connections.
+    ("grpc.so_reuseport", 0),
+    # Above our own limit, whose refusal is clearer.
+    ("grpc.max_receive_message_length", 2 * REQUEST_BYTES_MAX),
+    # Ends the streams of clients whose host is gone.
+    ("grpc.keepalive_time_ms", 60_000),
+    ("grpc.http2.max_pings_without_data", 0),
+    # Lets clients do the same.
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,9 +43,40 @@ class Settings:
 
     daemon: str
     """The socket of the daemon's HTTP API."""
-    listen: Path
+    listen: Path | None = None
     group: int | None = None
     """Its members may connect to `listen`."""
+    tcp: TlsPort | None = None
+    insecure_nephio: Endpoint | None = None
+    """A port without TLS and authentication, for Nokia's service only."""
+    calls_max: int = CALLS_MAX
+
+
+class _Servers:
+    """One server for each socket or port, because each has its own services and authentication."""
+
+    def __init__(self, readiness: Readiness, load: Load, report: Callable[[Report], None]) -> None:
+        self._readiness = readiness
+        self._load = load
+        self._report = report
+        self._started: list[grpc.aio.Server] = []
+
+    async def start(
+        self,
+        services: Sequence[Served],
+        listen: Callable[[grpc.aio.Server], None],
+        authenticate: Authenticate | None = None,
+    ) -> None:
+        handlers = Handlers(self._load, self._report, authenticate)
+        served = with_standard(services, self._readiness)
+        server = grpc.aio.server(handlers=[*map(handlers.of, served)], options=OPTIONS)
+        listen(server)
+        await server.start()
+        self._started.append(server)
+
+    async def aclose(self) -> None:
+        self._load.end_streams()
+        await asyncio.gather(*(server.stop(GRACE_S) for server in self._started))
 
 
 @asynccontextmanager
@@ -39,17 +85,40 @@ async def running(settings: Settings, report: Callable[[Report], None]) -> Async
     Serves during the `with` block. The daemon does not have to run yet.
 
     Raises:
-        ConfigError: it cannot listen.
+        ConfigError: it cannot listen, or cannot use the files of its port.
     """
-    async with aclosing(Daemon(settings.daemon)) as daemon:
-        server = grpc.aio.server(handlers=[service(daemon).handler(report) for service in SERVICES])
-        listen_unix(server, settings.listen, settings.group)
-        await server.start()
-        report(Report.info("grpc-listening", socket=str(settings.listen)))
-        try:
-            yield
-        finally:
-            await server.stop(GRACE_S)
+    async with AsyncExitStack() as stack:
+        daemon = await stack.enter_async_context(aclosing(Daemon(settings.daemon)))
+        # Connections of their own, so that health checks and watches never wait behind calls.
+        aside = await stack.enter_async_context(aclosing(Daemon(settings.daemon)))
+        nephio: list[Served] = []
+        services = [ipam.served(daemon, Watchers(aside)), purelb.served(daemon), *nephio]
+        servers = _Servers(Readiness(aside), Load(settings.calls_max), report)
+        stack.push_async_callback(servers.aclose)
+        places = []
+        if (port := settings.tcp) is not None:
+            credentials = Credentials(port)
+            tls = credentials.for_server()
+            await servers.start(
+                services, lambda to: listen_tcp(to, port.endpoint, tls), credentials.authenticate
+            )
+            _beside(stack, credentials.follow(report))
+            places.append(str(port.endpoint))
+        if (plain := settings.insecure_nephio) is not None:
+            await servers.start(nephio, lambda to: listen_tcp(to, plain, None))
+            report(Report.warning("grpc-insecure", endpoint=str(plain)))
+            places.append(str(plain))
+        if (path := settings.listen) is not None:
+            await servers.start(services, lambda to: listen_unix(to, path, settings.group))
+            places.append(str(path))
+        for place in places:
+            report(Report.info("grpc-listening", socket=place))
+        yield
+
+
+def _beside(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
+    """Runs the work until the stack ends."""
+    stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack keeps the task
 
 
 async def run(settings: Settings, report: Callable[[Report], None]) -> None:

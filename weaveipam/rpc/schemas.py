@@ -10,11 +10,14 @@ from importlib import resources
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf import descriptor_pb2, descriptor_pool, message, message_factory
 from grpc_tools import protoc
 
 Message: TypeAlias = Any
 """A message of protobuf. Its fields are known only at run time."""
+
+DecodeError = message.DecodeError
+"""Bytes are not a message of the expected type."""
 
 DESCRIPTORS = descriptor_pool.DescriptorPool()
 """All schemas that are loaded."""
@@ -29,6 +32,7 @@ class Method:
     request: type[Message]
     response: type[Message]
     """Both take fields as keyword arguments, and dictionaries for the messages inside."""
+    client_streams: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +55,7 @@ def load(file: str, name: str) -> Service:
             f"/{name}/{method.name}",
             message_factory.GetMessageClass(method.input_type),
             message_factory.GetMessageClass(method.output_type),
+            method.client_streaming,
         )
         for method in DESCRIPTORS.FindServiceByName(name).methods
     }
@@ -62,6 +67,28 @@ def purelb() -> Service:
     return load("purelb.proto", "purelb.ipam.v1.IPAM")
 
 
+def ipam() -> Service:
+    """Our own service."""
+    return load("weaveipam.proto", "weaveipam.v1.IPAM")
+
+
+def nephio() -> Service:
+    """The service of Nokia's k8s-ipam."""
+    return load("resource.proto", "resource.Resource")
+
+
+def described(file: str) -> list[bytes]:
+    """
+    The encoded descriptors of a loaded file, with its comments, and then of the files that it imports.
+
+    Raises:
+        KeyError: it is not loaded.
+    """
+    files = _compile(DESCRIPTORS.FindFileByName(file).name).file
+    return [compiled.SerializeToString() for compiled in reversed(files)]
+
+
+@functools.cache
 def _compile(file: str) -> descriptor_pb2.FileDescriptorSet:
     """The descriptors of a file, after those of the files that it imports."""
     # A file in memory, because a container may have no directory that it can write to.
@@ -73,6 +100,7 @@ def _compile(file: str) -> descriptor_pb2.FileDescriptorSet:
                 f"--proto_path={resources.files('grpc_tools') / '_proto'}",
                 f"--descriptor_set_out=/proc/self/fd/{output.fileno()}",
                 "--include_imports",
+                "--include_source_info",
                 file,
             ]
         )

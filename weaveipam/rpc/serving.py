@@ -1,26 +1,48 @@
-"""Connects the functions of a service to gRPC: messages, status codes and the log."""
+"""Connects the functions of a service to gRPC: messages, deadlines, limits, status codes and the log."""
 
 from __future__ import annotations
 
+import asyncio
 import traceback
-from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 import grpc
 
 from weaveipam.api.async_client import RefusedError
 from weaveipam.protocol.effects import Report
-from weaveipam.rpc.schemas import Message, Method, Service
+from weaveipam.protocol.requests import Reason
+from weaveipam.rpc.schemas import DecodeError, Message, Method, Service
 from weaveipam.rpc.status import code_of
 
-DETAIL_CHARACTERS_MAX = 1000
-"""The sentence travels in a header. Clients drop headers of more than 8 KiB."""
+DETAIL_BYTES_MAX = 2000
+"""The sentence travels in a header, where a byte can take three. Clients drop headers of more than 8 KiB."""
+REQUEST_BYTES_MAX = 1 << 20
+"""As for HTTP."""
+CALLS_MAX = 600
+"""Calls at once, and as many streams. Nokia's server allows its clients the same."""
+TYPE_TRAILER = "weaveipam-type"
+"""Has the `type` that HTTP has in its problem document."""
 
+Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 Fields: TypeAlias = Mapping[str, object]
 """The fields of a response."""
 Call: TypeAlias = Callable[[Message], Awaitable[Fields]]
 """Answers a request, or raises `RefusedError`. It is cancelled if the client has gone."""
+Stream: TypeAlias = Callable[[Message], AsyncGenerator[Fields, None]]
+"""The same with many responses. If the client streams too, it is called for each request."""
+Authenticate: TypeAlias = Callable[[str], None]
+"""Takes the header `authorization`, which may be empty. Raises `RefusedError` if the client may not call."""
+
+_CONTEXT: ContextVar[Context] = ContextVar("context")
+
+
+def time_left_s() -> float | None:
+    """Seconds until the deadline of the present call. None: it has none."""
+    return _CONTEXT.get().time_remaining()
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,29 +51,136 @@ class Served:
 
     service: Service
     calls: Mapping[str, Call]
+    streams: Mapping[str, Stream] = field(default_factory=dict)
+    limited: bool = True
+    """Whether its calls count towards the limit. Streams always do."""
 
-    def handler(self, report: Callable[[Report], None]) -> grpc.GenericRpcHandler:
+
+class Load:
+    """The calls under way. Streams are counted apart, so that watchers never keep other clients out."""
+
+    def __init__(self, calls_max: int) -> None:
+        self._calls_max = calls_max
+        self._counts = {"calls": 0, "streams": 0}
+        self._streams: set[asyncio.Timeout] = set()
+
+    @contextmanager
+    def counted(self, kind: str) -> Iterator[None]:
+        """Counts one of the `calls` or `streams`, or raises `RefusedError` if there are too many."""
+        if self._counts[kind] >= self._calls_max:
+            detail = f"{self._calls_max} {kind} are under way. Try again later, or raise --max-calls."
+            raise RefusedError(Reason.OVERLOADED, detail)
+        self._counts[kind] += 1
+        try:
+            yield
+        finally:
+            self._counts[kind] -= 1
+
+    @asynccontextmanager
+    async def stream(self) -> AsyncIterator[None]:
+        """Counts a stream, and interrupts it with a `RefusedError` at `end_streams`."""
+        limit = asyncio.timeout(None)
+        try:
+            with self.counted("streams"):
+                async with limit:
+                    self._streams.add(limit)
+                    yield
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            raise RefusedError(Reason.NOT_READY, "`weaveipam grpc` is stopping. Call again.") from None
+        finally:
+            self._streams.discard(limit)
+
+    def end_streams(self) -> None:
+        """Ends all streams, which would otherwise delay the end of the process."""
+        while self._streams:
+            self._streams.pop().reschedule(0)
+
+
+@dataclass(frozen=True, slots=True)
+class Handlers:
+    """Makes the handlers for one socket or port."""
+
+    load: Load
+    report: Callable[[Report], None]
+    authenticate: Authenticate | None = None
+
+    def of(self, served: Served) -> grpc.GenericRpcHandler:
         """For `grpc.aio.server`."""
         methods = {
-            name: _unary(method, self.calls[name], report) for name, method in self.service.methods.items()
+            name: self._stream(method, served.streams[name])
+            if name in served.streams
+            else self._unary(method, served.calls[name], limited=served.limited)
+            for name, method in served.service.methods.items()
         }
-        return grpc.method_handlers_generic_handler(self.service.name, methods)
+        return grpc.method_handlers_generic_handler(served.service.name, methods)
 
+    def _unary(self, method: Method, call: Call, *, limited: bool) -> grpc.RpcMethodHandler[bytes, bytes]:
+        async def handle(request: bytes, context: Context) -> bytes:
+            async with self._answering(method, context):
+                if not limited:
+                    return _encode(method, await call(_decode(method, request)))
+                with self.load.counted("calls"):
+                    return _encode(method, await call(_decode(method, request)))
 
-def _unary(
-    method: Method, call: Call, report: Callable[[Report], None]
-) -> grpc.RpcMethodHandler[Message, Message]:
-    async def handle(request: Message, context: grpc.aio.ServicerContext[Message, Message]) -> Message:
+        return grpc.unary_unary_rpc_method_handler(handle)
+
+    def _stream(self, method: Method, stream: Stream) -> grpc.RpcMethodHandler[bytes, bytes]:
+        async def send(request: bytes, context: Context) -> None:
+            async with aclosing(stream(_decode(method, request))) as responses:
+                async for fields in responses:
+                    try:
+                        await context.write(_encode(method, fields))
+                    except grpc.aio.InternalError:  # the client has gone during the write
+                        return
+
+        async def handle_one(request: bytes, context: Context) -> None:
+            async with self._answering(method, context), self.load.stream():
+                await send(request, context)
+
+        async def handle_many(requests: AsyncIterator[bytes], context: Context) -> None:
+            async with self._answering(method, context), self.load.stream():
+                async for request in requests:
+                    await send(request, context)
+
+        if method.client_streams:
+            return grpc.stream_stream_rpc_method_handler(handle_many)
+        return grpc.unary_stream_rpc_method_handler(handle_one)
+
+    @asynccontextmanager
+    async def _answering(self, method: Method, context: Context) -> AsyncIterator[None]:
+        """Authenticates the client, and ends the call with a status if the block raises."""
+        _CONTEXT.set(context)
         try:
-            return method.response(**await call(request))
+            if self.authenticate is not None:
+                headers = context.invocation_metadata() or ()
+                self.authenticate(next((str(text) for name, text in headers if name == "authorization"), ""))
+            yield
         except RefusedError as error:
-            code, detail = code_of(error.reason), str(error)[:DETAIL_CHARACTERS_MAX]
-            report(Report.warning("grpc-refused", method=method.path, code=code.name, detail=detail))
+            reason, code = str(error.reason), code_of(error.reason)
+            detail = str(error).encode(errors="replace")[:DETAIL_BYTES_MAX].decode(errors="ignore")
+            self.report(Report.warning("grpc-refused", method=method.path, code=code.name, detail=detail))
         except Exception:  # noqa: BLE001 - one call fails, and the log says where
-            code, detail = grpc.StatusCode.INTERNAL, "weaveipam has failed. See the log of `weaveipam grpc`."
-            report(Report.error("grpc-failed", method=method.path, detail=traceback.format_exc(limit=-2)))
-        return await context.abort(code, detail)
+            reason, detail = "internal", "weaveipam has failed. See the log of `weaveipam grpc`."
+            where = traceback.format_exc(limit=-2)
+            self.report(Report.error("grpc-failed", method=method.path, detail=where))
+        else:
+            return
+        await context.abort(code_of(reason), detail, ((TYPE_TRAILER, reason),))
 
-    return grpc.unary_unary_rpc_method_handler(
-        handle, method.request.FromString, method.response.SerializeToString
-    )
+
+def _decode(method: Method, request: bytes) -> Message:
+    if len(request) > REQUEST_BYTES_MAX:
+        detail = f"the request has {len(request)} bytes. Send at most {REQUEST_BYTES_MAX}."
+        raise RefusedError(Reason.INVALID, detail)
+    try:
+        return method.request.FromString(request)
+    except DecodeError:
+        detail = f"the request is no {method.request.DESCRIPTOR.full_name}. Generate your client again."
+        raise RefusedError(Reason.INVALID, detail) from None
+
+
+def _encode(method: Method, fields: Fields) -> bytes:
+    encoded: bytes = method.response(**fields).SerializeToString()
+    return encoded

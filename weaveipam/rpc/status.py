@@ -8,6 +8,8 @@ from grpc import StatusCode
 
 from weaveipam.protocol.requests import Reason
 
+UNAUTHORIZED = "unauthorized"
+
 CODES: Mapping[str, StatusCode] = {
     # PureLB repeats a call by itself only after these two codes.
     Reason.EXHAUSTED: StatusCode.RESOURCE_EXHAUSTED,
@@ -20,6 +22,7 @@ CODES: Mapping[str, StatusCode] = {
     Reason.NO_SUCH_POOL: StatusCode.NOT_FOUND,
     Reason.NOT_FOUND: StatusCode.NOT_FOUND,
     Reason.INVALID: StatusCode.INVALID_ARGUMENT,
+    UNAUTHORIZED: StatusCode.UNAUTHENTICATED,
 }
 
 

@@ -1,0 +1,121 @@
+"""The same requests over gRPC and over HTTP, at one real daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+import grpc
+
+from simulations.bench.bench import Bench
+from simulations.bench.daemons import alone, give, start
+from simulations.bench.results import Row, Table
+from weaveipam.api.async_client import Daemon
+from weaveipam.rpc import schemas
+
+HELD = 5000
+"""Allocations of the daemon."""
+ROUNDS = 7
+PAIRS = 40
+"""Allocations and releases of one client in a round."""
+AT_ONCE = 16
+START_S_MAX = 60.0
+
+
+class _Http:
+    def __init__(self, daemon: Daemon) -> None:
+        self._daemon = daemon
+
+    async def pair(self, key: str) -> None:
+        await self._daemon.ask("POST", "/v1/allocations", {"key": key})
+        await self._daemon.ask("DELETE", f"/v1/allocations/{key}")
+
+    async def count(self) -> int:
+        return len((await self._daemon.ask("GET", "/v1/cluster/allocations"))["allocations"])
+
+
+class _Grpc:
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self._channel = channel
+
+    async def pair(self, key: str) -> None:
+        await self._call("Allocate", self._channel.unary_unary, key=key)
+        await self._call("Release", self._channel.unary_unary, key=key)
+
+    async def count(self) -> int:
+        pages = self._call("List", self._channel.unary_stream, cluster=True)
+        return sum([len(page.allocations) async for page in pages])
+
+    def _call(self, name: str, kind: Callable[..., Any], **fields: object) -> Any:
+        method = schemas.ipam().methods[name]
+        call = kind(method.path, method.request.SerializeToString, method.response.FromString)
+        return call(method.request(**fields))
+
+
+def measure(bench: Bench, held: int = HELD) -> list[Table]:
+    """Measure both ways in turns, so that the load of the machine does not change their ratio."""
+    path = bench.directory / "grpc.sock"
+    with alone(bench.directory) as daemon:
+        start(daemon)
+        daemon.terminate()
+        give(daemon, held)
+        start(daemon)
+        command = ["weaveipam", "grpc", "--listen", str(path), "--socket", str(daemon.socket)]
+        with subprocess.Popen([sys.executable, "-m", *command], stderr=subprocess.DEVNULL) as server:
+            try:
+                taken = asyncio.run(_measure(bench, str(daemon.socket), path, held))
+            finally:
+                server.terminate()
+    texts = ("allocate and release", f"the same, {AT_ONCE} clients at once", f"list {held:,} allocations")
+    rows = []
+    for text, (http_s, grpc_s) in zip(texts, taken, strict=True):
+        rows.append(Row(text=text, unit="s", values=[http_s, grpc_s]))
+        rows.append(Row(text=f"{text}, beside HTTP", unit="x", values=[1.0, grpc_s / http_s]))
+    about = (
+        "A client in Python with open connections, on unix sockets; medians. With several clients, the time"
+        " is that of all, divided by their allocations. `weaveipam grpc` passes each call on over HTTP."
+    )
+    return [Table(title="Calls", text=about, columns=["HTTP", "gRPC"], rows=rows)]
+
+
+async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tuple[float, float]]:
+    """The seconds with HTTP and with gRPC, for each kind of work."""
+    pairs = bench.rounds(PAIRS)
+
+    async def in_turn(client: _Http | _Grpc, prefix: str = "key") -> int:
+        for number in range(pairs):
+            await client.pair(f"{prefix}-{number}")
+        return pairs
+
+    async def at_once(client: _Http | _Grpc) -> int:
+        return sum(await asyncio.gather(*(in_turn(client, f"c{number}") for number in range(AT_ONCE))))
+
+    async def listing(client: _Http | _Grpc) -> int:
+        count = await client.count()
+        assert count == held, count
+        return 1
+
+    async with aclosing(Daemon(socket)) as daemon, grpc.aio.insecure_channel(f"unix:{path}") as channel:
+        await asyncio.wait_for(channel.channel_ready(), START_S_MAX)
+        http, rpc = _Http(daemon), _Grpc(channel)
+        taken = []
+        for work in (in_turn, at_once, listing):
+            rounds = [
+                (await _timed(work(http)), await _timed(work(rpc))) for _ in range(bench.rounds(ROUNDS))
+            ]
+            taken.append((median(pair[0] for pair in rounds), median(pair[1] for pair in rounds)))
+        return taken
+
+
+async def _timed(work: Awaitable[int]) -> float:
+    """Seconds for one of the things that the work counts."""
+    began = time.perf_counter()
+    count = await work
+    return (time.perf_counter() - began) / count

@@ -1,0 +1,35 @@
+"""The latest changes of allocations."""
+
+from weaveipam.daemon.changes import Change, RecentChanges
+from weaveipam.protocol.effects import Durability, Persist
+from weaveipam.protocol.records import Leased
+from weaveipam.protocol.values import Allocation
+
+A, B = (Allocation(key, "default", (), durable=False) for key in ("a/1", "b"))
+GIVE_A = Persist((Leased(A),), (), Durability.PROCESS)
+MOVE_TO_B = Persist((Leased(B),), (Leased(A).record_key,), Durability.PROCESS)
+
+
+def test_changes_come_in_order_and_in_pages() -> None:
+    """A write releases before it gives, as in the store."""
+    recent = RecentChanges()
+    start = recent.position()
+    recent.note([GIVE_A, MOVE_TO_B])
+
+    first = recent.after(start, 2)
+    assert first is not None
+    assert first[0] == [Change("default", "a/1", A), Change("default", "a/1", None)]
+    assert recent.after(first[1], 2) == ([Change("default", "b", B)], recent.position())
+
+
+def test_a_gap_is_never_hidden() -> None:
+    """Positions that are too old, made up, or from before a reset have no answer."""
+    recent = RecentChanges(kept_max=2)
+    start = recent.position()
+    recent.note([GIVE_A, MOVE_TO_B])
+    latest = recent.position()
+
+    assert [recent.after(text, 9) for text in (start, f"{latest}0", "x", "-0")] == [None] * 4
+    recent.reset()
+    assert recent.position() != latest
+    assert recent.after(latest, 9) is None

@@ -1,0 +1,67 @@
+"""The latest changes of this daemon's allocations, for clients that follow them."""
+
+from __future__ import annotations
+
+import secrets
+from collections import deque
+from collections.abc import Iterable
+from itertools import islice
+from typing import NamedTuple
+
+from weaveipam.protocol.effects import Persist
+from weaveipam.protocol.records import Leased
+from weaveipam.protocol.values import Allocation
+
+KEPT_MAX = 10_000
+"""A client that is further behind must list the allocations again."""
+
+
+class Change(NamedTuple):
+    """A key has got, changed or lost its allocation."""
+
+    network: str
+    key: str
+    allocation: Allocation | None
+    """None: released, or transferred to another daemon."""
+
+
+class RecentChanges:
+    """Changes in the order of their commits. It keeps none until a client has asked for a position."""
+
+    def __init__(self, kept_max: int = KEPT_MAX) -> None:
+        self._kept: deque[Change] = deque(maxlen=kept_max)
+        self._count = 0
+        self._series = ""
+        """Distinguishes positions from those before a restart. Empty: no client follows."""
+
+    def position(self) -> str:
+        """The position after the latest change."""
+        self._series = self._series or secrets.token_hex(8)
+        return f"{self._series}-{self._count}"
+
+    def note(self, persists: Iterable[Persist]) -> None:
+        """Adds the changes of a commit."""
+        if not self._series:
+            return
+        for persist in persists:
+            given = [record.allocation for record in persist.put if isinstance(record, Leased)]
+            ended = [record.key.split("/", 1) for record in persist.delete if record.kind == "Leased"]
+            self._kept.extend(Change(network, key, None) for network, key in ended)
+            self._kept.extend(Change(held.network, held.key, held) for held in given)
+            self._count += len(ended) + len(given)
+
+    def reset(self) -> None:
+        """Makes all positions invalid, because allocations have changed without `note`."""
+        self._series = ""
+        self._kept.clear()
+
+    def after(self, position: str, count_max: int) -> tuple[list[Change], str] | None:
+        """The oldest changes after a position, and the position after them. None: some are not kept."""
+        series, _, number = position.partition("-")
+        if not series or series != self._series or not number.isdecimal():
+            return None
+        behind = self._count - int(number)
+        if not 0 <= behind <= len(self._kept):
+            return None
+        changes = [*islice(reversed(self._kept), behind)][::-1][:count_max]
+        return changes, f"{series}-{int(number) + len(changes)}"

@@ -75,6 +75,11 @@ def _endpoint(_context: click.Context, _option: click.Parameter, value: str | No
     help="A port without TLS for clients of k8s-ipam. Anybody who reaches it can change network instances.",
 )
 @click.option(
+    "--expire-claims",
+    is_flag=True,
+    help="Delete claims of k8s-ipam's API at their expiry time. Only for clients that refresh them.",
+)
+@click.option(
     "--max-calls",
     default=600,
     show_default=True,
@@ -137,5 +142,6 @@ def _settings(options: Mapping[str, Any]) -> Settings:
         group=options["group"],
         tcp=tcp,
         insecure_nephio=plain,
+        expire_claims=options["expire_claims"],
         calls_max=options["max_calls"],
     )

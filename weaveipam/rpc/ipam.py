@@ -106,7 +106,9 @@ class _Calls:
 
 def _query(request: Message, *, members: bool) -> Document:
     """The fields of a request as parameters. If other members are asked, `wait` ends before the deadline."""
-    query = {name: _short(name, value) for name, value in document_of(request).items() if name != "cluster"}
+    query: Document = {
+        name: _short(name, value) for name, value in document_of(request).items() if name != "cluster"
+    }
     wait_s, left_s = query.pop("wait", MEMBERS_WAIT_S), time_left_s()
     if members:
         query["wait"] = min(wait_s, WAIT_S_MAX, WAIT_S_MAX if left_s is None else left_s / 2)

@@ -12,10 +12,12 @@ from pathlib import Path
 import grpc
 
 from weaveipam.api.async_client import Daemon
+from weaveipam.planning.planner import Planner
 from weaveipam.protocol.effects import Report
 from weaveipam.protocol.values import Endpoint
-from weaveipam.rpc import ipam, purelb
+from weaveipam.rpc import ipam, nephio, purelb
 from weaveipam.rpc.listening import listen_tcp, listen_unix
+from weaveipam.rpc.lost_claims import LostClaims
 from weaveipam.rpc.serving import CALLS_MAX, REQUEST_BYTES_MAX, Authenticate, Handlers, Load, Served
 from weaveipam.rpc.standard import Readiness, with_standard
 from weaveipam.rpc.tls import Credentials, TlsPort
@@ -49,6 +51,8 @@ class Settings:
     tcp: TlsPort | None = None
     insecure_nephio: Endpoint | None = None
     """A port without TLS and authentication, for Nokia's service only."""
+    expire_claims: bool = False
+    """Whether claims of Nokia's service end at their `expiryTime`."""
     calls_max: int = CALLS_MAX
 
 
@@ -91,8 +95,11 @@ async def running(settings: Settings, report: Callable[[Report], None]) -> Async
         daemon = await stack.enter_async_context(aclosing(Daemon(settings.daemon)))
         # Connections of their own, so that health checks and watches never wait behind calls.
         aside = await stack.enter_async_context(aclosing(Daemon(settings.daemon)))
-        nephio: list[Served] = []
-        services = [ipam.served(daemon, Watchers(aside)), purelb.served(daemon), *nephio]
+        planner, expires = Planner(daemon), settings.expire_claims
+        lost = LostClaims(planner, expires=expires)
+        _beside(stack, lost.follow(report))
+        nokia = nephio.served(planner, lost, expires=expires)
+        services = [ipam.served(daemon, Watchers(aside)), purelb.served(daemon), nokia]
         servers = _Servers(Readiness(aside), Load(settings.calls_max), report)
         stack.push_async_callback(servers.aclose)
         places = []
@@ -105,7 +112,7 @@ async def running(settings: Settings, report: Callable[[Report], None]) -> Async
             _beside(stack, credentials.follow(report))
             places.append(str(port.endpoint))
         if (plain := settings.insecure_nephio) is not None:
-            await servers.start(nephio, lambda to: listen_tcp(to, plain, None))
+            await servers.start([nokia], lambda to: listen_tcp(to, plain, None))
             report(Report.warning("grpc-insecure", endpoint=str(plain)))
             places.append(str(plain))
         if (path := settings.listen) is not None:

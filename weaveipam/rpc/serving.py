@@ -13,10 +13,11 @@ from typing import TypeAlias
 import grpc
 
 from weaveipam.api.async_client import RefusedError
+from weaveipam.planning.errors import PlanError
 from weaveipam.protocol.effects import Report
 from weaveipam.protocol.requests import Reason
 from weaveipam.rpc.schemas import DecodeError, Message, Method, Service
-from weaveipam.rpc.status import code_of
+from weaveipam.rpc.status import TYPES, code_of
 
 DETAIL_BYTES_MAX = 2000
 """The sentence travels in a header, where a byte can take three. Clients drop headers of more than 8 KiB."""
@@ -31,7 +32,7 @@ Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 Fields: TypeAlias = Mapping[str, object]
 """The fields of a response."""
 Call: TypeAlias = Callable[[Message], Awaitable[Fields]]
-"""Answers a request, or raises `RefusedError`. It is cancelled if the client has gone."""
+"""Answers a request, or raises `RefusedError` or `PlanError`. It is cancelled if the client has gone."""
 Stream: TypeAlias = Callable[[Message], AsyncGenerator[Fields, None]]
 """The same with many responses. If the client streams too, it is called for each request."""
 Authenticate: TypeAlias = Callable[[str], None]
@@ -157,8 +158,9 @@ class Handlers:
                 headers = context.invocation_metadata() or ()
                 self.authenticate(next((str(text) for name, text in headers if name == "authorization"), ""))
             yield
-        except RefusedError as error:
-            reason, code = str(error.reason), code_of(error.reason)
+        except (RefusedError, PlanError) as error:
+            reason = str(TYPES[error.reason] if isinstance(error, PlanError) else error.reason)
+            code = code_of(reason)
             detail = str(error).encode(errors="replace")[:DETAIL_BYTES_MAX].decode(errors="ignore")
             self.report(Report.warning("grpc-refused", method=method.path, code=code.name, detail=detail))
         except Exception:  # noqa: BLE001 - one call fails, and the log says where

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from grpc import StatusCode
 
+from weaveipam.planning.errors import Reason as PlanReason
 from weaveipam.protocol.requests import Reason
 
 UNAUTHORIZED = "unauthorized"
@@ -24,6 +25,18 @@ CODES: Mapping[str, StatusCode] = {
     Reason.INVALID: StatusCode.INVALID_ARGUMENT,
     UNAUTHORIZED: StatusCode.UNAUTHENTICATED,
 }
+
+TYPES: Mapping[PlanReason, Reason] = {
+    PlanReason.INVALID: Reason.INVALID,
+    PlanReason.NO_INSTANCE: Reason.NOT_FOUND,
+    PlanReason.NO_PARENT: Reason.NO_SUCH_POOL,
+    PlanReason.NESTING: Reason.CONFLICT,
+    PlanReason.TAKEN: Reason.IN_USE,
+    PlanReason.EXHAUSTED: Reason.EXHAUSTED,
+    PlanReason.REFERRED: Reason.IN_USE,
+    PlanReason.UNAVAILABLE: Reason.NOT_READY,
+}
+"""The `type` for each refusal of the planner."""
 
 
 def code_of(reason: str) -> StatusCode:

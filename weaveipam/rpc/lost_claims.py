@@ -1,0 +1,119 @@
+"""Tells the clients of Nokia's service which of their claims they must make again."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+import traceback
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from weaveipam.api.async_client import RefusedError
+from weaveipam.planning.errors import PlanError
+from weaveipam.planning.planner import Planner
+from weaveipam.planning.values import Holding, InstanceName, Owner
+from weaveipam.protocol.effects import Report
+from weaveipam.protocol.requests import Reason
+from weaveipam.rpc.schemas import Message
+from weaveipam.rpc.serving import Fields
+from weaveipam.rpc.watching import BEHIND_MAX
+
+LOOK_S = 1.0
+"""Seconds between two checks whether a prefix has changed."""
+SWEEP_S = 30.0
+"""Seconds between two checks of all claims. They find expired claims, and addresses released by hand."""
+
+
+class _Answered(NamedTuple):
+    holding: Holding
+    header: Message
+
+
+class LostClaims:
+    """The claims that this process has answered, and the clients that watch them."""
+
+    def __init__(self, planner: Planner, *, expires: bool) -> None:
+        self._planner = planner
+        self._expires = expires
+        self._answered: dict[tuple[InstanceName, Owner], _Answered] = {}
+        self._watchers: dict[asyncio.Queue[Message], Message] = {}
+        """The headers that wait for each client, and the kind of owners that it watches."""
+        self._revision, self._swept_at = "", -math.inf
+
+    def note(self, holding: Holding, header: Message) -> None:
+        """Watches an answer from now on."""
+        copy = type(header).FromString(header.SerializeToString())  # the original keeps its whole request
+        self._answered[holding.instance, holding.owner] = _Answered(holding, copy)
+
+    @contextmanager
+    def deleting(self, instance: InstanceName, owner: Owner) -> Iterator[None]:
+        """Stops watching a claim that its owner deletes in the block, unless that fails."""
+        answered = self._answered.pop((instance, owner), None)
+        try:
+            yield
+        except BaseException:
+            if answered is not None:
+                self._answered.setdefault((instance, owner), answered)
+            raise
+
+    async def watch(self, kind: Message) -> AsyncGenerator[Fields, None]:
+        """
+        Yields a `WatchResponse` for each lost claim whose owner has this `GVK`. An empty one matches all.
+
+        Raises:
+            RefusedError: the client is too slow.
+        """
+        waiting: asyncio.Queue[Message] = asyncio.Queue(BEHIND_MAX)
+        self._watchers[waiting] = kind
+        try:
+            while waiting in self._watchers or not waiting.empty():
+                yield {"header": await waiting.get(), "statusCode": "Unknown"}
+        finally:
+            self._watchers.pop(waiting, None)
+        detail = f"this watch was {BEHIND_MAX} events behind. Watch again, and repeat all claims."
+        raise RefusedError(Reason.OVERLOADED, detail)
+
+    async def follow(self, report: Callable[[Report], None]) -> None:
+        """Finds lost claims until it is cancelled. It reports a failure once, and tries again."""
+        complaint = ""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            before, complaint = complaint, ""
+            try:
+                await self._look()
+            except (PlanError, RefusedError) as error:
+                complaint = str(error)
+            except Exception:  # noqa: BLE001 - the log says where, and the next check may succeed
+                complaint = traceback.format_exc(limit=-2)
+            if complaint not in {"", before}:
+                report(Report.warning("grpc-claims-unchecked", detail=complaint))
+
+    async def _look(self) -> None:
+        now = time.monotonic()
+        is_due = now - self._swept_at >= SWEEP_S
+        if is_due and self._expires:
+            await self._planner.expire()
+        if self._answered:
+            revision = await self._planner.revision()
+            if is_due or revision != self._revision:
+                await self._tell_of_stale()
+                self._revision = revision
+        if is_due:
+            self._swept_at = now
+
+    async def _tell_of_stale(self) -> None:
+        before = dict(self._answered)
+        for holding in await self._planner.stale([answered.holding for answered in before.values()]):
+            names = (holding.instance, holding.owner)
+            if self._answered.get(names) is not before[names]:
+                continue  # claimed again or deleted meanwhile
+            header = self._answered.pop(names).header
+            for waiting, kind in list(self._watchers.items()):
+                if kind.kind and kind != header.ownerGvk:
+                    continue
+                if waiting.full():
+                    del self._watchers[waiting]
+                else:
+                    waiting.put_nowait(header)

@@ -1,0 +1,137 @@
+"""
+The service `resource.Resource` of Nokia's k8s-ipam, on the planner.
+
+Source: nokia/k8s-ipam, pkg/proxy. As there, the object in `spec` names a claim and its owner. The header
+only chooses the kind of resource, and the watchers that hear of the claim.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import AsyncGenerator
+from datetime import UTC, datetime
+
+from weaveipam.api.async_client import RefusedError
+from weaveipam.api.schema import InvalidError, parse_body
+from weaveipam.planning.documents import read_claim, read_instance, read_names
+from weaveipam.planning.planner import Planner
+from weaveipam.planning.values import GROUP, VERSION, Holding, Instance
+from weaveipam.protocol.requests import Reason
+from weaveipam.protocol.values import TTL_MAX_S
+from weaveipam.rpc import schemas
+from weaveipam.rpc.documents import Document
+from weaveipam.rpc.lost_claims import LostClaims
+from weaveipam.rpc.schemas import Message
+from weaveipam.rpc.serving import Fields, Served
+
+NEVER = "never"
+
+
+def served(planner: Planner, lost: LostClaims, *, expires: bool) -> Served:
+    """
+    The service, for a server.
+
+    Args:
+        planner: Carries out the claims.
+        lost: Learns of all claims, and tells the watchers.
+        expires: Whether claims end at their `expiryTime`. Nokia's client sends one, but never refreshes.
+    """
+    calls = _Calls(planner, lost, expires=expires)
+    unary = {
+        "CreateIndex": calls.create_index,
+        "DeleteIndex": calls.delete_index,
+        "Claim": calls.claim,
+        "GetClaim": calls.get_claim,
+        "DeleteClaim": calls.delete_claim,
+    }
+    return Served(schemas.nephio(), unary, {"WatchClaim": calls.watch})
+
+
+class _Calls:
+    def __init__(self, planner: Planner, lost: LostClaims, *, expires: bool) -> None:
+        self._planner = planner
+        self._lost = lost
+        self._expires = expires
+
+    async def create_index(self, request: Message) -> Fields:
+        # Without its prefixes, as the client claims and deletes them one by one.
+        await self._planner.create_instance(Instance(read_instance(_object(request) | {"spec": {}}).name))
+        return {}
+
+    async def delete_index(self, request: Message) -> Fields:
+        await self._planner.delete_instance(read_instance(_object(request) | {"spec": {}}).name)
+        return {}
+
+    async def claim(self, request: Message) -> Fields:
+        document = _object(request)
+        ttl_s = _ttl_s(request.expiryTime) if self._expires else None
+        holding = await self._planner.claim(read_claim(document), ttl_s=ttl_s)
+        self._lost.note(holding, request.header)
+        return _response(request, document, holding)
+
+    async def get_claim(self, request: Message) -> Fields:
+        document = _object(request)
+        instance, owner = read_names(document)
+        holding = await self._planner.lookup(instance, owner)
+        if holding is None:
+            detail = f"{owner} has nothing in the network instance {instance}. Call Claim first."
+            raise RefusedError(Reason.NOT_FOUND, detail)
+        self._lost.note(holding, request.header)
+        return _response(request, document, holding)
+
+    async def delete_claim(self, request: Message) -> Fields:
+        names = read_names(_object(request))
+        with self._lost.deleting(*names):
+            await self._planner.delete_claim(*names)
+        return {}
+
+    def watch(self, request: Message) -> AsyncGenerator[Fields, None]:
+        _check_group(request.header)
+        return self._lost.watch(request.header.ownerGvk)
+
+
+def _check_group(header: Message) -> None:
+    """Nokia's server has VLANs and more, under other groups."""
+    named = f"{header.gvk.group}/{header.gvk.version}"
+    if named != f"{GROUP}/{VERSION}":
+        detail = f"header.gvk: this server has only {GROUP}/{VERSION}, not {named[:100]!r}."
+        raise RefusedError(Reason.INVALID, detail)
+
+
+def _object(request: Message) -> Document:
+    _check_group(request.header)
+    try:
+        return parse_body(request.spec.encode())
+    except InvalidError as error:
+        raise RefusedError(Reason.INVALID, f"spec: send the whole object as JSON ({error}).") from None
+
+
+def _ttl_s(expiry: str) -> int | None:
+    """Seconds until an `expiryTime`. None: never."""
+    if expiry.strip().lower() in {"", NEVER}:
+        return None
+    now = datetime.now(UTC)
+    try:
+        left_s = (datetime.fromisoformat(expiry.strip().upper()) - now).total_seconds()
+    except (ValueError, TypeError):  # TypeError: it has no time zone
+        detail = f'expiryTime: expected "never" or a time such as {now:%FT%TZ}, not {expiry[:100]!r}.'
+        raise RefusedError(Reason.INVALID, detail) from None
+    if left_s <= 0:
+        detail = f"expiryTime: {expiry} is over, as the server has {now:%FT%TZ}. Check the client's clock."
+        raise RefusedError(Reason.INVALID, detail)
+    return min(math.ceil(left_s), TTL_MAX_S)
+
+
+def _response(request: Message, document: Document, holding: Holding) -> Fields:
+    """The client decodes `status` as a whole IPClaim, and sends `header` and `spec` again to refresh."""
+    status = holding.status
+    if request.expiryTime not in {"", NEVER}:
+        status["expiryTime"] = request.expiryTime
+    return {
+        "header": request.header,
+        "spec": request.spec,
+        "status": json.dumps(document | {"status": status}),
+        "statusCode": "Valid",
+        "expiryTime": request.expiryTime,
+    }

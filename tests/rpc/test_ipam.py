@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -16,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from simulations.bench.daemons import alone, give, start
+from simulations.bench.daemons import alone, free_port, give, start
 from simulations.hosts.cluster import Cluster, plan_cluster
 from simulations.hosts.processes import Daemon, HttpError
 from simulations.hosts.relay import Relay
@@ -58,7 +59,10 @@ async def ipam(cluster: Cluster) -> AsyncIterator[Caller]:
 @pytest.fixture
 def lonely() -> Iterator[Daemon]:
     """A daemon that has not started."""
-    with tempfile.TemporaryDirectory() as directory, alone(Path(directory)) as daemon:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Daemon(replace(alone(Path(directory)).plan, preset="test")) as daemon,
+    ):
         yield daemon
 
 
@@ -190,7 +194,10 @@ async def test_a_slow_watcher_is_ended_alone(cluster: Cluster, ipam: Caller) -> 
 
 async def test_deadlines_limits_and_cancelling(lonely: Daemon) -> None:
     """A daemon without a cluster waits as long as the deadline allows, or until the call is cancelled."""
-    with Daemon(replace(lonely.plan, seeds=("bench", "absent", "away"))) as daemon:
+    other = ("127.0.0.1", free_port())
+    plan = replace(lonely.plan, seeds=(), consensus=3, join=(f"{other[0]}:{other[1]}",))
+    with socket.socket(type=socket.SOCK_DGRAM) as silent, Daemon(plan) as daemon:
+        silent.bind(other)
         daemon.start()
         await until(daemon.socket.exists)
         async with serving(daemon, calls_max=1) as ipam:

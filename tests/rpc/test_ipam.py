@@ -225,7 +225,7 @@ async def test_health_and_watches_follow_the_daemon(lonely: Daemon) -> None:
         assert (await statuses.read()).status == 1
         watch = ipam.stream("Watch")
         assert await events(watch, 1) == [("SYNCED", "")]
-        lonely.kill()
+        assert await asyncio.to_thread(lonely.terminate, PATIENCE_S) == 0
         assert (await refusal(watch.read()))[:2] == ("UNAVAILABLE", "not-ready")
         assert (await statuses.read()).status == 2
         give(lonely, 1500)

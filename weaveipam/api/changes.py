@@ -35,7 +35,7 @@ async def _changes(request: web.Request) -> web.Response:
     if after:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
-                while after == recent.position():
+                while after == recent.position() and not recent.ended:
                     await request.app[TURNED]()
     page = recent.after(after or recent.position(), PAGE)
     if page is None:
@@ -45,6 +45,8 @@ async def _changes(request: web.Request) -> web.Response:
         )
         return await reply(Refusal(Reason.CONFLICT, detail))
     changes, last = page
+    if recent.ended and not changes:
+        return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
     return as_json({"changes": [*map(_document, changes)], "last": last, "more": last != recent.position()})
 
 

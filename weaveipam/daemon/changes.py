@@ -33,6 +33,8 @@ class RecentChanges:
         self._count = 0
         self._series = ""
         """Distinguishes positions from those before a restart. Empty: no client follows."""
+        self.ended = False
+        """Whether the daemon has stopped, so that no more changes come."""
 
     def position(self) -> str:
         """The position after the latest change."""

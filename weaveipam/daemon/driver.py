@@ -306,6 +306,7 @@ class Driver:
                     self._poke()
             why = "the daemon has stopped"
         finally:
+            self.changes.ended = True
             self._end(why)
 
     def stop(self) -> None:

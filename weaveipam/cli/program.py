@@ -31,7 +31,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "demo": ("demo", "Show a cluster of three daemons that is cut in two and heals."),
     "events": ("events", "Show what happened to members, pools and addresses, as this daemon saw it."),
     "fill": ("fill", "Allocate addresses for the claims in resource files, and write them into the files."),
-    "grpc": ("grpc", "Give addresses to the Services of PureLB, over gRPC."),
+    "grpc": ("grpc", "Serve the gRPC API, beside the daemon on this host."),
     "import": ("imports", "Take over the addresses that another address manager has given out."),
     "join": ("leave", "Join the cluster again after a leave."),
     "keyring": ("keyring", "Manage the keys that seal packets between daemons."),

@@ -44,7 +44,8 @@ spec:
             - name: nephio
               containerPort: 9999
           readinessProbe:
-            grpc:
+            # From Kubernetes 1.24 on, write grpc for tcpSocket: the probe then follows the daemon too.
+            tcpSocket:
               port: 9999
             timeoutSeconds: 6
           resources:

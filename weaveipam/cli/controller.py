@@ -45,7 +45,7 @@ def _place(_context: click.Context, _option: click.Parameter, value: str | None)
 @click.option(
     "--only-claims",
     is_flag=True,
-    help="Only give addresses to the machines of Cluster API and Metal3, with a daemon of its own.",
+    help="Only serve machines of Cluster API and Metal3, and network instances, with a daemon of its own.",
 )
 @click.option(
     "--namespace", metavar="NAME", help="Namespace of the controller's objects. Default: the pod's own."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 from pathlib import Path
@@ -118,6 +119,8 @@ async def test_waiting_and_changes(plans: Plans) -> None:
     await plans.has("first", "10.0.1.2/30")
     await plans.add(claim("vpc", "second", NET))
     await plans.waits("second", "no free address")
+    await plans.add(claim("vpc", "third", NET), claim("vpc", "yet-another", NET))
+    await plans.waits("yet-another", "no free address")
     await plans.delete(CLAIMS, "first")
     await plans.has("second", "10.0.1.2/30")
     pools = ClusterPools(HttpClient(str(plans.daemon.socket)))
@@ -125,6 +128,8 @@ async def test_waiting_and_changes(plans: Plans) -> None:
 
     await plans.change(PREFIXES, "net", spec={"prefix": "10.0.2.1/24"})
     await plans.has("second", "10.0.2.2/24")
+    await plans.has("yet-another", "10.0.2.4/24")
+    await plans.delete(CLAIMS, "third", "yet-another")
     await plans.add(claim("vpc", "user", {"port": "n3"}))
     await plans.add(claim("vpc", "static", prefix="10.0.2.10/24", labels={"port": "n3"}))
     await plans.has("user", "10.0.2.10/24")
@@ -161,7 +166,10 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
         await plans.until(CLAIMS, "host-2", lambda item: not item)
         kept = {"host-3": "10.0.1.3", "host-4": "10.0.1.4"}
         assert plans.addresses() == kept | {"foreign": "10.0.1.5"}
-        await planner.delete_instance(foreign.instance)
+    plans.daemon.kill()
+    shutil.rmtree(plans.daemon.plan.directory / "data")
+    plans.daemon.start()
+    plans.daemon.wait_ready()
     await plans.until(CLAIMS, "host-3", lambda _: plans.addresses() == kept)
 
     await plans.stop()

@@ -28,10 +28,17 @@ class Agenda:
     waiting: dict[Reason, set[Member]] = field(default_factory=dict)
     failed: set[Member] = field(default_factory=set)
     """Members whose last try got no answer. They come last, so that they delay no others."""
+    exhausted: set[Member] = field(default_factory=set)
+    """Members that found no room, and have not changed since."""
     revision: str = ""
     """Of the instance's prefixes, when `held` was last compared with the daemons."""
     settled: Hashable = None
     """The state of the NetworkInstance that was last carried out."""
+
+    def enter(self, member: Member) -> None:
+        """Makes a new or changed member due."""
+        self.due.add(member)
+        self.exhausted.discard(member)
 
     def wake(self, reasons: Collection[Reason] = tuple(Reason)) -> None:
         """Makes the members due that wait for one of some reasons."""
@@ -50,6 +57,8 @@ class Agenda:
         if refusal is not None:
             self.waiting.setdefault(refusal, set()).add(member)
         (self.failed.add if refusal is Reason.UNAVAILABLE else self.failed.discard)(member)
+        is_exhausted = refusal is Reason.EXHAUSTED and member not in self.due
+        (self.exhausted.add if is_exhausted else self.exhausted.discard)(member)
 
     @property
     def is_empty(self) -> bool:
@@ -57,7 +66,7 @@ class Agenda:
         return not (self.due or self.held or any(self.waiting.values()))
 
 
-def turn(item: Object | None, claim: Claim | None) -> tuple[int, int, int, str]:
+def turn(item: Object | None, claim: Claim | None) -> tuple[int, int, int, tuple[str, str]]:
     """
     Sorts the objects of an instance, so that no new claim takes what an older one had.
 
@@ -65,10 +74,10 @@ def turn(item: Object | None, claim: Claim | None) -> tuple[int, int, int, str]:
     group outer prefixes come before inner ones, and static claims before dynamic ones.
     """
     if item is None or claim is None or is_going(item):
-        return 0, 0, 0, ""
+        return 0, 0, 0, ("", "")
     group = 1 if shown_prefix(item) else 2 if claim.hint else 3
     known = claim.static or claim.hint
-    age = item["metadata"]["creationTimestamp"]
+    age = item["metadata"]["creationTimestamp"], item["metadata"]["name"]
     if claim.is_prefix and known is not None:
         return group, 0, known.network.prefixlen, age
     if claim.is_prefix:

@@ -144,7 +144,7 @@ class Engine:
         may_hold = item and FINALIZER in (item["metadata"].get("finalizers") or ())
         if item and may_hold and (place := objects.noted_place(item) or objects.wanted_place(item)):
             self._places.setdefault(member, place)
-        self._agendas[self._home(member)].due.add(member)
+        self._agendas[self._home(member)].enter(member)
         self._instances.again(self._home(member))
 
     async def _note_deletion(self, kind: Kind, key: Key) -> None:
@@ -213,7 +213,7 @@ class Engine:
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
         """Serves the members that are due now."""
         claims = {member: valid_claim_of(self._item(member)) for member in agenda.due}
-        full: dict[Hashable, PlanError] = {}
+        full: set[Hashable] = set()
         for member in sorted(
             claims, key=lambda member: (member in agenda.failed, turn(self._item(member), claims[member]))
         ):
@@ -235,9 +235,7 @@ class Engine:
                 agenda.wake([Reason.UNAVAILABLE])
                 raise RepeatError  # try once more, before later claims can take what this one had
 
-    async def _serve(
-        self, name: InstanceName, agenda: Agenda, member: Member, full: dict[Hashable, PlanError]
-    ) -> None:
+    async def _serve(self, name: InstanceName, agenda: Agenda, member: Member, full: set[Hashable]) -> None:
         """Gives up what a member no longer wants, and claims what it wants."""
         item, writer = self._item(member), self._writers[member[0]]
         wanted = None if item is None or objects.is_going(item) else objects.wanted_place(item)
@@ -267,16 +265,17 @@ class Engine:
             await self._refuse(name, agenda, member, item, error)
 
     async def _claim(
-        self, agenda: Agenda, member: Member, item: Object, claim: Claim, full: dict[Hashable, PlanError]
+        self, agenda: Agenda, member: Member, item: Object, claim: Claim, full: set[Hashable]
     ) -> None:
         before = agenda.held.get(member)
-        if before is None and claim.hint is None and shape(claim) in full:
-            raise full[shape(claim)].with_traceback(None)
+        if member in agenda.exhausted and shape(claim) in full:  # its status says so already
+            agenda.note(member, None, Reason.EXHAUSTED)
+            return
         try:
             holding = await self._planner.claim(claim)
         except PlanError as error:
             if error.reason is Reason.EXHAUSTED:
-                full[shape(claim)] = error
+                full.add(shape(claim))
             raise
         agenda.note(member, holding)
         if before is not None and before.prefix != holding.prefix:

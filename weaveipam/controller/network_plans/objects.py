@@ -24,6 +24,8 @@ CLAIMED_AS = "weaveipam.io/claimed-as"
 LAST_PREFIX = "weaveipam.io/last-prefix"
 """An annotation with what an object had before it lost it. It gets this back if it can."""
 
+_SYNCED = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="The daemons have answered.")
+
 
 class Place(NamedTuple):
     """Where the planner has the claim of an object."""
@@ -81,9 +83,8 @@ def placed(item: Object, place: Place) -> dict[str, Any]:
 
 def served(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:
     """The status of an object that has what it asks for."""
-    synced = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="")
-    ready = Condition("Ready", is_true=True, reason="Ready", message="")
-    return {**fields, "conditions": with_conditions(item, synced, ready)}
+    ready = Condition("Ready", is_true=True, reason="Ready", message="It has what it asks for.")
+    return {**fields, "conditions": with_conditions(item, _SYNCED, ready)}
 
 
 def refused(item: Object, fields: Mapping[str, Any], error: PlanError) -> dict[str, Any]:
@@ -92,7 +93,7 @@ def refused(item: Object, fields: Mapping[str, Any], error: PlanError) -> dict[s
     if is_away:
         conditions = [Condition("Synced", is_true=False, reason="ReconcileFailure", message=str(error))]
     else:
-        conditions = [Condition("Synced", is_true=True, reason="ReconcileSuccess", message="")]
+        conditions = [_SYNCED]
     is_current = before.get("observedGeneration") == item["metadata"]["generation"]
     if not (is_away and is_current and before.get("status") == "True"):
         conditions.append(Condition("Ready", is_true=False, reason="Failed", message=str(error)))

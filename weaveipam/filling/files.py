@@ -69,7 +69,7 @@ class File:
         if self.path is None or content == self.content:
             return
         before = self.path.stat()
-        if self.path.read_bytes() != self.content:
+        if self.path.read_bytes() not in {self.content, content}:
             raise OSError(0, "another program has changed it meanwhile")
         durable.replace(self.path, content, stat.S_IMODE(before.st_mode))
         with suppress(PermissionError):

@@ -62,6 +62,13 @@ def test_all_fronts_name_an_owner_alike() -> None:
     assert aggregate.owner == Owner.of(kind, "", "fd00---32-a-aggregate", "default", "a")
 
 
+def test_retired_reference_to_the_instance() -> None:
+    """Some releases of k8s-ipam called the field networkInstanceRef."""
+    spec = {"networkInstanceRef": {"namespace": "core", "name": "vpc"}}
+    old = {"apiVersion": "ipam.nephio.org/v1alpha1", "kind": "IPAllocation", "metadata": {"name": "a"}}
+    assert read_claim(old | {"spec": spec}).instance == ("core", "vpc")
+
+
 def test_retired_allocation() -> None:
     """An IPAllocation names its instance in the selector, and needs no createPrefix."""
     old = {

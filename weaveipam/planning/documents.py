@@ -85,10 +85,12 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
     if top.get("kind") == PREFIX:
         kind = PREFIX
     owner = Owner.of(kind, *_name(top), *made_for)
-    if isinstance(spec.get("networkInstance"), str):
-        namespace, name = "", spec.text("networkInstance")
+    is_retired = spec.get("networkInstance") is None and _group(top.values) in RETIRED_GROUPS
+    field = "networkInstanceRef" if is_retired else "networkInstance"
+    if isinstance(spec.get(field), str):
+        namespace, name = "", spec.text(field)
     else:
-        namespace, name = (spec.part("networkInstance").text(key) for key in ("namespace", "name"))
+        namespace, name = (spec.part(field).text(key) for key in ("namespace", "name"))
     name = name or spec.part("selector").part("matchLabels").text(INSTANCE_LABEL)
     if not name:
         raise spec.wrong("networkInstance.name", "is missing. Name a NetworkInstance")

@@ -127,6 +127,26 @@ async def test_aggregate_around_addresses(vpc: Vpc) -> None:
     assert found.status == {"prefix": "10.9.0.1/32"}
 
 
+async def test_claim_before_its_network(vpc: Vpc) -> None:
+    """A network address waits for a network. It keeps an address of the aggregate that k8s-ipam gave it."""
+    assert await refusal(vpc.claim("early")) is Reason.NO_PARENT
+    older = read_claim(claim(vpc.name.name, "older") | {"status": {"prefix": "10.9.0.1/8"}})
+    assert (await vpc.a.claim(older)).prefix == "10.9.0.1/8"
+    await vpc.prefix("net", "10.0.0.1/24")
+    assert (await vpc.claim("early")).prefix == "10.0.0.2/24"
+    assert (await vpc.a.claim(older)).prefix == "10.9.0.1/8"
+
+
+async def test_network_of_somebody_else(vpc: Vpc, cluster: Cluster) -> None:
+    """A network that only has the name of an instance is neither taken over nor deleted."""
+    daemon, named = cluster.daemons["a"], read_instance(instance("blue"))
+    daemon.ask("POST", "/v1/networks", {"name": "default.blue"})
+    daemon.ask("POST", "/v1/pools", {"name": "vms", "network": "default.blue", "ranges": ["10.5.0.0/24"]})
+    await vpc.a.delete_instance(named.name)
+    assert "vms" in {pool["name"] for pool in daemon.ask("GET", "/v1/pools")}
+    assert await refusal(vpc.a.create_instance(named)) is Reason.TAKEN
+
+
 async def test_planners_at_once(vpc: Vpc) -> None:
     """Two planners give each owner one answer, and no two owners the same."""
     await vpc.prefix("net", "10.0.1.1/24", labels=NET)

@@ -52,18 +52,20 @@ async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
     stored = _stored(claim, labels)
     if claim.static is not None:
         return await _allocate_at(store, plan, claim, stored, claim.static.ip)
-    sources, kinds = deciding.sources(plan, claim), deciding.source_kinds(claim)
-    if not sources:
-        return await _refer(store, plan, claim, labels)
     if claim.hint is not None and deciding.suits(plan, claim, ip_network(claim.hint.ip)):
         try:
-            return await _allocate_at(store, plan, claim, stored, claim.hint.ip, kinds)
+            return await _allocate_at(
+                store, plan, claim, stored, claim.hint.ip, deciding.hint_kinds(plan, claim)
+            )
         except PlanError as error:
             if error.reason is Reason.UNAVAILABLE:
                 raise
+    sources = deciding.sources(plan, claim)
+    if not sources:
+        return await _refer(store, plan, claim, labels)
     if claim.index is not None:
         address = deciding.indexed(sources[0], claim, claim.index)[0]
-        return await _allocate_at(store, plan, claim, stored, address, kinds)
+        return await _allocate_at(store, plan, claim, stored, address, deciding.source_kinds(claim))
     open_sources = [source for source in sources if not plan.is_filled(source)]
     if not open_sources:
         raise deciding.no_room(claim, sources)

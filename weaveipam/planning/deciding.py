@@ -12,6 +12,8 @@ from weaveipam.planning.plan import Address, Ip, Plan, Prefix, order
 from weaveipam.planning.values import GATEWAY_LABEL, Block, Claim, Owner
 from weaveipam.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PARENTS, Kind
 
+KIND_LABEL = "nephio.org/prefix-kind"
+
 
 def check_prefix(plan: Plan, claim: Claim, block: Block) -> None:
     """Refuses a new prefix that does not fit the prefixes around it and inside it."""
@@ -99,7 +101,17 @@ def sources(plan: Plan, claim: Claim) -> list[Prefix]:
 
 def source_kinds(claim: Claim) -> Sequence[Kind]:
     """The kinds of prefixes that serve a dynamic claim, the preferred one first."""
-    return PARENTS[claim.kind][::-1] if claim.is_prefix else ADDRESS_SOURCES[claim.kind]
+    if claim.is_prefix:
+        return PARENTS[claim.kind][::-1]
+    selects_kind = any(requirement.key == KIND_LABEL for requirement in claim.selector.requirements)
+    # An address of an aggregate has no gateway, and can be in the way of the network that the claim awaits.
+    return (Kind.NETWORK,) if claim.kind is Kind.NETWORK and not selects_kind else ADDRESS_SOURCES[claim.kind]
+
+
+def hint_kinds(plan: Plan, claim: Claim) -> Sequence[Kind]:
+    """The kinds that can give back an address. k8s-ipam also takes network addresses from aggregates."""
+    named = plan.at(claim.hint.network) if claim.hint else None
+    return ADDRESS_SOURCES[claim.kind] if named and named.kind is Kind.AGGREGATE else source_kinds(claim)
 
 
 def no_source(plan: Plan, claim: Claim) -> PlanError:
@@ -152,10 +164,11 @@ def suits(plan: Plan, claim: Claim, block: Block) -> bool:
     length = block.max_prefixlen if claim.length is None else claim.length
     if block.prefixlen != length or claim.family not in {None, block.version}:
         return False
+    kinds = source_kinds(claim) if claim.is_prefix else ADDRESS_SOURCES[claim.kind]
     selected = [
         prefix
         for prefix in plan.around(block)
-        if prefix.kind in source_kinds(claim) and claim.selector.matches(plan.labels_of(prefix))
+        if prefix.kind in kinds and claim.selector.matches(plan.labels_of(prefix))
     ]
     return any(
         claim.index in {None, (int(block[0]) - int(prefix.block[0])) // block.num_addresses}

@@ -54,11 +54,16 @@ class Planner:
         """All instances."""
         return list(await _repeated(self._store.plans))
 
+    async def has_peers(self) -> bool:
+        """Whether the daemon forms a cluster with others."""
+        await _repeated(self._store.plans)
+        return sum(not is_removed for _, _, is_removed in self._store.members) > 1
+
     async def delete_instance(self, name: InstanceName) -> None:
         """Deletes an instance and everything in it. It is no error if there is none."""
         await self._in_turn(name, partial(self._store.close, name))
 
-    async def claim(self, claim: Claim, *, ttl_s: int | None = None) -> Holding:
+    async def claim(self, claim: Claim, *, ttl_s: int | None = None, is_known: bool = False) -> Holding:
         """
         Returns what the owner has if that fits the claim. Otherwise gives it up, and claims anew.
 
@@ -66,10 +71,12 @@ class Planner:
             claim: From `documents.read_claim`.
             ttl_s: Seconds after which `expire` deletes the claim, unless it is repeated. None: never. A claim
                 that was once made without a time stays for ever.
+            is_known: Whether the owner has had an answer. If a silent daemon may have its address, it is
+                refused at once. Otherwise the call waits some seconds for that daemon.
         """
         # Prefixes of one instance compete for the same free block. The daemon chooses addresses itself.
         turn = claim.instance if claim.is_prefix else (claim.instance, claim.owner)
-        return await self._in_turn(turn, partial(self._claim, claim, ttl_s))
+        return await self._in_turn(turn, partial(self._claim, claim, ttl_s, is_known=is_known))
 
     async def kept(self, claim: Claim) -> Holding | None:
         """What the owner has, if `claim` would keep it. None: it would claim anew. Changes nothing."""
@@ -88,11 +95,11 @@ class Planner:
         await self._in_turn((instance, owner), partial(self._delete, instance, owner))
 
     async def revision(self, instance: InstanceName | None = None) -> str:
-        """A text that changes when anybody changes one instance or its prefixes, or any. It is cheap."""
+        """A text that changes with the prefixes of one instance, or any, and when a daemon is removed."""
         if instance is None:
             return await _repeated(self._store.revision)
         plan = (await _repeated(self._store.plans)).get(instance)
-        return naming.digest(self._store.electors, plan.digest if plan else None)
+        return naming.digest(self._store.electors, self._store.members, plan.digest if plan else None)
 
     async def stale(self, holdings: Iterable[Holding]) -> list[Holding]:
         """
@@ -145,11 +152,11 @@ class Planner:
             return None
         return plan.holding(owner, held)
 
-    async def _claim(self, claim: Claim, ttl_s: int | None) -> Holding:
+    async def _claim(self, claim: Claim, ttl_s: int | None, *, is_known: bool) -> Holding:
         store = self._store
         plan = await store.plan(claim.instance)
         # If a silent daemon has the key, this daemon refuses to allocate it.
-        held = await self._held(plan, claim.owner, is_sure=False)
+        held = await self._held(plan, claim.owner, is_sure=is_known)
         labels = {**claim.labels, **naming.owner_labels(claim.owner)}
         if ttl_s is not None and (held is None or naming.EXPIRES in held.labels):
             await store.start_timer(claim.instance, claim.owner, ttl_s)

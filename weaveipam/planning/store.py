@@ -30,6 +30,8 @@ class Store:
     def __init__(self, daemon: Daemon) -> None:
         self.electors = ""
         """Differs after the daemons have lost their stores. It is as old as the last `revision`."""
+        self.members: list[tuple[str, str, bool]] = []
+        """Name, incarnation and `removed` of each daemon. They are as old as the last `plans`."""
         self._ask = daemon.ask
         self._reading = asyncio.Lock()
         self._revision = ""
@@ -53,6 +55,8 @@ class Store:
                 pools = defaultdict(list)
                 for pool in await self._ask("GET", "/v1/pools"):
                     pools[pool["network"]].append(pool)
+                members = await self._ask("GET", "/v1/members")
+                self.members = [(each["name"], each["incarnation"], each["removed"]) for each in members]
                 plans = filter(None, map(_plan, pools.values()))
                 self._plans = {plan.instance: plan for plan in plans}
                 self._revision, self._pools = revision, dict(pools)
@@ -68,6 +72,12 @@ class Store:
     async def open(self, instance: InstanceName) -> None:
         """Creates the network of an instance and its own pools. The last one marks it as complete."""
         network = naming.network_of(instance)
+        if foreign := self._foreign_pool(network):
+            raise PlanError(
+                Reason.TAKEN,
+                f"The network instance {instance} needs the network {network}, which has the pool {foreign} "
+                "already. Give the instance another name.",
+            )
         await self._ask("POST", "/v1/networks", {"name": network})
         for block, labels in ((naming.RECORDS, {}), (naming.NAMES, naming.instance_labels(instance))):
             table = _table(instance, naming.own_pool_of(instance, block), block, labels)
@@ -76,7 +86,8 @@ class Store:
     async def close(self, instance: InstanceName) -> None:
         """Deletes the network of an instance with all pools and allocations."""
         network = naming.network_of(instance)
-        await self.plans()
+        if instance not in await self.plans() and self._foreign_pool(network):
+            return
         pools = self._pools.get(network, [])
         if pools:
             await self.release(instance, await self.addresses(instance))
@@ -84,6 +95,13 @@ class Store:
         for name in [prefix.pool for prefix in nested] + [pool["name"] for pool in pools if not pool["kind"]]:
             await self.delete_pool(name)
         await self._ask("DELETE", path_of("v1", "networks", network))
+
+    def _foreign_pool(self, network: str) -> str | None:
+        """The name of a pool in a network that no planner has made."""
+        for pool in self._pools.get(network, []):
+            if naming.MANAGED not in (pool["definition"].get("labels") or {}).items():
+                return str(pool["name"])
+        return None
 
     async def put(self, instance: InstanceName, prefix: Prefix, *, exists: bool = False) -> None:
         """Creates the pool of a prefix, or replaces it."""

@@ -6,6 +6,7 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -23,11 +24,11 @@ from weaveipam.controller.announcing import Announcer
 from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.network_plans.engine import serve_plans
-from weaveipam.controller.network_plans.objects import CLAIMS, INSTANCES, PREFIXES
+from weaveipam.controller.network_plans.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, NotFoundError, Object
 from weaveipam.kube.objects import condition_of
-from weaveipam.planning.documents import read_claim
+from weaveipam.planning.documents import read_claim, read_instance
 from weaveipam.planning.planner import Planner
 from weaveipam.protocol.effects import Level
 
@@ -45,11 +46,15 @@ async def leads() -> bool:
 class Plans(ClaimCluster):
     """Runs the part of the controller for network instances."""
 
-    def start(self, *, is_private: bool = False) -> None:
+    other: Daemon
+    """It joins the first daemon when it is started."""
+
+    def start(self, *, beside: Daemon | None = None, **options: Any) -> None:
         """Starts a controller that leads."""
+        socket = str((beside or self.daemon).socket)
         diary = Diary(self.reports.append)
         announcer = Announcer(self._own, "kube-system", "test", diary)
-        part = serve_plans(self._own, str(self.daemon.socket), announcer, diary, leads, is_private=is_private)
+        part = serve_plans(self._own, socket, announcer, diary, leads, **options)
         self._running = asyncio.ensure_future(part)
 
     async def add(self, *documents: dict[str, Any]) -> None:
@@ -93,11 +98,13 @@ async def plans(any_kubeconfig: Path, tmp_path: Path) -> AsyncIterator[Plans]:
                     await admin.listing(kind, "default")
                     break
                 await asyncio.sleep(0.1)
-        with Relay(["a"]) as relay:
+        with Relay(["a", "b"]) as relay:
             (plan,) = plan_cluster(("a",), relay, tmp_path, ("pods=10.0.1.0/24",))
             daemon = Daemon(plan)
             async with Client(from_kubeconfig([own])) as client:
                 cluster = Plans(admin, client, daemon, "default")
+                joining = replace(plan, name="b", directory=tmp_path / "b", seeds=(), pools=())
+                cluster.other = Daemon(replace(joining, place=relay.place("b"), join=(plan.place.advertise,)))
                 try:
                     daemon.start()
                     daemon.wait_ready()
@@ -105,6 +112,7 @@ async def plans(any_kubeconfig: Path, tmp_path: Path) -> AsyncIterator[Plans]:
                     yield cluster
                     await cluster.stop()
                 finally:
+                    cluster.other.close()
                     daemon.close()
     assert not [report for report in cluster.reports if report.level is Level.ERROR]
 
@@ -184,3 +192,75 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
     await plans.delete(CLAIMS, "a-new-one", "another", *kept)
     await plans.delete(PREFIXES, "lan")
     await plans.delete(INSTANCES, "kept")
+
+
+async def test_node_of_the_leader_is_lost(plans: Plans) -> None:
+    """The next leader serves new claims at once. After the removal, old claims have their addresses again."""
+    await plans.stop()
+    plans.other.start()
+    plans.other.wait_ready()
+    plans.start(beside=plans.other)
+    await plans.add(instance("far", "10.0.0.0/8"), prefix("far", "wan", "10.0.1.1/24", labels=NET))
+    await plans.add(claim("far", "old", NET))
+    await plans.has("old", "10.0.1.2/24")
+    await plans.add(*(claim("far", f"old-{number}", NET, index=number) for number in range(3, 15)))
+    await plans.has("old-14", "10.0.1.14/24")
+    await plans.stop()
+    plans.start()
+    await plans.add(claim("far", "near", NET))
+    await plans.until(CLAIMS, "near", shown_prefix)
+    shown = {item["metadata"]["name"]: shown_prefix(item)[:-3] for item in await plans.items(CLAIMS)}
+
+    await plans.stop()
+    plans.other.kill()
+    plans.start()
+    await plans.add(claim("far", "new", NET))
+    shown["new"] = shown_prefix(await plans.until(CLAIMS, "new", shown_prefix))[:-3]
+    away = await plans.item(CLAIMS, "old")
+    assert condition_of(away, "Ready")["status"] == "True"
+    assert "weaveipam peer remove b" in condition_of(away, "Synced")["message"]
+
+    await plans.until(CLAIMS, "old", lambda _: plans.daemon.ask("POST", "/v1/peers/b/remove", {})["removed"])
+    await plans.add(claim("far", "newer", NET, index=2))
+    await plans.waits("newer", "10.0.1.2 of IPClaim default/old is in use")
+    assert plans.addresses() == shown
+    await plans.delete(CLAIMS, "newer", *shown)
+    await plans.delete(PREFIXES, "wan")
+    await plans.delete(INSTANCES, "far")
+
+
+@pytest.mark.nightly
+async def test_only_claims_in_a_cluster(plans: Plans) -> None:
+    """A daemon with peers is shared, so the claims of other clients stay even with `--only-claims`."""
+    await plans.stop()
+    plans.other.start()
+    plans.other.wait_ready()
+    async with aclosing(async_client.Daemon(str(plans.daemon.socket))) as daemon:
+        planner = Planner(daemon)
+        await planner.create_instance(read_instance(instance("shared", "10.0.0.0/8")))
+        await planner.claim(read_claim(claim("shared", "foreign", kind="loopback")))
+    plans.start(is_private=True)
+    await plans.add(claim("shared", "own", kind="loopback"))
+    await plans.until(CLAIMS, "own", lambda item: condition_of(item, "Ready"))
+    assert plans.addresses() == {"foreign": "10.0.0.0", "own": "10.0.0.1"}
+    await plans.delete(CLAIMS, "own")
+
+
+@pytest.mark.nightly
+async def test_files_in_any_order(plans: Plans) -> None:
+    """Dynamic claims leave the place free for a prefix that is applied just after them."""
+    await plans.stop()
+    plans.start(quiet_s=4.0)  # for a busy machine
+    await plans.add(instance("mixed", "10.0.0.0/8"))
+    await plans.until(INSTANCES, "mixed", lambda item: condition_of(item, "Ready"))
+    await plans.add(
+        claim("mixed", "block", kind="pool", createPrefix=True, prefixLength=16),
+        claim("mixed", "host"),
+        prefix("mixed", "late", "10.0.0.1/24"),
+    )
+    await plans.has("block", "10.1.0.0/16")
+    await plans.has("host", "10.0.0.2/24")
+    await plans.delete(PREFIXES, "late")
+    assert not shown_prefix(await plans.waits("host", "No prefix of kind network exists"))
+    await plans.delete(CLAIMS, "block", "host")
+    await plans.delete(INSTANCES, "mixed")

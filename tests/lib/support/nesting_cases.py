@@ -86,7 +86,8 @@ def _case(front: str, new: str, side: str, existing: str, family: int, cell: str
         spec = {"kind": kind.removesuffix("-address"), "networkInstance": {"name": name}}
         if kind == "network-address" and side == "above":
             # Only a dynamic claim can get such an address where no network is.
-            return document("IPClaim", f"{name}-{role}", **spec, index=10)
+            selector = {"matchLabels": {"nephio.org/prefix-kind": "aggregate"}}
+            return document("IPClaim", f"{name}-{role}", **spec, index=10, selector=selector)
         if kind.endswith("-address"):
             return document("IPClaim", f"{name}-{role}", **spec, prefix=prefixes[kind])
         return document(

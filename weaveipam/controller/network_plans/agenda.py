@@ -11,6 +11,7 @@ from weaveipam.controller.reconciling import Key
 from weaveipam.kube.client import Kind, Object
 from weaveipam.planning.errors import Reason
 from weaveipam.planning.values import Claim, Holding
+from weaveipam.protocol import nesting
 
 Member: TypeAlias = tuple[Kind, Key]
 """An IPPrefix or an IPClaim."""
@@ -34,9 +35,12 @@ class Agenda:
     """Of the instance's prefixes, when `held` was last compared with the daemons."""
     settled: Hashable = None
     """The state of the NetworkInstance that was last carried out."""
+    entered_at: float = 0.0
+    """When the last member was new or changed."""
 
-    def enter(self, member: Member) -> None:
+    def enter(self, member: Member, now: float) -> None:
         """Makes a new or changed member due."""
+        self.entered_at = now
         self.due.add(member)
         self.exhausted.discard(member)
 
@@ -83,6 +87,13 @@ def turn(item: Object | None, claim: Claim | None) -> tuple[int, int, int, tuple
     if claim.is_prefix:
         return group, 2, claim.length or 0, age
     return group, 1 if claim.static else 3, int(claim.index is None), age
+
+
+def takes_free_space(claim: Claim | None) -> bool:
+    """Whether a new claim may take addresses of an aggregate, where no prefix can be created afterwards."""
+    if claim is None or claim.static or claim.hint:
+        return False
+    return claim.is_prefix or claim.kind is nesting.Kind.LOOPBACK
 
 
 def shape(claim: Claim) -> Hashable:

@@ -19,7 +19,7 @@ from weaveipam.controller.announcing import Announcer
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.installed import Found, Installed
 from weaveipam.controller.network_plans import objects
-from weaveipam.controller.network_plans.agenda import Agenda, Member, shape, turn
+from weaveipam.controller.network_plans.agenda import Agenda, Member, shape, takes_free_space, turn
 from weaveipam.controller.network_plans.members import Writer, claim_of, still_held, valid_claim_of
 from weaveipam.controller.network_plans.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, Place
 from weaveipam.controller.reconciling import Key, Reconciler, RepeatError
@@ -35,6 +35,8 @@ COMPARE_S = 120.0
 """Seconds between two comparisons of all objects with the daemons, which also find changed addresses."""
 AWAY_S = 10.0
 """Seconds until objects are tried again that got no answer."""
+QUIET_S, QUIET_MAX_S = 1.0, 5.0
+"""Seconds without a new object before a claim takes free space, and how long it waits for that at most."""
 AT_ONCE = 4
 """Instances that are worked on at the same time."""
 NOWHERE = InstanceName("", "")
@@ -44,7 +46,14 @@ Leads = Callable[[], Awaitable[bool]]
 
 
 async def serve_plans(
-    client: Client, socket: str, announcer: Announcer, diary: Diary, leads: Leads, *, is_private: bool = False
+    client: Client,
+    socket: str,
+    announcer: Announcer,
+    diary: Diary,
+    leads: Leads,
+    *,
+    is_private: bool = False,
+    quiet_s: float = QUIET_S,
 ) -> None:
     """
     Serves the objects while their definitions are installed.
@@ -57,6 +66,7 @@ async def serve_plans(
         leads: Asks whether no other controller has led meanwhile.
         is_private: Whether only this controller uses the daemon. Then the daemon has missed what other
             leaders did, so its instances are deleted first, and built again from the objects.
+        quiet_s: Replaces `QUIET_S`.
     """
     kinds = {kind: [kind.version] for kind in (INSTANCES, PREFIXES, CLAIMS)}
 
@@ -66,7 +76,7 @@ async def serve_plans(
                 planner = Planner(daemon)
                 if is_private:
                     await _delete_all(planner, diary)
-                await Engine(client, planner, announcer, diary, leads).run()
+                await Engine(client, planner, announcer, diary, leads, quiet_s=quiet_s).run()
 
     await Installed(client, diary, kinds).run(serve)
 
@@ -74,7 +84,8 @@ async def serve_plans(
 async def _delete_all(planner: Planner, diary: Diary) -> None:
     while True:
         try:
-            for name in await planner.instances():
+            # A daemon with peers has missed nothing, and has other clients.
+            for name in () if await planner.has_peers() else await planner.instances():
                 await planner.delete_instance(name)
         except PlanError as error:
             diary.daemon_failed(error)
@@ -83,12 +94,27 @@ async def _delete_all(planner: Planner, diary: Diary) -> None:
             return
 
 
+async def _until_quiet(agenda: Agenda, quiet_s: float) -> None:
+    """Waits for the other objects of a `kubectl apply`, which may name what is free now."""
+    latest = time.monotonic() + QUIET_MAX_S
+    while (left_s := min(agenda.entered_at + quiet_s, latest) - time.monotonic()) > 0:  # noqa: ASYNC110 - a time
+        await asyncio.sleep(left_s)
+
+
 class Engine:
     """Keeps the daemons equal to the objects while this controller leads."""
 
     def __init__(
-        self, client: Client, planner: Planner, announcer: Announcer, diary: Diary, leads: Leads
+        self,
+        client: Client,
+        planner: Planner,
+        announcer: Announcer,
+        diary: Diary,
+        leads: Leads,
+        *,
+        quiet_s: float,
     ) -> None:
+        self._quiet_s = quiet_s
         self._planner = planner
         self._diary = diary
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
@@ -144,7 +170,7 @@ class Engine:
         may_hold = item and FINALIZER in (item["metadata"].get("finalizers") or ())
         if item and may_hold and (place := objects.noted_place(item) or objects.wanted_place(item)):
             self._places.setdefault(member, place)
-        self._agendas[self._home(member)].enter(member)
+        self._agendas[self._home(member)].enter(member, time.monotonic())
         self._instances.again(self._home(member))
 
     async def _note_deletion(self, kind: Kind, key: Key) -> None:
@@ -188,6 +214,7 @@ class Engine:
             stale = set(agenda.held.values()) if agenda.revision else set()
         agenda.due.update(member for member, holding in agenda.held.items() if holding in stale)
         agenda.wake()
+        agenda.failed.clear()  # if their daemon was removed, they must come before new claims
         agenda.revision, agenda.settled = revision, None
 
     async def _settle(self, name: InstanceName, agenda: Agenda) -> bool:
@@ -212,6 +239,8 @@ class Engine:
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
         """Serves the members that are due now."""
+        if any(takes_free_space(valid_claim_of(self._item(member))) for member in agenda.due):
+            await _until_quiet(agenda, self._quiet_s)
         claims = {member: valid_claim_of(self._item(member)) for member in agenda.due}
         full: set[Hashable] = set()
         for member in sorted(
@@ -272,7 +301,7 @@ class Engine:
             agenda.note(member, None, Reason.EXHAUSTED)
             return
         try:
-            holding = await self._planner.claim(claim)
+            holding = await self._planner.claim(claim, is_known=bool(objects.shown_prefix(item)))
         except PlanError as error:
             if error.reason is Reason.EXHAUSTED:
                 full.add(shape(claim))

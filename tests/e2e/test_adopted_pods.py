@@ -16,6 +16,7 @@ from simulations.hosts.namespaces import why_unavailable
 from simulations.hosts.pinger import ping_once
 from simulations.hosts.place import within
 from simulations.hosts.routed import RoutedCluster
+from simulations.hosts.segments import set_sysctl
 from support.cluster_objects import as_list, block, calico_pool, owner, pod_owner
 
 pytestmark = [
@@ -58,6 +59,7 @@ def connect(cluster: RoutedCluster, host: str) -> str:
     namespace, pod = cluster.namespace(host), Path(netns).name
     other = "b" if host == "a" else "a"
     node = cluster.lab.place(other).advertise.rpartition(":")[0]
+    set_sysctl(namespace, "net.ipv4.ip_forward", "1")  # a new namespace has the value of this machine
     ip(
         namespace,
         f"link add cali1 type veth peer name eth0 netns {pod}",

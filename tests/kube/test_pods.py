@@ -57,7 +57,8 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
     annotations = {"weaveipam.io/pools": "fast", LAST_APPLIED: "{}"}
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(NAMESPACES, {"metadata": {"name": "shop", "labels": {"tier": "gold"}}})
-        owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1"}
+        # Of a group that the server does not have, or its garbage collector would delete the pod.
+        owner = {"apiVersion": "example.org/v1", "kind": "ReplicaSet", "name": "web", "uid": "1"}
         new = pod("web", labels={"app": "web"}, annotations=annotations, ownerReferences=[owner])
         made = await client.create(PODS, new, "shop")
 

@@ -76,6 +76,7 @@ TESTED_THROUGH = {
     "weaveipam.planning.fields": "tests/planning/test_documents.py",
     "weaveipam.api.pools": "tests/cli/test_pool.py",
     "weaveipam.api.replies": "tests/api/test_http.py",
+    "weaveipam.config.sections": "tests/config/test_routes.py",
     "weaveipam.cli.allocations": "tests/e2e/test_cluster_commands.py",
     "weaveipam.cli.announcements": "tests/e2e/test_announcing.py",
     "weaveipam.cli.change": "tests/cli/test_agent.py",

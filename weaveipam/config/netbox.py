@@ -10,16 +10,13 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from weaveipam.config.options import DEFAULT_SOCKET, NETBOX_TABLE, check_keys, normal, one_of, read_file
+from weaveipam.config.options import DEFAULT_SOCKET, NETBOX_TABLE, check_keys, normal, one_of
 from weaveipam.config.pools import name_problem
+from weaveipam.config.sections import Section, parsed
 from weaveipam.errors import ConfigError
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
 Network: TypeAlias = IPv4Network | IPv6Network
-_SHARED = ("socket", "log_format", "log_level")
-"""Options of the daemon that also apply here."""
-_Setting: TypeAlias = tuple[str, str, object]
-"""Place for messages, key and value."""
 _BLOCK = {4: 24, 6: 64}
 """The default length of a block, by family."""
 
@@ -85,14 +82,8 @@ def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: P
         ConfigError: one line for each problem.
     """
     problems: list[str] = []
-    table = {} if file is None else read_file(file, problems)
-    settings = _in_table(table.get(NETBOX_TABLE, {}), f"{file}: {NETBOX_TABLE}", problems)
-    settings += [(f"{file}: {key}", key, table.get(key)) for key in _SHARED]
-    for key in _PARSERS:
-        variable = f"WEAVEIPAM_{'' if key in _SHARED else 'NETBOX_'}{key.upper()}"
-        settings.append((f"${variable}", key, environ.get(variable) or None))
-        settings.append((f"--{key.replace('_', '-')}", key, flags.get(key)))
-    values = _parsed(settings, problems)
+    variables = {name: text for name, text in environ.items() if text}
+    values = Section(NETBOX_TABLE, _PARSERS).read(flags, variables, file, problems)
     if not problems and not values.get("url"):
         problems.append("the URL of NetBox is missing: set --url, $WEAVEIPAM_NETBOX_URL, or url in [netbox]")
     if not problems and not values.get("source") and not values.get("mirror"):
@@ -104,34 +95,7 @@ def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: P
 
 def netbox_problems(table: object, where: str) -> list[str]:
     """A sentence for each problem of a table `[netbox]`. `where` is its place in the file."""
-    problems: list[str] = []
-    _parsed(_in_table(table, where, problems), problems)
-    return problems
-
-
-def _in_table(table: object, where: str, problems: list[str]) -> list[_Setting]:
-    if not isinstance(table, dict):
-        problems.append(f"{where}: expected a table, not {table!r}")
-        return []
-    known = tuple(key for key in _PARSERS if key not in _SHARED)
-    problems += [f"{where}: {problem}" for problem in check_keys(table, known)]
-    return [(f"{where}.{key}", key, value) for key, value in table.items() if key in known]
-
-
-def _parsed(
-    settings: Iterable[_Setting],
-    problems: list[str],
-    parsers: Mapping[str, Callable[[object], Any]] | None = None,
-) -> dict[str, Any]:
-    """The value of each key. Later settings override earlier ones."""
-    values: dict[str, Any] = {}
-    for where, key, value in settings:
-        if value is not None and value != ():
-            try:
-                values[key] = (parsers or _PARSERS)[key](value)
-            except ValueError as error:
-                problems.append(f"{where}: {error}")
-    return values
+    return Section(NETBOX_TABLE, _PARSERS).problems(table, where)
 
 
 def _text(value: object) -> str:
@@ -197,7 +161,7 @@ def _source(entry: object) -> Source:
     problems = check_keys(table, tuple(_OF_SOURCE))
     problems += [f"{key} is missing, as in {example}" for key in ("pool", "prefix") if key not in table]
     settings = [(key, key, value) for key, value in table.items() if key in _OF_SOURCE]
-    values = _parsed(settings, problems, _OF_SOURCE)
+    values = parsed(settings, problems, _OF_SOURCE)
     if problems:
         raise ValueError("; ".join(problems))
     prefix: Network = values["prefix"]

@@ -7,20 +7,16 @@ It imports little, because this process runs on every node beside the daemon.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
-from weaveipam.config.options import DEFAULT_SOCKET, ROUTES_TABLE, check_keys, normal, one_of, read_file
+from weaveipam.config.options import DEFAULT_SOCKET, ROUTES_TABLE, normal, one_of
+from weaveipam.config.sections import Section
 from weaveipam.errors import ConfigError
-
-_SHARED = ("socket", "log_format", "log_level")
-"""Options of the daemon that also apply here."""
-_Setting: TypeAlias = tuple[str, str, object]
-"""Place for messages, key and value. None and an empty tuple mean that it is not set there."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,14 +67,7 @@ def load_routes(
         ConfigError: one line for each problem.
     """
     problems: list[str] = []
-    table = {} if file is None else read_file(file, problems)
-    settings = _in_table(table.get(ROUTES_TABLE, {}), f"{file}: {ROUTES_TABLE}", problems)
-    settings += [(f"{file}: {key}", key, table.get(key)) for key in _SHARED]
-    for key in _PARSERS:
-        variable = f"WEAVEIPAM_{'' if key in _SHARED else 'ROUTES_'}{key.upper()}"
-        settings.append((f"${variable}", key, environ.get(variable)))
-        settings.append((f"--{key.replace('_', '-')}", key, flags.get(key)))
-    values = _parsed(settings, problems)
+    values = Section(ROUTES_TABLE, _PARSERS).read(flags, environ, file, problems)
     if not problems and not values.get("pools") and not may_be_none:
         problems.append(
             "no pool is to be routed: name one with --pool, $WEAVEIPAM_ROUTES_POOLS, or pools in the table "
@@ -91,31 +80,7 @@ def load_routes(
 
 def routes_problems(table: object, where: str) -> list[str]:
     """A sentence for each problem of a table `[routes]`. `where` is its place in the file."""
-    problems: list[str] = []
-    _parsed(_in_table(table, where, problems), problems)
-    return problems
-
-
-def _in_table(table: object, where: str, problems: list[str]) -> list[_Setting]:
-    """The settings in a table `[routes]`. Adds a problem for each unknown key."""
-    if not isinstance(table, dict):
-        problems.append(f"{where}: expected a table, not {table!r}")
-        return []
-    known = tuple(key for key in _PARSERS if key not in _SHARED)
-    problems += [f"{where}: {problem}" for problem in check_keys(table, known)]
-    return [(f"{where}.{key}", key, value) for key, value in table.items() if key in known]
-
-
-def _parsed(settings: Iterable[_Setting], problems: list[str]) -> dict[str, Any]:
-    """The value of each key. Later settings override earlier ones."""
-    values: dict[str, Any] = {}
-    for where, key, value in settings:
-        if value is not None and value != ():
-            try:
-                values[key] = _PARSERS[key](value)
-            except ValueError as error:
-                problems.append(f"{where}: {error}")
-    return values
+    return Section(ROUTES_TABLE, _PARSERS).problems(table, where)
 
 
 def _whole(least: int, greatest: int) -> Callable[[object], int]:

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from simulations.hosts.processes import Daemon, DaemonPlan
-from support.loopback import own_place
+from simulations.hosts.processes import Daemon
 from support.management import until
 from weaveipam.api.client import Client, RefusedError
 from weaveipam.controller.allocations import (
@@ -25,17 +22,6 @@ from weaveipam.controller.claims.contract import claim_for, key_for
 from weaveipam.controller.pool_spec import Places, places_of, without
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
-
-
-@pytest.fixture
-def daemon(tmp_path: Path) -> Iterator[Daemon]:
-    """A cluster of one daemon with a pool for pods."""
-    pools = ("pods=10.32.0.0/24",)
-    made = Daemon(DaemonPlan(name="n1", directory=tmp_path / "n1", place=own_place(), join=(), pools=pools))
-    made.start()
-    made.wait_ready()
-    yield made
-    made.close()
 
 
 def ranges(daemon: Daemon) -> dict[str, Any]:

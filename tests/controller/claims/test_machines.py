@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -13,8 +13,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.processes import Daemon, DaemonPlan
-from support.loopback import own_place
+from simulations.hosts.processes import Daemon
 from support.machine_claims import ON_ANY_SERVER, ClaimCluster, serving_claims
 from support.management import until
 from support.patience import PATIENCE_S
@@ -29,19 +28,6 @@ DEPLOY = Path(__file__).parents[3] / "deploy"
 POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
 PREFIX_POOLS = Kind("inclusterprefixpools", GROUP, "v1alpha2", "InClusterPrefixPool")
 GLOBAL_POOLS = Kind("globalinclusterippools", GROUP, "v1alpha2", "GlobalInClusterIPPool")
-
-
-@pytest.fixture
-def daemon(tmp_path: Path) -> Iterator[Daemon]:
-    """A cluster of one daemon with a pool for pods."""
-    plan = DaemonPlan(
-        name="n1", directory=tmp_path / "n1", place=own_place(), join=(), pools=("pods=10.32.0.0/24",)
-    )
-    made = Daemon(plan)
-    made.start()
-    made.wait_ready()
-    yield made
-    made.close()
 
 
 async def pool(cluster: ClaimCluster, name: str, kind: Kind = POOLS, **spec: Any) -> Object:

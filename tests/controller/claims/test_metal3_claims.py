@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.hosts.processes import Daemon
 from simulations.installation import apply
-from support.loopback import own_place
 from support.machine_claims import DEPLOY, ON_ANY_SERVER, ClaimCluster, serving_claims
 from weaveipam.controller.claims import cluster_api
 from weaveipam.controller.claims.machines import CLUSTERS
@@ -19,19 +17,6 @@ from weaveipam.controller.claims.metal3 import ADDRESSES, CLAIMS, POOLS
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import ApiError, Client, Kind, Object
 from weaveipam.kube.objects import DEFINITIONS, condition_of
-
-
-@pytest.fixture
-def daemon(tmp_path: Path) -> Iterator[Daemon]:
-    """A cluster of one daemon with a pool for pods."""
-    plan = DaemonPlan(
-        name="n1", directory=tmp_path / "n1", place=own_place(), join=(), pools=("pods=10.32.0.0/24",)
-    )
-    made = Daemon(plan)
-    made.start()
-    made.wait_ready()
-    yield made
-    made.close()
 
 
 async def pool(cluster: ClaimCluster, name: str, *ranges: Object, **spec: Any) -> None:

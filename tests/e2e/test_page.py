@@ -8,7 +8,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,7 +18,7 @@ import pytest
 from simulations.hosts.cluster import Cluster, plan_cluster
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.hosts.relay import Relay
-from support.browser import Page, browsing, chromium
+from support.browser import WAIT_S, Page, browsing, chromium
 
 pytestmark = [
     pytest.mark.slow,
@@ -95,9 +95,10 @@ async def test_the_keyboard_reaches_an_address(trio: Cluster, page: Page) -> Non
         for key in ("ArrowDown", "ArrowDown", "ArrowRight", "ArrowRight"):
             await page.press(key)
         await page.wait_text("10.32.0.18", "#tip")
-        await page.press("ArrowLeft")
-        await page.press("ArrowRight")
-        await page.wait_text("shop/web-0", "#tip")
+        async with asyncio.timeout(WAIT_S):
+            while "shop/web-0" not in await page.text("#tip"):  # the names of pods arrive later
+                await page.press("ArrowLeft")
+                await page.press("ArrowRight")
         await page.press("Enter")
         await page.wait_text("shop/web-0", "#found")
 
@@ -164,12 +165,25 @@ async def forwarded(host: str, port: int) -> AsyncIterator[int]:
         writer.close()
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        there, here = await asyncio.open_connection(host, port)
-        await asyncio.gather(copy(reader, here), copy(there, writer), return_exceptions=True)
+        with closing(writer):
+            there, here = await asyncio.open_connection(host, port)
+            with closing(here):
+                await asyncio.gather(copy(reader, here), copy(there, writer), return_exceptions=True)
 
+    def begin(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.append(asyncio.ensure_future(accept(reader, writer)))
+
+    connections: list[asyncio.Future[None]] = []
     listening = socket.create_server(("127.0.0.1", 0))
-    async with await asyncio.start_server(accept, sock=listening):
+    server = await asyncio.start_server(begin, sock=listening)
+    try:
         yield listening.getsockname()[1]
+    finally:
+        server.close()
+        await asyncio.sleep(0)  # the last connection begins
+        for connection in connections:  # the browser keeps them open
+            connection.cancel()
+        await asyncio.gather(*connections, return_exceptions=True)
 
 
 async def test_the_http_port_has_the_page(

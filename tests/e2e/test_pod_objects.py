@@ -228,7 +228,7 @@ def compare(host: Host) -> None:
     host.create("outside", "10.99.0.1")
     host.create("ended", "10.32.99.2", "Succeeded")
     host.create("of-the-node", "10.32.99.3", hostNetwork=True)
-    host.wait(lambda: "pod-unallocated" in host.problems())
+    host.wait(lambda: "default/twice" in host.problems().get("pod-unallocated", ""))  # it came last
     (detail,) = host.problems("--all").values()
     pods = f"default/twice ({used['stays']}, also of cni/net/stays/eth0), default/unknown (10.32.99.1). "
     assert f"not allocated to them: {pods}" in detail

@@ -125,7 +125,8 @@ class Page:
         """Scrolls an element into view and returns its middle."""
         name = json.dumps(selector)
         box = await self.wait(
-            f"(() => {{ const e = document.querySelector({name}); if (!e) return null;"
+            f"(() => {{ const e = document.querySelector({name});"
+            " if (!e || document.readyState != 'complete') return null;"  # a style sheet may still move it
             " e.scrollIntoView({block: 'center', behavior: 'instant'}); const b = e.getBoundingClientRect();"
             " return [b.x + b.width / 2, b.y + b.height / 2]; })()"
         )

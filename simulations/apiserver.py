@@ -13,20 +13,15 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 from weaveipam.kube.access import from_kubeconfig
 
-OTHER = "OTHER_API_SERVER"
-"""
-The variable with a program that starts an API server of another release.
-
-It prints the path of an administrator's kubeconfig, and ends when it is told to.
-"""
+ADMISSION_PLUGINS = "NodeRestriction,OwnerReferencesPermissionEnforcement"
+"""Hardened clusters turn these on. With them, a role that lacks a right fails here as it does there."""
 PROGRAMS = ("kube-apiserver", "etcd", "openssl")
 START_S = 120.0
 
@@ -106,9 +101,11 @@ class ApiServer:
             "--service-account-issuer=https://kubernetes.default.svc",
             "--service-account-key-file=ca.crt",
             "--service-account-signing-key-file=ca.key",
-            "--authorization-mode=RBAC",
+            "--authorization-mode=Node,RBAC",
+            f"--enable-admission-plugins={ADMISSION_PLUGINS}",
             "--service-cluster-ip-range=10.96.0.0/16",
-            "--disable-admission-plugins=ServiceAccount",
+            "--disable-admission-plugins=ServiceAccount",  # no controller creates the default accounts
+            "--shutdown-watch-termination-grace-period=1s",  # or else open watches delay `stop`
         )
         until = time.monotonic() + START_S
         while not self._is_ready():
@@ -190,17 +187,3 @@ def _free_ports(count: int) -> list[int]:
     for listener in sockets:
         listener.close()
     return ports
-
-
-@contextmanager
-def running_other(program: str) -> Iterator[Path]:
-    """Run the program in `OTHER`. Returns the path of the kubeconfig."""
-    with subprocess.Popen([program], stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None, "it is a pipe"
-        try:
-            printed = process.stdout.readline().strip()
-            if not printed:
-                raise RuntimeError(f"{program} has started no API server")
-            yield Path(printed)
-        finally:
-            process.terminate()

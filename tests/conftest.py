@@ -1,6 +1,5 @@
 """Settings and fixtures for all tests, and a measure of cost that does not depend on the machine."""
 
-import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -8,7 +7,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from simulations.apiserver import OTHER, PROGRAMS, ApiServer, find_programs, running_other
+from simulations.apiserver import ApiServer
+from support.api_servers import new_api_server
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
 SEEDS_BY_DAY = 2
@@ -65,21 +65,19 @@ def _steps(work: Callable[[], object]) -> int:
 
 @pytest.fixture(scope="session")
 def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """A running API server. Tests that need it are skipped if its programs are missing."""
-    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
-    if missing:
-        pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}")
-    with ApiServer(tmp_path_factory.mktemp("kubernetes")) as server:
+    """An API server that many tests share. A test must not stop it, nor delete what others need."""
+    with new_api_server(tmp_path_factory) as server:
         yield server
 
 
-@pytest.fixture(scope="session", params=["kube-apiserver", OTHER])
-def any_kubeconfig(request: pytest.FixtureRequest) -> Iterator[Path]:
-    """An administrator's kubeconfig for each API server of this machine, one after the other."""
-    if request.param != OTHER:
-        yield request.getfixturevalue("api_server").kubeconfig
-        return
-    if OTHER not in os.environ:
-        pytest.skip(f"${OTHER} names no program")
-    with running_other(os.environ[OTHER]) as kubeconfig:
-        yield kubeconfig
+@pytest.fixture
+def own_api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
+    """An empty API server for one test. It takes seconds to start."""
+    with new_api_server(tmp_path_factory) as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def any_kubeconfig(api_server: ApiServer) -> Path:
+    """An administrator's kubeconfig for the shared API server."""
+    return api_server.kubeconfig

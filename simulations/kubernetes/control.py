@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import Sequence
 
+from simulations.apiserver import ADMISSION_PLUGINS
 from simulations.kubernetes import scripts
 from simulations.kubernetes.certificates import Authority
 from simulations.kubernetes.entering import in_network
@@ -57,6 +58,7 @@ class ControlPlane:
             f"--service-account-key-file={authority.accounts_public}",
             f"--service-account-signing-key-file={authority.accounts_key}",
             "--authorization-mode=Node,RBAC",
+            f"--enable-admission-plugins={ADMISSION_PLUGINS}",
             f"--service-cluster-ip-range={SERVICE_RANGE}",
             # No kube-proxy runs here, so the API server calls the pods of a webhook directly.
             "--enable-aggregator-routing=true",

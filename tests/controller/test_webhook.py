@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import ssl
 import time
@@ -14,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from simulations.apiserver import OTHER, running_other
 from simulations.cluster_api import definitions
 from simulations.installation import NAMESPACE, apply, install_controller
+from support.api_servers import new_api_server
 from support.patience import PATIENCE_S
 from weaveipam.controller.claims.cluster_api import ADDRESSES, GROUP
 from weaveipam.controller.claims.metal3 import ADDRESSES as METAL3_ADDRESSES
@@ -40,12 +39,10 @@ LOOK_S = 0.5
 
 
 @pytest.fixture(scope="module")
-def kubeconfig() -> Iterator[Path]:
+def kubeconfig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """An administrator's kubeconfig."""
-    if OTHER not in os.environ:
-        pytest.skip(f"${OTHER} names no program")
-    with running_other(os.environ[OTHER]) as path:
-        yield path
+    with new_api_server(tmp_path_factory) as server:
+        yield server.kubeconfig
 
 
 class Cluster:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -13,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from simulations.apiserver import OTHER, running_other
+from simulations.apiserver import ApiServer
 from simulations.cluster_api import definitions
 from support.management import Kubectl, Replicas, named, until
 
@@ -165,12 +164,9 @@ spec: {address: 10.8.0.77, prefix: 24, claim: {name: metal}, pool: {name: metal}
 
 
 @pytest.fixture
-def kubeconfig() -> Iterator[Path]:
-    """An API server that knows all fields of the definitions."""
-    if OTHER not in os.environ:
-        pytest.skip(f"${OTHER} names no program")
-    with running_other(os.environ[OTHER]) as kubeconfig:
-        yield kubeconfig
+def kubeconfig(own_api_server: ApiServer) -> Path:
+    """An API server of its own, because the page replaces definitions and controllers."""
+    return own_api_server.kubeconfig
 
 
 def test_users_of_both_programs_switch_and_go_back(kubeconfig: Path, tmp_path: Path) -> None:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import signal
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from simulations.apiserver import OTHER, running_other
+from simulations.apiserver import ApiServer
 from support.management import Kubectl, Replicas
 
 ROOT = Path(__file__).parents[2]
@@ -21,12 +19,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.sources]
 
 
 @pytest.fixture
-def kubeconfig() -> Iterator[Path]:
+def kubeconfig(own_api_server: ApiServer) -> Path:
     """An API server of its own, because `deploy/management` replaces the controller of other tests."""
-    if OTHER not in os.environ:
-        pytest.skip(f"${OTHER} names no program")
-    with running_other(os.environ[OTHER]) as path:
-        yield path
+    return own_api_server.kubeconfig
 
 
 def rows(table: str) -> list[list[str]]:

@@ -16,8 +16,8 @@ import grpc
 import pytest
 import yaml
 
-from simulations.apiserver import OTHER, running_other
 from simulations.hosts.processes import Daemon, DaemonPlan
+from support.api_servers import new_api_server
 from support.loopback import own_place
 from support.management import Kubectl, until
 from support.nesting_cases import VERSION, Case, Document, cases, document
@@ -126,11 +126,10 @@ def calls(daemon: Daemon) -> Iterator[Front]:
 
 
 @pytest.fixture(scope="module")
-def kubectl(daemon: Daemon) -> Iterator[Kubectl]:
+def kubectl(daemon: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kubectl]:
     """An API server with the definitions and a controller."""
-    if OTHER not in os.environ:
-        pytest.skip(f"${OTHER} names no program")
-    with running_other(os.environ[OTHER]) as kubeconfig:
+    with new_api_server(tmp_path_factory) as server:
+        kubeconfig = server.kubeconfig
         admin = Kubectl(kubeconfig)
         admin("apply", "-f", str(DEPLOY / "nephio"))
         admin("wait", "--for=condition=Established", "crd", "--all")

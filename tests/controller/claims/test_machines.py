@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from simulations.hosts.processes import Daemon
-from support.machine_claims import ON_ANY_SERVER, ClaimCluster, serving_claims
+from support.machine_claims import ClaimCluster, serving_claims
 from support.management import until
 from support.patience import PATIENCE_S
 from weaveipam.controller.allocations import MANAGED_BY
@@ -66,7 +66,6 @@ async def says(cluster: ClaimCluster, pool: str, message: str) -> None:
 
 
 @pytest.mark.slow
-@ON_ANY_SERVER
 async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path: Path) -> None:
     """Claims get addresses, keep them, wait for them, and give them back."""
     own = tmp_path / "kubeconfig"
@@ -96,7 +95,6 @@ async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path
 
 
 @pytest.mark.nightly
-@ON_ANY_SERVER
 async def test_a_lost_node(any_kubeconfig: Path, pair: list[Daemon], tmp_path: Path) -> None:
     """The next leader serves claims from the addresses that remain, and the others when the node is back."""
     lost, left = pair

@@ -10,7 +10,7 @@ import pytest
 
 from simulations.hosts.processes import Daemon
 from simulations.installation import apply
-from support.machine_claims import DEPLOY, ON_ANY_SERVER, ClaimCluster, serving_claims
+from support.machine_claims import DEPLOY, ClaimCluster, serving_claims
 from weaveipam.controller.claims import cluster_api
 from weaveipam.controller.claims.machines import CLUSTERS
 from weaveipam.controller.claims.metal3 import ADDRESSES, CLAIMS, POOLS
@@ -51,7 +51,6 @@ async def refused(cluster: ClaimCluster, name: str, error: str) -> None:
 
 
 @pytest.mark.slow
-@ON_ANY_SERVER
 async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path: Path) -> None:
     """Claims of Metal3 and of Cluster API get addresses of the same pools, and give them back."""
     own = tmp_path / "kubeconfig"

@@ -16,7 +16,7 @@ from simulations.hosts.cluster import plan_cluster
 from simulations.hosts.processes import Daemon
 from simulations.hosts.relay import Relay
 from simulations.installation import apply, install_controller
-from support.machine_claims import DEPLOY, ON_ANY_SERVER, ClaimCluster
+from support.machine_claims import DEPLOY, ClaimCluster
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.api import async_client
 from weaveipam.api.client import Client as HttpClient
@@ -32,7 +32,7 @@ from weaveipam.planning.documents import read_claim, read_instance
 from weaveipam.planning.planner import Planner
 from weaveipam.protocol.effects import Level
 
-pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
+pytestmark = pytest.mark.slow
 
 KINDS = {kind.name: kind for kind in (INSTANCES, PREFIXES, CLAIMS)}
 NET = {"net": "one"}

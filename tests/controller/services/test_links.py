@@ -15,14 +15,13 @@ from simulations.hosts.processes import Daemon
 from simulations.netbox.database import ADDRESSES, TENANTS
 from simulations.netbox.server import TOKEN, Fault, NetBoxServer
 from support.balancing import serving_services, v4
-from support.machine_claims import ON_ANY_SERVER
 from weaveipam.controller.services.connecting import SECRETS
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.service import FINALIZER, MANAGED
 from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import EVENTS
 
-pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
+pytestmark = pytest.mark.slow
 
 OTHER = {"purelb.io/service-group": "other"}
 SHARED = {**OTHER, "purelb.io/allow-shared-ip": "key"}

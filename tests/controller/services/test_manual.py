@@ -13,7 +13,7 @@ import yaml
 
 from simulations.hosts.processes import Daemon
 from support.balancing import offered, serving_services
-from support.machine_claims import DEPLOY, ON_ANY_SERVER
+from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
 from weaveipam.controller.pool_spec import table_of
 from weaveipam.controller.services.groups import GROUPS
@@ -23,7 +23,7 @@ from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.objects import DEFINITIONS
 
-pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
+pytestmark = pytest.mark.slow
 
 POOLS = Kind("weavepools", "weaveipam.io", "v1", "WeavePool")
 

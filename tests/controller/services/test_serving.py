@@ -11,7 +11,6 @@ from click.testing import CliRunner
 
 from simulations.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
-from support.machine_claims import ON_ANY_SERVER
 from weaveipam.cli.program import program
 from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.services.groups import GROUPS
@@ -21,7 +20,7 @@ from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by
 from weaveipam.kube.client import EVENTS, NAMESPACES, NODES
 from weaveipam.kube.objects import condition_of
 
-pytestmark = [pytest.mark.slow, ON_ANY_SERVER]
+pytestmark = pytest.mark.slow
 
 GROUP, SHARING = "purelb.io/service-group", "purelb.io/allow-shared-ip"
 

@@ -14,7 +14,6 @@ import pytest
 
 from simulations.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
-from support.machine_claims import ON_ANY_SERVER
 from support.patience import PATIENCE_S
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.ledger import key_for
@@ -73,7 +72,6 @@ async def change(cluster: ServiceCluster, chance: random.Random) -> None:
 
 
 @pytest.mark.slow
-@ON_ANY_SERVER
 @pytest.mark.parametrize("seed", range(6))
 async def test_no_address_is_leaked_or_doubled(any_kubeconfig: Path, daemon: Daemon, seed: int) -> None:
     """When the changes end, Services and allocations agree, and no Service waits beside a free address."""

@@ -9,9 +9,6 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-import pytest
-
-from simulations.apiserver import OTHER
 from simulations.cluster_api import definitions
 from simulations.hosts.processes import Daemon
 from simulations.installation import apply, install_controller
@@ -26,11 +23,6 @@ from weaveipam.kube.objects import DEFINITIONS
 from weaveipam.protocol.effects import Level, Report
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
-
-ON_ANY_SERVER = pytest.mark.parametrize(
-    "any_kubeconfig", [pytest.param("kube-apiserver", marks=pytest.mark.nightly), OTHER], indirect=True
-)
-"""By day, a test of claims runs only on the newer API server, as Cluster API needs one."""
 
 
 class ClaimCluster:

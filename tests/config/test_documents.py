@@ -38,7 +38,7 @@ def test_a_file_without_settings(text: bytes) -> None:
         (b'{"a": 1,\n}', "not valid JSON: .*line 2 column 1"),
         (b'// ours\n{"a": 1}', "not valid JSON: .*line 1 column 1"),
         (b'a: "x"\nb = 3', "not valid YAML: line 2"),
-        (b"a: " + b"[" * 100_000, "not valid YAML: nested too deeply"),
+        (b"a: " + b"[" * 100_000, "not valid YAML: line 1: nested too deeply"),
         (b"- a", "expected keys and values, not a list"),
         (b'[\n{"a": 1}]', "expected keys and values, not a list"),
         (b"a = 1\n# \xfc", "line 2: not UTF-8; save the file as UTF-8"),

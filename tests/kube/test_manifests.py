@@ -39,10 +39,10 @@ def test_items_get_the_kind_of_their_list() -> None:
 
 
 def test_values_have_the_types_of_kubernetes() -> None:
-    """Only what kubectl writes without quotes is a number, a switch or nothing."""
+    """Only words without quotes are numbers, switches or nothing, as for kubectl."""
     text = "kind: A\nvalues: [1, -2, null, ~, true, false, '1', \"null\", 1.5, 10.0.0.1, 010, on]\nempty:\n"
     (found,) = read_objects(text.encode())
-    assert [1, -2, None, None, True, False, "1", "null", "1.5", "10.0.0.1", "010", "on"] == found["values"]
+    assert [1, -2, None, None, True, False, "1", "null", "1.5", "10.0.0.1", "010", True] == found["values"]
     assert found["empty"] is None
 
 
@@ -53,7 +53,11 @@ def test_values_have_the_types_of_kubernetes() -> None:
         ("a: b\n", "no kind"),
         ('{"kind": ', "not valid JSON"),
         ("kind: [", "not valid YAML: line"),
-        ("kind: A\nx: &x 1\ny: *x\n", "line 3"),
+        (
+            "apiVersion: v1\nkind: A\napiVersion: v1\nkind: B\nx: 1\nx: 2\n",
+            "line 6: the key 'x' appears twice",
+        ),
+        ('{"kind": "A", "x": 1, "x": 2}', "'x' appears twice"),
         ("? [a]\n: b\n", "line 1"),
         ("[" * 100_000, "too deeply"),
     ],

@@ -7,15 +7,12 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-import yaml
-
+from weaveipam.config.documents import no_doubles
+from weaveipam.config.yaml import TextError, documents
 from weaveipam.kube.client import Object
 from weaveipam.protocol.text import decode_text
 
-_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-_WORDS = {"": None, "~": None, "null": None, "true": True, "false": False}
 _BLANKS = re.compile(r"\s*")
-_INTEGER = re.compile(r"-?(?:0|[1-9][0-9]*)")
 
 
 def read_objects(content: bytes) -> list[Object]:
@@ -57,7 +54,7 @@ def _objects(document: Any, inherited: Object) -> Iterator[Object]:
 
 
 def _json_documents(text: str) -> Iterator[Any]:
-    decoder, at = json.JSONDecoder(), _after_blanks(text, 0)
+    decoder, at = json.JSONDecoder(object_pairs_hook=no_doubles), _after_blanks(text, 0)
     while at < len(text):
         try:
             document, end = decoder.raw_decode(text, at)
@@ -73,27 +70,18 @@ def _after_blanks(text: str, at: int) -> int:
 
 
 def _yaml_documents(text: str) -> Iterator[Any]:
-    """
-    Builds values from PyYAML's events.
-
-    That takes a fifth of the time of its own constructor, and a tenth of the memory.
-    """
+    separated, added = _separated(text)
     try:
-        events = yaml.parse(_separated(text), Loader=_LOADER)
-        for event in events:
-            if isinstance(event, yaml.DocumentStartEvent):
-                yield _value(next(events), events)
-    except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        where = "" if mark is None else f"line {mark.line + 1}: "
-        raise ValueError(f"not valid YAML: {where}{error.problem or error.context}") from None
-    except yaml.YAMLError as error:
-        raise ValueError(f"not valid YAML: {' '.join(str(error).split())}") from None
+        yield from (value for _, value in documents(separated))
+    except TextError as error:
+        line = error.line - sum(number < error.line for number in added)
+        raise ValueError(f"not valid YAML: line {line}: {error}") from None
 
 
-def _separated(text: str) -> str:
-    """Separates outputs of kubectl that were joined: each begins with `apiVersion`."""
+def _separated(text: str) -> tuple[str, list[int]]:
+    """Separates joined outputs of kubectl, which begin with `apiVersion`. Also returns the added lines."""
     lines: list[str] = []
+    added: list[int] = []
     begun = False
     for line in text.split("\n"):
         if line.startswith("---"):
@@ -101,39 +89,7 @@ def _separated(text: str) -> str:
         elif line.startswith("apiVersion:"):
             if begun:
                 lines.append("---")
+                added.append(len(lines))
             begun = True
         lines.append(line)
-    return "\n".join(lines)
-
-
-def _value(event: yaml.Event, events: Iterator[yaml.Event]) -> Any:
-    if isinstance(event, yaml.ScalarEvent):
-        return _scalar(event)
-    if isinstance(event, yaml.MappingStartEvent):
-        table: dict[str, Any] = {}
-        while not isinstance(event := next(events), yaml.MappingEndEvent):
-            if not isinstance(event, yaml.ScalarEvent):
-                raise _unexpected(event)
-            table[event.value] = _value(next(events), events)
-        return table
-    if isinstance(event, yaml.SequenceStartEvent):
-        items: list[Any] = []
-        while not isinstance(event := next(events), yaml.SequenceEndEvent):
-            items.append(_value(event, events))
-        return items
-    raise _unexpected(event)
-
-
-def _unexpected(event: yaml.Event) -> ValueError:
-    """The error for aliases, and for keys that are no texts."""
-    line = event.start_mark.line + 1 if event.start_mark else 0
-    return ValueError(f"line {line} has YAML that kubectl does not write")
-
-
-def _scalar(event: yaml.ScalarEvent) -> Any:
-    text = event.value
-    if not event.implicit[0]:  # quoted
-        return text
-    if text in _WORDS:
-        return _WORDS[text]
-    return int(text) if _INTEGER.fullmatch(text) else text
+    return "\n".join(lines), added

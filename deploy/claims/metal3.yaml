@@ -419,9 +419,10 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
+  # The controller deletes no pool.  Some clusters require that right to give a pool an owner.
   - apiGroups: [ipam.metal3.io]
     resources: [ippools]
-    verbs: [list, watch, patch]
+    verbs: [list, watch, patch, delete]
   # Pools also serve the claims of Cluster API.
   - apiGroups: [ipam.metal3.io, ipam.cluster.x-k8s.io]
     resources: [ipclaims, ipaddressclaims]

@@ -45,6 +45,8 @@ _AGAIN_S = {Problem.FAILED: SOON_S, Problem.NAME_TAKEN: LATER_S, Problem.OBJECT_
 _NO_POOL = (Problem.POOL_MISSING, Problem.POOL_NOT_READY)
 _OF_KUBERNETES = ("foregroundDeletion", "orphan")
 """Finalizers that wait for the address object itself."""
+_NEW_KIND = "cannot find RESTMapping"
+"""An API server that checks owners refuses them with these words for 30 s after their kind was installed."""
 
 
 class Engine:
@@ -225,7 +227,7 @@ class Engine:
                 return None
             return Failure(Problem.FAILED, f"the daemon cannot allocate {place}: {error}")
         except (InvalidError, ForbiddenError) as error:
-            return Failure(Problem.OBJECT_REFUSED, str(error))
+            return Failure(Problem.FAILED if _NEW_KIND in str(error) else Problem.OBJECT_REFUSED, str(error))
         finally:
             pools.settle(pool, claimant)
         if address is None:

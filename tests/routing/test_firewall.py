@@ -12,7 +12,7 @@ import pytest
 
 from simulations.hosts.place import within
 from weaveipam.protocol.reports import Level
-from weaveipam.routing.firewall import Firewall, remove_rules
+from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables, of_host
 from weaveipam.routing.log import Log
 
@@ -36,17 +36,17 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
         Iptables(variant).restore(4, "*mangle\n:KUBE-KUBELET-CANARY - [0:0]\nCOMMIT\n")
         assert of_host().variant == variant
         firewall = Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, out))
-        firewall.keep(PODS)
+        firewall.keep(Needs(PODS))
         whole = saved(variant)
-        firewall.keep(PODS)
+        firewall.keep(Needs(PODS))
         assert saved(variant) == whole
         assert whole.count("MASQUERADE") == 3
         Iptables(variant).run(4, ["-t", "nat", "-F", "POSTROUTING"])
         Iptables(variant).run(6, ["-F", "WEAVEIPAM-FORWARD"])
         assert saved(variant) != whole
-        firewall.keep(PODS)
+        firewall.keep(Needs(PODS))
         assert saved(variant) == whole
-        Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, out)).keep(PODS)
+        Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, out)).keep(Needs(PODS))
         assert saved(variant) == whole
         assert remove_rules() == ["WEAVEIPAM-MASQ", "WEAVEIPAM-FORWARD"] * 2
         assert "WEAVEIPAM" not in saved(variant)
@@ -61,16 +61,16 @@ def test_rules_go_with_what_asked_for_them(host: str) -> None:
     log = Log("json", Level.INFO, io.StringIO())
 
     def change() -> None:
-        Firewall(masquerade=True, forward_accept=True, log=log).keep(PODS)
+        Firewall(masquerade=True, forward_accept=True, log=log).keep(Needs(PODS))
         firewall = Firewall(masquerade=False, forward_accept=True, log=log)
-        firewall.keep([])
+        firewall.keep(Needs([]))
         assert "MASQUERADE" in saved("nft"), "no pool is known yet"
-        firewall.keep(PODS)
+        firewall.keep(Needs(PODS))
         assert "WEAVEIPAM-MASQ" not in saved("nft")
         assert "fd00:32::/64" in saved("nft")
-        firewall.keep(PODS[:1])
+        firewall.keep(Needs(PODS[:1]))
         assert "fd00:32::/64" not in saved("nft")
-        firewall.keep(PODS)
+        firewall.keep(Needs(PODS))
         assert "fd00:32::/64" in saved("nft")
 
     within(host, change)
@@ -84,7 +84,9 @@ def test_rules_of_others_may_say_anything(host: str) -> None:
     def change() -> None:
         assert Iptables("legacy").run(4, arguments) is not None
         assert Iptables("nft").run(4, arguments) is not None
-        Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, io.StringIO())).keep(PODS)
+        Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, io.StringIO())).keep(
+            Needs(PODS)
+        )
         assert remove_rules()
 
     within(host, change)

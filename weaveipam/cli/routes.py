@@ -47,6 +47,9 @@ if TYPE_CHECKING:
     help="Packets from pods to other networks leave with the node's address.",
 )
 @click.option("--forward-accept/--no-forward-accept", default=None, help="Accept pods' packets in FORWARD.")
+@click.option(
+    "--close-ports/--no-close-ports", default=None, help="Keep pods from the gossip and tunnel ports."
+)
 @click.option("--protocol", metavar="N", help="Protocol number of the routes. Default: 87.")
 @click.option("--metric", metavar="N", help="Metric of the routes. Default: 2087.")
 @click.option("--export-table", metavar="N", help="Routing table for a BGP daemon. Default: none.")

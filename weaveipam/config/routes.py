@@ -35,6 +35,8 @@ class RoutesConfig:
     """MTU of the tunnel and of pods. None: the largest that the network between nodes allows."""
     masquerade: bool = True
     forward_accept: bool = True
+    close_ports: bool = True
+    """Whether pods are kept from the ports of gossip and of the tunnel."""
     protocol: int = 87
     metric: int = 2087
     export_table: int | None = None
@@ -118,6 +120,7 @@ _PARSERS: Mapping[str, Callable[[object], Any]] = {
     "mtu": _whole(576, 65535),
     "masquerade": partial(normal, "switch"),
     "forward_accept": partial(normal, "switch"),
+    "close_ports": partial(normal, "switch"),
     "protocol": _whole(5, 255),
     "metric": _whole(1, 2**32 - 1),
     "export_table": _whole(1, 2**32 - 1),

@@ -17,6 +17,7 @@ from typing import Any
 from weaveipam.api.client import Client, RefusedError, UnreachableError, query_of
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Report
+from weaveipam.routing.chains import Port, ServicePorts
 from weaveipam.routing.holding import Choice, Holder
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Prefix
@@ -28,22 +29,36 @@ IDLE_S = 30.0
 """The same while there are no Services."""
 _PAUSE_S = 0.5
 """Seconds to wait after a failure."""
+_RULES_S = 0.02
+"""Seconds between two looks while an address waits for its rules."""
 
 
 class Announcer:
     """Keeps the addresses in a thread of its own, because routes must not wait for the daemon."""
 
-    def __init__(self, config: RoutesConfig, client: Client, log: Log, wake: Callable[[], None]) -> None:
-        """Changes nothing yet. `wake` is called in another thread when `exported` has changed."""
+    def __init__(
+        self,
+        config: RoutesConfig,
+        client: Client,
+        log: Log,
+        wake: Callable[[], None],
+        rule: Callable[[], None],
+    ) -> None:
+        """Changes nothing yet. Its thread calls `wake` when `exported` changes, and `rule` for `ports`."""
         self._config = config
         self._client = client
         self._log = log
         self._wake = wake
+        self._rule = rule
         self._answer: Any = {"version": None, "members": "", "addresses": []}
         self._choices: list[Choice] = []
         self._due_at = 0.0
         self.exported: frozenset[Prefix] = frozenset()
         """The networks of this node's remote addresses, if there is an `export_table`."""
+        self.ports: ServicePorts | None = None
+        """Also of addresses on other nodes, so that a failover needs no new rule. None: not known yet."""
+        self.ruled: ServicePorts = {}
+        """Set this to `ports` when their rules were set, or attempted. A new address waits for it."""
 
     def start(self) -> None:
         """
@@ -87,7 +102,22 @@ class Announcer:
         if answer["members"] != self._answer["members"]:
             holder.tell_again(time.monotonic())
         self._answer = answer
-        self._due_at = holder.keep(self._choices, time.monotonic()) if answer["known"] else math.inf
+        self._due_at = self._keep(holder) if answer["known"] else math.inf
+
+    def _keep(self, holder: Holder) -> float:
+        """Returns when it must be called again."""
+        ports = {
+            choice.address: choice.ports
+            for choice in self._choices
+            if choice.ports is not None and choice.address not in holder.own
+        }
+        if ports != self.ports:
+            self.ports = ports
+            self._rule()
+        early = ports.keys() - self.ruled.keys() - holder.held()
+        now = time.monotonic()
+        due_at = holder.keep([choice for choice in self._choices if choice.address not in early], now)
+        return min(due_at, now + _RULES_S) if early else due_at
 
     def _look(self, holder: Holder) -> str:
         """Reads the kernel's addresses. Returns the value of the parameter `links`."""
@@ -98,8 +128,15 @@ class Announcer:
         return ";".join(",".join(map(str, link)) for link in links) or "none"
 
 
+def _port(text: str) -> Port:
+    number, _, protocol = text.partition("/")
+    return Port(protocol.lower(), int(number))
+
+
 def _choice(entry: Any) -> Choice:
+    ports = entry.get("ports")  # an older daemon names none
     return Choice(
+        ports=None if ports is None else frozenset(map(_port, ports)),
         address=ip_address(entry["address"]),
         services=" ".join(entry["services"]),
         is_remote=entry["mode"] == "remote",

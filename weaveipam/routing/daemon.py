@@ -22,6 +22,8 @@ from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Piece, Pool, View
 from weaveipam.routing.prefixes import prefix_of
 
+GOSSIP_PORT = 6783
+"""The default of daemons."""
 WAIT_S = 30.0
 """Seconds for which the daemon may delay its answer if nothing has changed."""
 _PAUSES_S = (0.1, 0.3, 1.0)
@@ -58,6 +60,8 @@ class Answers:
         """Version of the last answer, even if it is not in `view`."""
         self.trouble = "the daemon has not answered yet"
         """Why `view` may be outdated; empty if it is not."""
+        self.gossip_ports = frozenset({GOSSIP_PORT})
+        """Those that the daemon listens on and advertises. They are read before `view`."""
 
     def start(self) -> None:
         """Starts the thread, which runs until the process ends."""
@@ -99,11 +103,19 @@ class Answers:
     def _ask(self) -> View:
         """Returns the next answer. After an error it comes at once."""
         waits = bool(self._version) and not self.trouble
+        if not waits:  # only a restart changes them
+            self.gossip_ports = gossip_ports(self._client.ask("GET", "/v1/config"))
         after = self._version if waits else None
         query = query_of(pools=self._pools, after=after, wait=f"{WAIT_S:g}" if waits else None)
         document = self._client.ask("GET", f"/v1/routes{query}", waits_s=WAIT_S)
         resolve(names(document), self._resolved, _RESOLVE_S)
         return read(document, self._resolved)
+
+
+def gossip_ports(document: Any) -> frozenset[int]:
+    """The ports for peers in the answer to `GET /v1/config`."""
+    endpoints = (document["options"][key]["value"] for key in ("bind", "advertise"))
+    return frozenset(int(text.rpartition(":")[2]) for text in endpoints if text) - {0}
 
 
 def rest_s(worked_s: float) -> float:

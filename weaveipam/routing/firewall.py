@@ -1,60 +1,50 @@
 """
-Sets rules of iptables: packets from pods leave the cluster with the node's address, and are forwarded.
+Keeps our chains in iptables. `weaveipam.routing.chains` has their rules.
 
 A rule that accepts must be called from iptables' own chain: otherwise the policy of that chain may drop.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
 from weaveipam.protocol.reports import Report
-from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, in_use, of_host
+from weaveipam.routing.chains import (
+    PARENTS,
+    SERVICES,
+    Chain,
+    Pods,
+    Port,
+    ServicePorts,
+    forward_chain,
+    masquerade_chain,
+    node_chains,
+    services_chain,
+)
+from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Prefix
 
-_MASQUERADE, _FORWARD = "WEAVEIPAM-MASQ", "WEAVEIPAM-FORWARD"
-_PARENTS: Mapping[str, tuple[str, str]] = {
-    _MASQUERADE: ("nat", "POSTROUTING"),
-    _FORWARD: ("filter", "FORWARD"),
-}
-"""The table of each of our chains, and the chain that calls it."""
-_MULTICAST: Mapping[int, str] = {4: "224.0.0.0/4", 6: "ff00::/8"}
-_KUBE_PROXY_MARK = "0x4000/0x4000"
-"""Mark of packets whose source address kube-proxy replaces."""
 
+class Needs(NamedTuple):
+    """What the rules depend on."""
 
-class Chain(NamedTuple):
-    """One of our chains, for the ranges of one family."""
-
-    version: int
-    name: str
-    rules: tuple[str, ...]
-    """For `iptables-restore`, without the name of the chain."""
-
-
-def masquerade_chain(prefixes: Sequence[Prefix]) -> Chain:
-    """Replaces the source address of packets from these ranges to others, except to multicast addresses."""
-    version = prefixes[0].version
-    rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN"]
-    rules += [f"-d {prefix} -j RETURN" for prefix in (*prefixes, _MULTICAST[version])]
-    rules += [f"-s {prefix} -j MASQUERADE --random-fully" for prefix in prefixes]
-    return Chain(version, _MASQUERADE, tuple(rules))
-
-
-def forward_chain(prefixes: Sequence[Prefix]) -> Chain:
-    """Accepts packets from and to these ranges."""
-    rules = [f"{side} {prefix} -j ACCEPT" for prefix in prefixes for side in ("-s", "-d")]
-    return Chain(prefixes[0].version, _FORWARD, tuple(rules))
+    prefixes: Collection[Prefix] = ()
+    """The ranges of pods. Empty: not known yet."""
+    pods: Pods = Pods()
+    closed: Collection[Port] = ()
+    """The ports of nodes that pods must not reach."""
+    services: ServicePorts | None = None
+    """None: not known yet."""
 
 
 class Firewall:
     """Keeps the rules up to date."""
 
     def __init__(self, *, masquerade: bool, forward_accept: bool, log: Log) -> None:
-        """Changes nothing yet. The switches say which of the two chains are wanted."""
+        """Changes nothing yet. The switches say whether these two chains are wanted."""
         self._kinds = [masquerade_chain] * masquerade + [forward_chain] * forward_accept
         self._log = log
         self._listed: dict[Chain, str | None] = {}
@@ -63,24 +53,35 @@ class Firewall:
         self._dropped: set[tuple[int, str]] = set()
         """Family and name of unwanted chains that are known to be absent."""
 
-    def keep(self, prefixes: Collection[Prefix]) -> None:
+    def keep(self, needs: Needs) -> None:
         """
-        Sets the rules for pods in these ranges. If it is repeated, it only changes what is missing.
+        Sets the rules. If it is repeated, it only changes what is missing.
 
-        Unwanted rules of an earlier process are removed as soon as one range is known.
+        Rules of an earlier process stay until it is known whether they are needed.
         """
+        known = {
+            name for name in PARENTS if (needs.services is not None if name == SERVICES else needs.prefixes)
+        }
         troubles = []
-        for version in PROGRAMS if prefixes else ():
-            own = [prefix for prefix in prefixes if prefix.version == version]
-            chains = [kind(own) for kind in self._kinds] if own else []
+        for version in PROGRAMS:
+            chains = self._chains(version, needs)
             for chain in chains:
                 try:
                     self._keep(chain)
                 except (OSError, IptablesError) as error:
                     troubles.append(str(error))
-            self._drop(version, set(_PARENTS).difference(chain.name for chain in chains))
+            self._drop(version, known.difference(chain.name for chain in chains))
         report = Report.warning("firewall-incomplete", why="; ".join(dict.fromkeys(troubles)))
         self._log.update("firewall", report if troubles else None)
+
+    def _chains(self, version: int, needs: Needs) -> list[Chain]:
+        own = [prefix for prefix in needs.prefixes if prefix.version == version]
+        chains = [kind(own) for kind in self._kinds] if own else []
+        # Pods without IPv6 addresses from a pool still have link-local ones.
+        if needs.closed and (own or (needs.prefixes and has_ipv6())):
+            chains += node_chains(version, needs.pods, needs.closed)
+        services = services_chain(version, needs.services or {})
+        return [*chains, services] if services else chains
 
     def _keep(self, chain: Chain) -> None:
         if self._iptables is not None:
@@ -117,12 +118,12 @@ class Firewall:
 
 def remove_rules() -> list[str]:
     """Removes our chains from both variants of iptables, and returns their names."""
-    return [name for version in PROGRAMS for name in _PARENTS if _remove(version, name)]
+    return [name for version in PROGRAMS for name in PARENTS if _remove(version, name)]
 
 
 def _remove(version: int, name: str) -> bool:
     """Removes one of our chains from both variants. False if none had it."""
-    table, parent = _PARENTS[name]
+    table, parent = PARENTS[name]
     found = [
         variant for variant in in_use() if variant.run(version, ["-t", table, "-n", "-L", name]) is not None
     ]
@@ -135,11 +136,11 @@ def _remove(version: int, name: str) -> bool:
 
 def _list(iptables: Iptables, chain: Chain) -> str | None:
     """The chain as iptables prints it, with the number of rules that call it; None if it does not exist."""
-    return iptables.run(chain.version, ["-t", _PARENTS[chain.name][0], "-n", "-L", chain.name])
+    return iptables.run(chain.version, ["-t", PARENTS[chain.name][0], "-n", "-L", chain.name])
 
 
 def _set(iptables: Iptables, chain: Chain) -> None:
-    table, parent = _PARENTS[chain.name]
+    table, parent = PARENTS[chain.name]
     lines = [f"*{table}", f":{chain.name} - [0:0]", *(f"-A {chain.name} {rule}" for rule in chain.rules)]
     if iptables.run(chain.version, ["-t", table, "-C", parent, "-j", chain.name]) is None:
         lines.append(f"-A {parent} -j {chain.name}")

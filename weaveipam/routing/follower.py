@@ -21,12 +21,13 @@ from weaveipam.api.client import Client, RefusedError, UnreachableError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Report
 from weaveipam.routing.announcer import Announcer
+from weaveipam.routing.chains import Port
 from weaveipam.routing.daemon import Answers
 from weaveipam.routing.events import Events
-from weaveipam.routing.firewall import Firewall
+from weaveipam.routing.firewall import Firewall, Needs
 from weaveipam.routing.host import Host, Outcome
 from weaveipam.routing.log import Log
-from weaveipam.routing.model import Prefix, View
+from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.sources import Sources
 from weaveipam.routing.state import State, StateFile
@@ -72,12 +73,13 @@ class Follower:
         self._client = Client(config.socket)
         self._answers = Answers(self._client, config.pools, log, self.wake)
         self._sources = Sources(self._client, log, self.wake)
-        self._announcer = Announcer(config, self._client, log, self.wake)
-        self._state = StateFile(config.socket)
-        self._prefixes: tuple[Prefix, ...] = ()
         self._rules_due = threading.Event()
-        self._ruled: tuple[Prefix, ...] | None = None
-        """The addresses for which the rules of iptables were last set, or attempted."""
+        self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
+        self._state = StateFile(config.socket)
+        self._needs = Needs()
+        """Without the Services, which the announcer knows."""
+        self._ruled: Needs | None = None
+        """For which the rules of iptables were last set, or attempted."""
         self._ended = False
 
     def wake(self) -> None:
@@ -145,10 +147,17 @@ class Follower:
             return
         self._log.update("kernel", None)
         self._sources.want(view.name, {} if view.state in _LEAVING else outcome.sources)
-        if outcome.prefixes != self._prefixes:
-            self._prefixes = outcome.prefixes
+        needs = Needs(outcome.prefixes, outcome.pods, self._closed_ports())
+        if needs != self._needs:
+            self._needs = needs
             self._rules_due.set()
         self._say(view, outcome)
+
+    def _closed_ports(self) -> frozenset[Port]:
+        if not self._config.close_ports:
+            return frozenset()
+        gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._answers.gossip_ports)
+        return frozenset({*gossip, Port("udp", self._config.port)})
 
     def _say(self, view: View, outcome: Outcome) -> None:
         if outcome.refused:
@@ -156,7 +165,7 @@ class Follower:
         elif not outcome.prefixes:
             whys = [f"{pool}: {why}" for pool, why in outcome.unrouted.items()] or ["there are none"]
             self._state.say(State(ready=False, detail=f"none of the pools can be routed. {'. '.join(whys)}"))
-        elif self._ruled != outcome.prefixes:
+        elif self._ruled != self._needs:
             self._state.say(State(ready=False, detail="the rules of iptables are not set yet"))
         else:
             prefixes = tuple(map(str, outcome.prefixes))
@@ -172,10 +181,11 @@ class Follower:
         )
         while True:
             self._rules_due.clear()
-            prefixes = self._prefixes
-            firewall.keep(prefixes)
-            if prefixes != self._ruled:
-                self._ruled = prefixes
+            needs, services = self._needs, self._announcer.ports
+            firewall.keep(needs._replace(services=services))
+            self._announcer.ruled = services or {}
+            if needs != self._ruled:
+                self._ruled = needs
                 self.wake()
             self._rules_due.wait(CHECK_S)
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Report
+from weaveipam.routing.chains import Port
 from weaveipam.routing.gratuitous import tell_neighbours
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Prefix
@@ -32,6 +33,8 @@ TELL_AT_S = (0.0, 0.5, 1.5, 3.0, LOCAL_S + 1.0)
 """When the neighbours are told of an address. At the last time, the previous node no longer has it."""
 _CHECKING_S = 0.1
 """Seconds between two looks at an address while the kernel looks for duplicates."""
+_IPVS_DEVICE = "kube-ipvs0"
+"""In IPVS mode, kube-proxy puts the addresses of all Services on this device."""
 
 
 class Choice(NamedTuple):
@@ -45,6 +48,8 @@ class Choice(NamedTuple):
     why: str = ""
     length: int | None = None
     skips_dad: bool = False
+    ports: frozenset[Port] | None = None
+    """Those of all its Services. None: not known."""
 
 
 class Holder:
@@ -57,6 +62,8 @@ class Holder:
         self._present = Addresses([], {})
         self._usable: list[Assigned] = []
         """The host's own addresses on the interfaces for local addresses."""
+        self.own: frozenset[Address] = frozenset()
+        """The host's own addresses at the last `look`."""
         self._dummy = 0
         self._announced: set[Assigned] = set()
         self._added: set[Assigned] = set()
@@ -71,6 +78,9 @@ class Holder:
         self._present = read_all(self._netlink)
         names = dict(socket.if_nameindex())
         self._dummy = next((index for index, name in names.items() if name == self._config.service_device), 0)
+        self.own = frozenset(
+            own.interface.ip for own in self._present.own if names.get(own.device) != _IPVS_DEVICE
+        )
         self._usable = [
             own
             for own in self._present.own
@@ -89,6 +99,10 @@ class Holder:
     def remote_prefixes(self) -> frozenset[Prefix]:
         """The networks of the remote addresses at the last `look`."""
         return frozenset(held.interface.network for held in self._present.held if held.device == self._dummy)
+
+    def held(self) -> frozenset[Address]:
+        """The addresses of Services that the host had at the last `look`."""
+        return frozenset(held.interface.ip for held in self._present.held)
 
     def tell_again(self, now: float) -> None:
         """Tells the neighbours of all local addresses, as another node may have announced them meanwhile."""

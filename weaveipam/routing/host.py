@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import gc
+import socket
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Literal, NamedTuple
@@ -11,6 +12,7 @@ from typing import Literal, NamedTuple
 from ring.address import blocks
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Report
+from weaveipam.routing.chains import POD_DEVICES, Pods
 from weaveipam.routing.kernel import MAIN_TABLE, Hop, Installed, Mark, Table, marked_tables
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Prefix, Route, View
@@ -47,6 +49,7 @@ class Outcome(NamedTuple):
     """The largest MTU with which pods reach all nodes, in bytes."""
     refused: int
     """Number of changes that the kernel refused."""
+    pods: Pods
 
 
 class Host:
@@ -119,7 +122,8 @@ class Host:
         self._tell_unreached(far, ways, trouble)
         self._export(view, why)
         self.devices = frozenset({ways.tunnel, *(assigned.device for assigned in underlay.assigned)})
-        return Outcome(prefixes, view.unrouted, self._needed_sources(view, far, ways), mtu, refused)
+        pods = _pods(prefixes, {own, *others}, underlay.device_of(own) if own is not None else None)
+        return Outcome(prefixes, view.unrouted, self._needed_sources(view, far, ways), mtu, refused, pods)
 
     def _wanted(self, view: View, present: Sequence[Installed], remotes: Remotes | None) -> Collection[Route]:
         """
@@ -249,6 +253,12 @@ class Host:
                 why = "this node's own address is not known: set routes.node_address"
             report = Report.error("nodes-unreachable", nodes=" ".join(sorted(map(str, lost))), why=why)
         self._log.update("unreachable", report)
+
+
+def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplink: int | None) -> Pods:
+    """Leaves out what would also match the packets of nodes. `uplink` has this node's address."""
+    alone = [prefix for prefix in prefixes if not any(node is not None and node in prefix for node in nodes)]
+    return Pods(tuple(alone), uplink is None or not socket.if_indextoname(uplink).startswith(POD_DEVICES))
 
 
 def _node(hop: Hop, remotes: Remotes | None) -> Address | None:

@@ -120,6 +120,11 @@ def of_host() -> Iptables:
     return max(used, key=lambda variant: sum(variant.save(version).count("\n-A ") for version in PROGRAMS))
 
 
+def has_ipv6() -> bool:
+    """Whether the kernel has IPv6. If not, `ip6tables` fails."""
+    return Path("/proc/thread-self/net/if_inet6").exists()
+
+
 def _has_legacy_tables() -> bool:
     for path in _LEGACY_TABLES.values():
         with suppress(OSError):

@@ -1,0 +1,207 @@
+"""Which packets our chains let through, in a real kernel and with both variants of iptables."""
+
+from __future__ import annotations
+
+import io
+import select
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from ipaddress import ip_address, ip_network
+
+import pytest
+
+from simulations.hosts.namespaces import ping
+from simulations.hosts.place import within
+from simulations.hosts.segments import Segments, set_sysctl
+from weaveipam.protocol.reports import Level
+from weaveipam.routing.chains import Pods, Port
+from weaveipam.routing.firewall import Firewall, Needs, remove_rules
+from weaveipam.routing.iptables import VARIANTS, Iptables
+from weaveipam.routing.log import Log
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        not all(shutil.which(f"iptables-{variant}") for variant in VARIANTS),
+        reason="there are no programs of both variants of iptables",
+    ),
+]
+
+PREFIXES = (ip_network("10.32.0.0/16"), ip_network("fd00:32::/64"))
+CLOSED = (Port("tcp", 6783), Port("udp", 6783), Port("udp", 6785))
+OPEN = Port("tcp", 80)
+OTHERS = (Port("tcp", 22), Port("udp", 53), Port("tcp", 6785))
+ALL = {*CLOSED, OPEN, *OTHERS}
+NEEDS = Needs(PREFIXES, Pods(PREFIXES, by_device=True), CLOSED, {})
+PATIENCE_S = 30.0
+_KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
+
+
+def ip(namespace: str, *lines: str) -> None:
+    """Runs commands of `ip`."""
+    subprocess.run(["ip", "-netns", namespace, "-batch", "-"], input="\n".join(lines), text=True, check=True)
+
+
+class Network:
+    """Two nodes with one pod each. Node N has 172.30.0.N and fd30::N, its pod 10.32.0.N and fd00:32::N."""
+
+    def __init__(self, lab: Segments, variant: str) -> None:
+        self.iptables = Iptables(variant)
+        self.one, self.two = (lab.add(f"node{number}", 0, number) for number in (1, 2))
+        self.pod, self.far_pod = (lab.add_pod().rpartition("/")[2] for _ in range(2))
+        for node, pod, own, other in ((self.one, self.pod, 1, 2), (self.two, self.far_pod, 2, 1)):
+            for namespace in (node, pod):
+                set_sysctl(namespace, "net.ipv6.conf.default.accept_dad", "0")
+            set_sysctl(node, "net.ipv4.ip_forward", "1")
+            set_sysctl(node, "net.ipv6.conf.all.forwarding", "1")
+            ip(node, f"link add veth1 type veth peer name eth0 netns {pod}", "link set veth1 up")
+            ip(
+                pod,
+                "link set eth0 up",
+                f"addr add 10.32.0.{own} dev eth0",
+                f"addr add fd00:32::{own} dev eth0",
+            )
+            ip(
+                pod,
+                "route add default via 10.32.0.254 dev eth0 onlink",
+                "route add ::/0 via fe80::1 dev eth0",
+            )
+            ip(node, "addr add 10.32.0.254 dev veth1", "addr add fe80::1/64 dev veth1")
+            ip(node, f"route add 10.32.0.{own} dev veth1", f"route add fd00:32::{own} dev veth1")
+            ip(
+                node,
+                f"route add 10.32.0.0/16 via 172.30.0.{other}",
+                f"route add fd00:32::/64 via fd30::{other}",
+            )
+            self.rule(node, 4, "-t mangle -N KUBE-KUBELET-CANARY")
+
+    def rule(self, node: str, version: int, words: str) -> None:
+        """Adds a rule of another program."""
+        assert within(node, lambda: self.iptables.run(version, words.split())) is not None
+
+
+@pytest.fixture(params=VARIANTS)
+def network(segments: Segments, request: pytest.FixtureRequest) -> Network:
+    """Without our rules."""
+    return Network(segments, request.param)
+
+
+def keep(node: str, needs: Needs) -> None:
+    """Sets the rules, as a process that has just started."""
+    out = io.StringIO()
+    firewall = Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.WARNING, out))
+    within(node, lambda: firewall.keep(needs))
+    assert not out.getvalue()
+
+
+def _sockets(stack: ExitStack, namespace: str, family: int, ports: list[Port]) -> Iterator[socket.socket]:
+    for made in within(namespace, lambda: [socket.socket(family, _KINDS[port.protocol]) for port in ports]):
+        stack.enter_context(made).setblocking(False)
+        yield made
+
+
+def reached(sender: str, receiver: str, address: str, source: str = "") -> set[Port]:
+    """The ports of `ALL` at which a packet arrives. The port `OPEN` is tried last, and must be reached."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    ports = [*CLOSED, *OTHERS, OPEN]
+    with ExitStack() as stack:
+        servers = dict(zip(ports, _sockets(stack, receiver, family, ports), strict=True))
+        for port, server in servers.items():
+            server.bind(("", port.number))
+            if port.protocol == "tcp":
+                server.listen()
+        for port, client in zip(ports, _sockets(stack, sender, family, ports), strict=True):
+            if source:
+                client.bind((source, 0))
+            scope = (0, within(sender, lambda: socket.if_nametoindex("eth0"))) if "fe80" in address else ()
+            client.connect_ex((address, port.number, *scope))
+            if port.protocol == "udp":
+                client.send(b"!")
+        assert select.select([servers[OPEN]], [], [], PATIENCE_S)[0], f"{address} is not reached"
+        ready = select.select([*servers.values()], [], [], 0)[0]
+        return {port for port, server in servers.items() if server in ready}
+
+
+def test_pods_do_not_reach_the_ports_of_nodes(network: Network) -> None:
+    """This holds for each address of each node. Nodes reach each other, and pods do."""
+    one, two, pod = network.one, network.two, network.pod
+    ip(two, "addr add 10.32.0.102 dev lo", "addr add fd00:32::102 dev lo")  # as in the tunnel
+    for version, service, node in ((4, "10.96.0.1", "172.30.0.2"), (6, "fd00:96::1", "fd30::2")):
+        network.rule(one, version, f"-t nat -A PREROUTING -d {service} -j DNAT --to-destination {node}")
+        network.rule(one, version, "-A FORWARD -j ACCEPT")
+    nodes = dict.fromkeys(("172.30.0.1", "fd30::1", "10.32.0.254", "fe80::1"), one)
+    nodes |= dict.fromkeys(("172.30.0.2", "fd30::2", "10.32.0.102", "fd00:32::102"), two)
+    nodes |= dict.fromkeys(("10.96.0.1", "fd00:96::1"), two)
+    for node in (one, two):
+        keep(node, NEEDS)
+
+    for address, node in nodes.items():
+        assert reached(pod, node, address) == ALL - {*CLOSED}, address
+    for address in ("172.30.0.2", "fd30::2"):
+        assert reached(one, two, address) == reached(two, two, address) == ALL
+    for address in ("10.32.0.2", "fd00:32::2"):
+        assert reached(pod, network.far_pod, address) == ALL
+
+    for node in (one, two):
+        keep(node, NEEDS._replace(closed=()))
+    for address, node in nodes.items():
+        assert reached(pod, node, address) == ALL, address
+
+
+def test_a_pod_with_another_source_address(network: Network) -> None:
+    """Its interface gives it away, also in a family for which pods have no pool."""
+    ip(network.pod, "addr add 192.0.2.9 dev eth0")
+    ip(network.one, "route add 192.0.2.9 dev veth1")
+    ip(network.two, "route add 192.0.2.9 via 172.30.0.1")
+    keep(network.one, NEEDS._replace(prefixes=PREFIXES[:1], pods=Pods(PREFIXES[:1], by_device=True)))
+
+    assert reached(network.pod, network.one, "172.30.0.1", "192.0.2.9") == ALL - {*CLOSED}
+    assert reached(network.pod, network.two, "172.30.0.2", "192.0.2.9") == ALL - {*CLOSED}
+    assert reached(network.pod, network.one, "fe80::1") == ALL - {*CLOSED}
+
+
+def test_a_pod_answers_a_client_with_any_port(network: Network) -> None:
+    """A router with NAT can give a client the number of the gossip port."""
+    keep(network.one, NEEDS)
+
+    with within(network.pod, lambda: socket.create_server(("", 80))):
+        for node in (network.one, network.two):
+            within(node, lambda: socket.create_connection(("10.32.0.1", 80), PATIENCE_S, ("", 6783))).close()
+
+
+@pytest.mark.parametrize(
+    ("address", "node", "pod"),
+    [("172.30.0.200", "172.30.0.1", "10.32.0.1"), ("fd30::200", "fd30::1", "fd00:32::1")],
+)
+def test_only_the_ports_of_a_service_answer(network: Network, address: str, node: str, pod: str) -> None:
+    """Programs of the node, and ports that kube-proxy opens at all its addresses, do not. ICMP does."""
+    one, client, version = network.one, network.two, ip_address(address).version
+    ip(one, f"addr add {address} dev eth0" + (" nodad" if ":" in address else ""))
+    ports = {OPEN, Port("udp", 53), Port("sctp", 9), *(Port("tcp", number) for number in range(1, 21))}
+    keep(one, Needs(services={ip_address(address): ports}))
+
+    # In IPVS mode, the packets for a Service also arrive at the node itself.
+    assert reached(client, one, address) == {OPEN, Port("udp", 53)}
+    assert ping(client, address, timeout_s=PATIENCE_S) is not None
+    assert reached(client, one, node) == ALL
+
+    network.rule(one, version, f"-t nat -A PREROUTING -m addrtype --dst-type LOCAL -p tcp -j DNAT --to {pod}")
+    keep(one, Needs())  # the Services are not known yet
+    assert reached(client, network.pod, address) == {OPEN}
+
+    keep(one, Needs(services={}))
+    assert reached(client, network.pod, address) == {port for port in ALL if port.protocol == "tcp"}
+
+
+def test_all_chains_are_removed(network: Network) -> None:
+    """Nothing of them stays in any table."""
+    keep(
+        network.one, NEEDS._replace(services={ip_address(text): [OPEN] for text in ("192.0.2.1", "fd30::9")})
+    )
+
+    assert len(within(network.one, remove_rules)) == 10
+    assert "WEAVEIPAM" not in within(network.one, lambda: network.iptables.save(4) + network.iptables.save(6))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -11,21 +12,25 @@ from cni.framing import Call
 from cni.plugin import Plugin
 from ring.address import parse_cidr
 from support.cluster import Cluster, MakeCluster
+from weaveipam.config.patching import patched
+from weaveipam.config.pools import parse_pool
+from weaveipam.protocol.codec import decode_record, encode_record
+from weaveipam.protocol.records import ConfigRecord
 from weaveipam.protocol.requests import Answer, Refusal, Request
 from weaveipam.protocol.requests.allocation import Allocate, GetAllocations, Release
-from weaveipam.protocol.requests.pools import ChangePool, PoolChanged
-from weaveipam.protocol.values import Pool, PoolRange
+from weaveipam.protocol.requests.pools import ChangePool, GetPools, PoolChanged
+from weaveipam.protocol.values import Pool, PoolRange, is_identical
 
 
 class Runtime:
     """Calls the plugin of one node, as a container runtime does."""
 
-    def __init__(self, cluster: Cluster, *pools: str, nodes: str = "a") -> None:
+    def __init__(self, cluster: Cluster, *pools: str | Pool, nodes: str = "a") -> None:
         """Pools are written `NAME=CIDR[,CIDR...]`. Calls go to the node in `node`, at first "a"."""
         self.cluster = cluster
         self.node = "a"
-        made = []
-        for pool in pools:
+        made = [pool for pool in pools if isinstance(pool, Pool)]
+        for pool in (pool for pool in pools if isinstance(pool, str)):
             name, _, cidrs = pool.partition("=")
             parsed = [parse_cidr(cidr) for cidr in cidrs.split(",")]
             made.append(Pool(name, "default", tuple(PoolRange(*cidr) for cidr in parsed)))
@@ -214,6 +219,47 @@ async def test_a_pool_of_ipv6_alone_changes_nothing(cluster: MakeCluster) -> Non
         await runtime.add(f"c{number}", {"type": "weaveipam"}) for number in range(3)
     ]
     assert ["10.60.0.3/24", "fd00::/127"] == await runtime.add("c3", {"type": "weaveipam", "family": "dual"})
+
+
+@pytest.mark.parametrize(("release", "families"), [("0.1.0", 2), ("with default gateways", 1)])
+async def test_an_ipv6_pool_serves_pods_as_in_the_release_that_created_it(
+    cluster: MakeCluster, release: str, families: int
+) -> None:
+    """This also holds after a change of the pool, and at a node that joins later."""
+    more = {"gateway": "none"} if release == "0.1.0" else {}
+    four = parse_pool({"name": "four", "ranges": ["10.60.0.0/24"], **more})
+    six = parse_pool({"name": "six", "ranges": ["fd00::/64"], "gateway": "fd00::1"})
+    runtime = Runtime(cluster(), four)
+    runtime.cluster.run(10)
+    assert PoolChanged(six) == await runtime.ask(ChangePool("six", None, six))
+    runtime.cluster.crash("a")
+    disk = runtime.cluster.hosts["a"].disk
+    for key, record in [(key, decode_record(value)) for key, value in disk.items()]:
+        if isinstance(record, ConfigRecord):  # as both releases wrote it
+            disk[key] = encode_record(ConfigRecord(replace(record.config, pools=(four, six))))
+    runtime.cluster.start("a")
+    runtime.cluster.run(10)
+    assert families == len(await runtime.add("c1", {"type": "weaveipam"}))
+
+    changed = patched(six, {"vlan": 7})
+    assert PoolChanged(changed) == await runtime.ask(ChangePool("six", six, changed))
+    runtime.cluster.add("b", join="a")
+    runtime.cluster.run(10)
+    runtime.node = "b"
+    assert families == len(await runtime.add("c2", {"type": "weaveipam"}))
+
+
+async def test_a_change_that_only_excludes_the_gateway_is_stored(cluster: MakeCluster) -> None:
+    """Every member has it, so a later change of the gateway does not give the address out."""
+    before = parse_pool({"name": "p", "ranges": ["10.65.0.0/29"], "gateway": "10.65.0.1"})
+    after = patched(before, {"exclude": "10.65.0.1"})
+    runtime = Runtime(cluster(), before, nodes="ab")
+    runtime.cluster.run(10)
+
+    assert PoolChanged(after) == await runtime.ask(ChangePool("p", before, after))
+    runtime.cluster.run(1)
+    for name in "ab":
+        assert is_identical([after], [use.pool for use in runtime.cluster.answer(name, GetPools()).pools])
 
 
 async def test_a_cluster_formed_with_a_pool_for_each_family_is_dual_stack(cluster: MakeCluster) -> None:

@@ -9,12 +9,13 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from weaveipam.protocol.codec import SCHEMA, WIRE_VERSION
 
-SHAPES = {1: "0ae1a28d6cee9564", 2: "ae18c13ba6131ebe"}
+SHAPES = {1: "0ae1a28d6cee9564", 2: "5885129859f31eed"}
 """
 Digests of the messages' shapes, by version.
 
 When this test fails a message has changed. If the version has been in a release, raise `WIRE_VERSION`, write
 into `SINCE` what is new, and add a line here; otherwise put the new digest in place of the old one.
+Do the same for a last field that `==` ignores: earlier releases skip it.
 """
 
 

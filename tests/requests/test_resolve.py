@@ -15,7 +15,7 @@ V4, V6 = RingId("default", Family.V4), RingId("default", Family.V6)
 POOLS = Pools(
     (
         Pool("blue", "default", (PoolRange(Family.V4, Range(0, 16), 28, None, (Range(0, 1),)),)),
-        Pool("six", "default", (PoolRange(Family.V6, Range(0, 1 << 64), 64),)),
+        Pool("six", "default", (PoolRange(Family.V6, Range(0, 1 << 64), 64),), keeps_families=True),
     ),
     0,
 )
@@ -34,7 +34,7 @@ def test_a_plain_request_gets_the_families_of_the_ipv4_pools() -> None:
     assert (AddressQuery(V4, (BLUE,), (), 1),) == resolve(Allocate("k"), POOLS)
     assert (AddressQuery(V6, (SIX,), (), 1),) == resolve(Allocate("k"), Pools([POOLS["six"]], 0))
     assert mixed == resolve(Allocate("k"), pools)
-    first = Pools(POOLS, 0, first=("blue", "six"))
+    first = Pools(POOLS, 0, initial=tuple(POOLS))
     assert (AddressQuery(V4, (BLUE,), (), 1), AddressQuery(V6, (SIX,), (), 1)) == resolve(
         Allocate("k"), first
     )

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from ring.address import Family, Range, format_range, parse_cidr, parse_range, subtract, union
-from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange
+from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange, Written, is_default
 
 # A subnet of this size has no addresses to set aside, because point-to-point links use both (RFC 3021, RFC
 # 6164).
@@ -27,6 +27,8 @@ class Draft:
     """Whether it is written as a CIDR."""
     aside: bool
     """Whether the first and last address of the link are set aside."""
+    unusual_aside: bool = False
+    """Whether the table sets `set_aside` to something else than the default."""
     gateway: int | None = None
     silent: bool = True
     """Whether neither the range nor its pool mentions a gateway."""
@@ -44,25 +46,52 @@ class Draft:
         """The addresses of the link on which the range begins."""
         return link_of(self.family, self.range.start, self.length)
 
-    def finished(self) -> PoolRange:
-        """The range as it is stored in the pool."""
-        holes, kept = list(self.excluded), list(self.reserved)
-        if self.aside:
-            holes += edges(self.family, self.length, self.link)
-        if self.gateway is not None:
-            (kept if self.by_default else holes).append(Range(self.gateway, self.gateway + 1))
-        excluded = union(both for hole in holes if (both := self.range.meet(hole)))
-        return PoolRange(
-            self.family,
-            self.range,
-            self.length,
-            self.gateway,
-            excluded,
-            subtract((both for kept_range in kept if (both := self.range.meet(kept_range))), excluded)
-            if kept
-            else (),
-            self.attributes,
+    def finished(self, *, gateway_in_pool: bool = False) -> PoolRange:
+        """
+        The range with all its settings.
+
+        Args:
+            gateway_in_pool: Whether a range of the pool contains its gateway, perhaps another one.
+        """
+        ends = self._inside(edges(self.family, self.length, self.link))
+        gateway = () if self.gateway is None else self._inside([Range(self.gateway, self.gateway + 1)])
+        written = Written(
+            self.aside if ends or self.unusual_aside else None,
+            self._inside(self.excluded),
+            self._inside(self.reserved),
+            self.by_default and (bool(gateway) or not gateway_in_pool),
         )
+        holes, kept = [*written.exclude, *(ends if self.aside else ())], [*written.reserve]
+        (kept if self.by_default else holes).extend(gateway)
+        excluded = union(holes)
+        reserved = subtract(kept, excluded) if kept else ()
+        link = (self.length, self.gateway)
+        return PoolRange(self.family, self.range, *link, excluded, reserved, self.attributes, written=written)
+
+    def _inside(self, ranges: Sequence[Range]) -> tuple[Range, ...]:
+        return union(both for addresses in ranges if (both := self.range.meet(addresses))) if ranges else ()
+
+
+def written_of(part: PoolRange) -> Written:
+    """The settings of a range. If it does not store them, its excluded and reserved addresses show them."""
+    if part.written is not None:
+        return part.written
+    excluded = subtract(part.excluded, part.beyond_limit) if part.beyond_limit else part.excluded
+    ends = edges(part.family, part.prefix_length, link_of(part.family, part.range.start, part.prefix_length))
+    aside = tuple(both for end in ends if (both := part.range.meet(end)))
+    gateway = () if part.gateway is None else (Range(part.gateway, part.gateway + 1),)
+    reserved = () if part.reserved == gateway else subtract(part.reserved, gateway)
+    if excluded == aside:  # by far the most frequent case, and fast: a pool can have many ranges
+        return Written(True if aside else None, (), reserved, is_default(part))
+    sets_aside = not subtract(aside, excluded) if aside else None
+    others = subtract(excluded, (*(aside if sets_aside else ()), *gateway))
+    return Written(sets_aside, others, reserved, is_default(part))
+
+
+def compact(part: PoolRange) -> PoolRange:
+    """The range as it is stored: with its settings only if the other fields do not show them."""
+    plain = replace(part, written=None)
+    return plain if written_of(plain) == part.written else part
 
 
 R = TypeVar("R", Draft, PoolRange)

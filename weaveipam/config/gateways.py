@@ -2,7 +2,8 @@
 The gateways of a pool's addresses.
 
 A gateway that the configuration names is excluded from allocation.  The default is the first usable address
-of a link, if one of the link's ranges is a CIDR.  This address is reserved, so that the gateway can claim it.
+of a link, if one of the link's ranges is a CIDR that sets addresses aside.  This address is reserved, so that
+the gateway can claim it.
 An existing pool gets no gateway from a table without gateways.
 """
 
@@ -12,10 +13,10 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
-from ring.address import Family, Range, format_address, meeting, parse_address
-from weaveipam.config.drafts import Draft, cidr_length, has_edges, link_of, overlapping
+from ring.address import Family, Range, format_address, parse_address
+from weaveipam.config.drafts import Draft, cidr_length, has_edges, link_of, overlapping, written_of
 from weaveipam.config.tables import Table
-from weaveipam.protocol.values import NAMES, Pool, PoolRange
+from weaveipam.protocol.values import NAMES, Pool, PoolRange, is_default
 
 NO_GATEWAY = "none"
 """Value of a table for no gateway. JSON may also use null."""
@@ -53,8 +54,15 @@ def set_gateways(
     existing = _Existing(current)
     for link, members in _by_link(drafts).items():
         gateway, is_named = _gateway_of(link, members, subnets=subnets)
+        first = link[2] + 1
+        if gateway is None and existing.keeps(members, first):
+            gateway = first
         if gateway is None:
             continue
+        if is_named and existing.is_default(link[0], gateway) and not _has_default(members, subnets=subnets):
+            is_named = False  # a table has no other way to say that the default gateway stays
+            for member in members:
+                member.by_default = member.gateway == gateway
         for member in members:
             has_it = existing.has(member, gateway)
             free = (link[0], gateway) not in kept or has_it
@@ -83,16 +91,20 @@ def _name(table: Table, gateways: Sequence[Address], drafts: Sequence[Draft]) ->
             table.wrong("gateway", f"{format_address(*gateway)} is not on the link of any range of the pool")
 
 
-def _gateway_of(link: _Link, members: Iterable[Draft], *, subnets: bool) -> tuple[int | None, bool]:
+def _gateway_of(link: _Link, members: Sequence[Draft], *, subnets: bool) -> tuple[int | None, bool]:
     """The gateway of a link's ranges without their own, and whether the configuration names it."""
     for member in members:
         if member.gateway is not None:
             return member.gateway, True
-    if subnets and any(
-        member.is_cidr and _is_subnet(member.family, member.range, member.length) for member in members
-    ):
-        return link[2] + 1, False
-    return None, False
+    return link[2] + 1 if _has_default(members, subnets=subnets) else None, False
+
+
+def _has_default(members: Iterable[Draft], *, subnets: bool) -> bool:
+    """Whether the ranges of a link get a gateway in a new pool if their tables name none."""
+    return subnets and any(
+        member.is_cidr and member.aside and _is_subnet(member.family, member.range, member.length)
+        for member in members
+    )
 
 
 def _is_subnet(family: Family, cidr: Range, length: int) -> bool:
@@ -121,6 +133,17 @@ class _Existing:
         self._is_new = pool is None
         self._ranges = () if pool is None else pool.ranges
         self._defaults = [part for part in self._ranges if is_default(part)]
+        self._default_gateways = {(part.family, part.gateway) for part in self._defaults}
+
+    def is_default(self, family: Family, gateway: int | None) -> bool:
+        """Whether an address is a default gateway."""
+        return (family, gateway) in self._default_gateways
+
+    def keeps(self, members: Sequence[Draft], first: int) -> bool:
+        """Whether the first address of a link stays its default gateway, though a new pool gets none."""
+        return self.is_default(members[0].family, first) and any(
+            member.is_cidr and self.has(member, first) for member in members
+        )
 
     def has(self, draft: Draft, gateway: int) -> bool:
         """Whether this is the gateway of a range."""
@@ -134,18 +157,20 @@ class _Existing:
         return is_fresh and (is_named or bool(self._defaults))
 
     def lost(self, drafts: Sequence[Draft]) -> Iterator[tuple[str, Draft]]:
-        """Default gateways that would become ordinary addresses, each with the range that contains it now."""
-        for default in self._defaults:
-            assert default.gateway is not None
-            place = Range(default.gateway, default.gateway + 1)
-            for now in overlapping(drafts, default.family, place):
-                if now.silent and now.gateway != default.gateway:
-                    yield format_address(default.family, default.gateway), now
+        """
+        Default gateways that would be lost, each with the range that loses it.
 
-
-def is_default(part: PoolRange) -> bool:
-    """Whether a range has the default gateway, which is reserved. Others are excluded."""
-    return part.gateway is not None and bool(meeting(part.reserved, Range(part.gateway, part.gateway + 1)))
+        Either the gateway becomes an ordinary address of this range, or the range stays and has none.
+        """
+        for part in self._ranges:
+            if part.gateway is None or not self.is_default(part.family, part.gateway):
+                continue
+            same = [now for now in overlapping(drafts, part.family, part.range) if now.range == part.range]
+            place = Range(part.gateway, part.gateway + 1)
+            around = overlapping(drafts, part.family, place) if is_default(part) else ()
+            for now in dict.fromkeys((*around, *(now for now in same if now.gateway is None))):
+                if now.silent and now.gateway != part.gateway:
+                    yield format_address(part.family, part.gateway), now
 
 
 def gateway_entries(
@@ -190,9 +215,10 @@ def _is_silent(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bo
     """Whether ranges without a gateway, and ranges with one, need not mention it in their tables."""
     defaults = any(is_default(member) for member in members)
     others = any(member.gateway is not None for member in members)
-    would = subnets and any(
-        cidr_length(member.family, member.range) is not None
+    cidrs = [
+        member
+        for member in (members if subnets else ())
+        if cidr_length(member.family, member.range) is not None
         and _is_subnet(member.family, member.range, member.prefix_length)
-        for member in members
-    )
-    return not (others or would), defaults
+    ]
+    return not (others or cidrs), defaults and any(written_of(cidr).set_aside is not False for cidr in cidrs)

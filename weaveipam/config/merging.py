@@ -11,11 +11,11 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_range, meeting, parse_range, union
-from weaveipam.config.drafts import cidr_length, overlapping, range_tables
+from weaveipam.config.drafts import cidr_length, overlapping, range_tables, written_of
 from weaveipam.config.gateways import gateway_entries
 from weaveipam.config.patching import MERGED_KEYS
 from weaveipam.config.pools import has_subnets, parse_pool
-from weaveipam.config.printing import apart_of, attributes_table, pool_table
+from weaveipam.config.printing import attributes_table, pool_table
 from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.protocol.values import Pool, PoolRange
 
@@ -105,9 +105,9 @@ class _Present:
             settings = {**attributes_table(parts[0].attributes), **_link_entry(parts[0], wanted)}
             if gateway := self._gateways.get((family, parts[0].range)):
                 settings["gateway"] = gateway
-        apart = [apart_of(part) for part in parts]
-        excluded = (addresses for piece in apart for addresses in piece.excluded)
-        reserved = (addresses for piece in apart for addresses in piece.reserved)
+        written = [written_of(part) for part in parts]
+        excluded = (addresses for piece in written for addresses in piece.exclude)
+        reserved = (addresses for piece in written for addresses in piece.reserve)
         for key, ranges in (("exclude", excluded), ("reserve", reserved)):
             if inside := [both for addresses in ranges if (both := addresses.meet(wanted))]:
                 settings[key] = [format_range(family, addresses) for addresses in inside]
@@ -121,7 +121,7 @@ def _link_entry(part: PoolRange, addresses: Range) -> dict[str, Any]:
     usual = part.family.bits if length is None else length
     if part.range == addresses or part.prefix_length != usual:  # otherwise it follows from the new range
         settings["prefix_length"] = part.prefix_length
-    edges = apart_of(part).edges
+    edges = written_of(part).set_aside
     if edges is not None:
         settings["set_aside"] = edges
     return settings

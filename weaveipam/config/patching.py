@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from weaveipam.config.drafts import range_tables
-from weaveipam.config.pools import parse_pool
+from weaveipam.config.pools import WHOLE_KINDS, parse_pool
 from weaveipam.config.printing import pool_table
 from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.protocol.values import Pool
@@ -42,7 +42,9 @@ def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
     Raises:
         ValueError: as `parse_pool`, or the table has new ranges, but lacks settings that the old ones had.
     """
-    table = pool_table(current)
+    # `services` changes the defaults. The table must then name what the old defaults gave.
+    subnets = current.kind not in WHOLE_KINDS and not settings.get("services", current.services)
+    table = pool_table(current, subnets=subnets)
     ranges = range_tables(table["ranges"])
     settings = {**settings, "name": current.name}
     if settings.get("ranges") is None:

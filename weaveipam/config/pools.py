@@ -10,7 +10,7 @@ from ring.address import Range, format_address, format_range, meeting, parse_add
 from weaveipam.config.blocks import read_block_size, read_per_node
 from weaveipam.config.drafts import overlapping
 from weaveipam.config.gateways import Address
-from weaveipam.config.ranges import LINK_KEYS, limited, read_ranges
+from weaveipam.config.ranges import LINK_KEYS, read_ranges
 from weaveipam.config.tables import Table
 from weaveipam.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes
 from weaveipam.protocol.fields import codec_of
@@ -118,8 +118,7 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
     labels = _labels(table)
     for_services = SERVICES_LABEL in dict(labels)
     subnets = kind not in WHOLE_KINDS and not for_services
-    ranges = read_ranges(table, subnets=subnets, current=current, kept=named.keys())
-    ranges = limited(ranges, limit)
+    ranges = read_ranges(table, subnets=subnets, current=current, kept=named.keys(), limit=limit)
     pool = Pool(
         name=_name(table, "name", None),
         network=_name(table, "network", DEFAULT_NETWORK),

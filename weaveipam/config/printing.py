@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
 
-from ring.address import Range, format_address, format_range, subtract
-from weaveipam.config.drafts import cidr_length, edges, link_of
+from ring.address import format_address, format_range
+from weaveipam.config.drafts import cidr_length, written_of
 from weaveipam.config.gateways import gateway_entries
 from weaveipam.config.pools import has_subnets
 from weaveipam.protocol.values import (
@@ -20,11 +20,15 @@ from weaveipam.protocol.values import (
 )
 
 
-def pool_table(pool: Pool) -> dict[str, Any]:
+def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
     """
     The table of a pool, as an operator would write it. Defaults are left out.
 
     If a new pool would get a gateway by default, but this one has none, `gateway` is an empty list.
+
+    Args:
+        pool: The pool.
+        subnets: Whether the defaults of the table are those for subnets. None: as for this pool.
     """
     named: dict[str, list[str]] = {}
     for kept in pool.preallocations:
@@ -48,7 +52,7 @@ def pool_table(pool: Pool) -> dict[str, Any]:
         "preallocate": named,
     }
     cooldown = {} if pool.cooldown_s is None else {"cooldown": pool.cooldown_s}
-    subnets = has_subnets(pool)
+    subnets = has_subnets(pool) if subnets is None else subnets
     gateway, gateways = gateway_entries(pool.ranges, subnets=subnets)
     return {
         "name": pool.name,
@@ -76,39 +80,16 @@ def _range(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str
     if part.prefix_length != (part.family.bits if length is None else length):
         table["prefix_length"] = part.prefix_length
     table |= gateway
-    apart = apart_of(part)
-    if apart.edges not in (None, length is not None and subnets):
-        table["set_aside"] = apart.edges
-    for key, ranges in (("exclude", apart.excluded), ("reserve", apart.reserved)):
+    written = written_of(part)
+    if written.set_aside not in (None, length is not None and subnets):
+        table["set_aside"] = written.set_aside
+    for key, ranges in (("exclude", written.exclude), ("reserve", written.reserve)):
         if ranges:
             table[key] = [format_range(part.family, addresses) for addresses in ranges]
     if part.attributes != NO_ATTRIBUTES:
         table |= attributes_table(part.attributes)
     text = format_range(part.family, part.range)
     return {"range": text, **table} if table else text
-
-
-class Apart(NamedTuple):
-    """The addresses that a range sets aside, by key."""
-
-    edges: bool | None
-    """`set_aside`; None if the range does not have the first or last address of its link."""
-    excluded: tuple[Range, ...]
-    reserved: tuple[Range, ...]
-
-
-def apart_of(part: PoolRange) -> Apart:
-    """The addresses that a range sets aside, except its gateway and those beyond a limit."""
-    excluded = subtract(part.excluded, part.beyond_limit) if part.beyond_limit else part.excluded
-    link = link_of(part.family, part.range.start, part.prefix_length)
-    ends = edges(part.family, part.prefix_length, link)
-    aside = tuple(both for end in ends if (both := part.range.meet(end)))
-    gateway = () if part.gateway is None else (Range(part.gateway, part.gateway + 1),)
-    reserved = () if part.reserved == gateway else subtract(part.reserved, gateway)
-    if excluded == aside:  # by far the most frequent case, and fast: a pool can have many ranges
-        return Apart(True if aside else None, (), reserved)
-    sets_aside = not subtract(aside, excluded) if aside else None
-    return Apart(sets_aside, subtract(excluded, (*(aside if sets_aside else ()), *gateway)), reserved)
 
 
 def attributes_table(attributes: Attributes) -> dict[str, Any]:

@@ -21,10 +21,10 @@ from ring.address import (
     subtract,
     union,
 )
-from weaveipam.config.drafts import Draft, draft_of, overlapping, range_tables
-from weaveipam.config.gateways import Address, gateways_in, is_default, set_gateways
+from weaveipam.config.drafts import Draft, cidr_length, compact, draft_of, overlapping, range_tables
+from weaveipam.config.gateways import Address, gateways_in, set_gateways
 from weaveipam.config.tables import Table
-from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route
+from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 
 LINK_KEYS = ("gateway", "prefix_length", "set_aside", "exclude", "reserve", "dns", "routes", "vlan")
 """Settings that both pools and ranges can have."""
@@ -34,7 +34,7 @@ VLAN_MAX = 4094
 
 
 def read_ranges(
-    table: Table, *, subnets: bool = True, current: Pool | None = None, kept: Collection[Address] = ()
+    table: Table, *, subnets: bool, current: Pool | None, kept: Collection[Address], limit: int | None
 ) -> tuple[PoolRange, ...]:
     """
     The ranges of a pool, with the settings in `LINK_KEYS`; sorted and disjoint.
@@ -48,13 +48,13 @@ def read_ranges(
         subnets: Whether its CIDRs are subnets. Otherwise they are treated as other ranges.
         current: The present pool; None for a new one.
         kept: Addresses that the pool keeps for names.
+        limit: How many addresses of each family can be allocated; None for all.
     """
     set_aside, length = table.switch("set_aside"), table.number("prefix_length", 0, Family.V6.bits)
-    aside = set_aside if set_aside is not None or subnets else False
     attributes = _attributes(table, NO_ATTRIBUTES)
     drafts: list[Draft] = []
     for entry in _entries(table):
-        draft = _read(entry, length, attributes, aside=aside)
+        draft = _read(entry, length, attributes, aside=set_aside, subnets=subnets)
         if draft is not None:
             drafts.append(draft)
     drafts.sort(key=lambda part: (part.family, part.range.start, part.range.stop))
@@ -66,7 +66,15 @@ def read_ranges(
     set_gateways(table, drafts, subnets=subnets, current=current, kept=kept)
     _check_routes(table, attributes.routes, drafts)
     _keep_apart(table, drafts)
-    return tuple(part.finished() for part in drafts)
+    ranges = [part.finished(gateway_in_pool=_has_gateway(drafts, part)) for part in drafts]
+    return tuple(map(compact, limited(ranges, limit)))
+
+
+def _has_gateway(drafts: Sequence[Draft], part: Draft) -> bool:
+    """Whether the gateway of a range is in one of the pool's ranges."""
+    if part.gateway is None or part.gateway in part.range:
+        return part.gateway is not None
+    return bool(overlapping(drafts, part.family, Range(part.gateway, part.gateway + 1)))
 
 
 def _keep_apart(table: Table, drafts: Sequence[Draft]) -> None:
@@ -119,17 +127,22 @@ def _entries(table: Table) -> list[Table]:
     ]
 
 
-def _read(entry: Table, length: int | None, attributes: Attributes, *, aside: bool | None) -> Draft | None:
+def _read(
+    entry: Table, length: int | None, attributes: Attributes, *, aside: bool | None, subnets: bool
+) -> Draft | None:
     own_length, own_aside = entry.number("prefix_length", 0, Family.V6.bits), entry.switch("set_aside")
+    aside = aside if own_aside is None else own_aside
     try:
         draft = draft_of(
             entry.text("range"),
             length if own_length is None else own_length,
-            aside if own_aside is None else own_aside,
+            aside if aside is not None or subnets else False,
         )
     except ValueError as error:
         entry.problems.append(str(error))  # the message names the range
         return None
+    usual = subnets and cidr_length(draft.family, draft.range) is not None
+    draft.unusual_aside = aside not in (None, usual)
     named = gateways_in(entry)
     gateways = named or ()
     draft.silent = named is None

@@ -14,7 +14,7 @@ from weaveipam.config.ordering import PoolStep, in_order
 from weaveipam.config.printing import pool_table
 from weaveipam.forming.other_daemons import Init
 from weaveipam.protocol.requests import Reason
-from weaveipam.protocol.values import Endpoint, Pool
+from weaveipam.protocol.values import Endpoint, Pool, is_identical
 
 AT_RUN_TIME = ("join", "http_public", "log_level")
 """Options that can change while the daemon runs, besides its pools and the keys in the file of `keyring`."""
@@ -98,12 +98,13 @@ def plan(running: Config, read: Config, in_force: Sequence[Pool] | None) -> Plan
         kept = [PoolOutcome(name, "unchanged" if name in listed else "unlisted") for name in left]
         return Plan(applied, restart, others=(*kept, *ignored))
     wanted, impossible = _wanted(listed, current, _tables(read), _tables(running))
-    same = [PoolOutcome(target.name, "unchanged") for target in wanted if current.get(target.name) == target]
+    changed = {target.name for target in wanted if not is_identical([current.get(target.name)], [target])}
+    same = [PoolOutcome(target.name, "unchanged") for target in wanted if target.name not in changed]
     unlisted = [PoolOutcome(name, "unlisted") for name in sorted(current.keys() - listed.keys())]
     return Plan(
         applied,
         restart,
-        in_order(current, [target for target in wanted if current.get(target.name) != target]),
+        in_order(current, [target for target in wanted if target.name in changed]),
         (*same, *unlisted, *impossible),
     )
 

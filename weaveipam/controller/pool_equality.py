@@ -100,7 +100,7 @@ class Equality:
         if table is not None and is_latest and not self.is_edited(item):
             item = await self._follow(item, pool, table)
         wanted = table_of(item, reserved)
-        if table is None or not is_same(wanted, parse_pool(table)):
+        if table is None or not is_same(wanted, parse_pool(table), exactly=self.is_edited(item)):
             item = await self._apply(key, item, pool, wanted)
         self._refused.pop(key, None)
         self._settled[key] = _Settled(item["metadata"]["generation"], self.table(pool), reserved)

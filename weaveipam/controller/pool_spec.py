@@ -17,7 +17,7 @@ from weaveipam.config.gateways import NO_GATEWAY
 from weaveipam.config.patching import replaced
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import LINK_KEYS
-from weaveipam.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.protocol.values import DEFAULT_NETWORK, Pool, is_identical
 
 Table: TypeAlias = dict[str, Any]
 """The table of a pool, as `weaveipam.config.pools` reads it."""
@@ -96,12 +96,18 @@ def _gateways(text: str) -> str | list[str]:
     return NO_GATEWAY if names == [NO_GATEWAY] else names
 
 
-def is_same(table: Table, current: Pool) -> bool:
-    """Whether a pool already has the settings of a table. An invalid table is different."""
+def is_same(table: Table, current: Pool, *, exactly: bool = False) -> bool:
+    """
+    Whether a pool already has the settings of a table. An invalid table is different.
+
+    Settings without an effect, such as an exclusion of the gateway, count only with `exactly`. A pool of an
+    earlier release lacks them.
+    """
     try:
-        return replaced(current, table) == current
+        wanted = replaced(current, table)
     except ValueError:
         return False
+    return is_identical([wanted], [current]) if exactly else wanted == current
 
 
 def spec_of(definition: Mapping[str, Any], shared: Places | None = None) -> Table:

@@ -22,7 +22,7 @@ from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, RingRan
 from weaveipam.protocol.effects import Durability, Persist, Publish, Report, Step
 from weaveipam.protocol.messages.voting import Accept, AddressUse, Declined, Objection, Prepare, Promise
 from weaveipam.protocol.records import Admitted, ConfigRecord, Promised, Record, RecordKey, RosterEntry, Voted
-from weaveipam.protocol.values import Birth, Pool, RingId, RingRuns
+from weaveipam.protocol.values import Birth, Pool, RingId, RingRuns, is_identical
 from weaveipam.rules import RULES, Rules
 from weaveipam.state.extent import merge_spans, removed_ranges
 from weaveipam.state.local_state import LocalState
@@ -387,7 +387,8 @@ class Acceptor:
         put, delete = state.records_since(before)
         persist = Persist(tuple(put), tuple(delete), Durability.HOST)
         self._set_state(state)
-        if (state.pools, state.withheld) == (before.pools, before.withheld):
+        is_same = state.pools is before.pools or is_identical(state.pools, before.pools)
+        if is_same and state.withheld == before.withheld:
             return persist
         return combine(persist, self._local.set_pools(state.pools, state.withheld, now))
 

@@ -19,8 +19,9 @@ from weaveipam.protocol.nesting import Prefix
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.pools import Change, ChangeNetwork, ChangePool
 from weaveipam.protocol.suggesting import did_you_mean, listed
-from weaveipam.protocol.values import DEFAULT_NETWORK, Pool, RingId
+from weaveipam.protocol.values import DEFAULT_NETWORK, Pool, RingId, is_identical
 from weaveipam.state.extent import added_ranges, removed_ranges
+from weaveipam.state.families import marked
 from weaveipam.state.nesting import prefix_of, prefixes
 
 NETWORKS_MAX = 1_000
@@ -132,11 +133,13 @@ def request_for(change: Change, config: ClusterConfig) -> DecisionRequest | Refu
     current = next((pool for pool in pools if pool.name == change.name), None)
     there = frozenset(pools)
     beside = tuple(pool for pool in change.beside if pool not in there)
-    if current == change.wanted and not beside:
+    if is_identical([current], [change.wanted]) and not beside:
         return None
     if current != change.base:
         return Refusal(Reason.CONFLICT, _meanwhile(change, current))
-    put = beside if change.wanted is None else (change.wanted, *beside)
+    put = tuple(marked(pool, None) for pool in beside)
+    if change.wanted is not None:
+        put = (marked(change.wanted, current), *put)
     missing = sorted({pool.network for pool in put}.difference(config.all_networks))
     if missing:
         return Refusal(Reason.NOT_FOUND, _no_network(missing[0], config))

@@ -70,6 +70,8 @@ SINCE: Mapping[str, int] = {
     "Pool.per_node": 2,
     "Pool.block_size": 2,
     "Pool.pod_cidr": 2,
+    "Pool.keeps_families": 2,
+    "PoolRange.written": 2,
     "Lent.request": 2,
     "SpaceRequest.key": 2,
     "SpaceRefusal.held": 2,

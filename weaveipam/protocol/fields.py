@@ -95,17 +95,21 @@ def _inside(family: Family, ranges: Iterable[Range | Run]) -> bool:
     return all(addresses.stop <= size for addresses in ranges)
 
 
-def _on_link(family: Family, ranges: Sequence[Range], prefix_length: int, gateway: int | None) -> bool:
-    """Whether ranges, prefix length and gateway are of the family."""
-    return _inside(family, ranges) and prefix_length <= family.bits and (gateway or 0) < family.size
+def _is_pool_range(*entries: Any) -> bool:
+    """Whether all addresses and the prefix length in the fields of a `PoolRange` are of its family."""
+    part = values.PoolRange(*entries)
+    written = () if part.written is None else (*part.written.exclude, *part.written.reserve)
+    return (
+        _inside(part.family, (part.range, *part.excluded, *part.reserved, *part.beyond_limit, *written))
+        and part.prefix_length <= part.family.bits
+        and (part.gateway or 0) < part.family.size
+    )
 
 
 _RULES: Mapping[type, Callable[..., bool]] = {
     Range: lambda start, stop: start < stop,
     Run: lambda start, stop, *_: start < stop,
-    values.PoolRange: lambda family, whole, length, gateway=None, excluded=(), reserved=(), _=0, beyond=(): (
-        _on_link(family, (whole, *excluded, *reserved, *beyond), length, gateway)
-    ),
+    values.PoolRange: _is_pool_range,
     values.Assigned: lambda _pool, family, within, length, gateway, *_: (
         within.stop <= family.size and length <= family.bits and (gateway or 0) < family.size
     ),

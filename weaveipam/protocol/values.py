@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import NamedTuple
 
-from ring.address import Family, Range
+from ring.address import Family, Range, meeting
 from ring.ring import Peer, Run
 from weaveipam.protocol.keys import CLUSTER, kept_key, shared_key
 
@@ -73,6 +74,18 @@ class Attributes:
 NO_ATTRIBUTES = Attributes()
 
 
+class Written(NamedTuple):
+    """The settings that keep addresses of a range out, as the operator wrote them. They may overlap."""
+
+    set_aside: bool | None
+    """None: the default, in a range that does not have the first or last address of its link."""
+    exclude: tuple[Range, ...]
+    """Sorted, disjoint, and inside the range. So is `reserve`."""
+    reserve: tuple[Range, ...]
+    default_gateway: bool
+    """Whether nobody named the gateway. Of several ranges on a link, the one that contains it says so."""
+
+
 @dataclass(frozen=True, slots=True)
 class PoolRange:
     """A range of a pool, with the settings of its addresses."""
@@ -92,6 +105,21 @@ class PoolRange:
     attributes: Attributes = NO_ATTRIBUTES
     beyond_limit: tuple[Range, ...] = ()
     """The addresses of `excluded` that are excluded only because of the pool's limit."""
+    written: Written | None = field(default=None, compare=False)
+    """
+    The settings from which `excluded` and `reserved` follow. None: these two show all of them.
+
+    It changes no allocation. Earlier releases drop it, so `==` ignores it; see `is_identical`.
+    """
+
+
+def is_default(part: PoolRange) -> bool:
+    """Whether nobody named the gateway of a range. Such a gateway is reserved, and others are excluded."""
+    if part.gateway is None:
+        return False
+    if part.written is not None:
+        return part.written.default_gateway
+    return bool(meeting(part.reserved, Range(part.gateway, part.gateway + 1)))
 
 
 SERVICES_LABEL = "weaveipam.io/services"
@@ -211,11 +239,29 @@ class Pool:
     """
     pod_cidr: bool = False
     """Whether the block of each node is its `podCIDR` in Kubernetes. `per_node` is not empty then."""
+    keeps_families: bool = field(default=False, compare=False)
+    """
+    Whether it was created as an IPv6 pool that gives no second address to clients of IPv4 pools.
+
+    Earlier releases drop it, so `==` ignores it; see `state.families`.
+    """
 
     @property
     def services(self) -> str:
         """The value of its `SERVICES_LABEL`. Empty: it is no pool for Services."""
         return next((text for key, text in self.labels if key == SERVICES_LABEL), "")
+
+
+def is_identical(pools: Sequence[Pool | None], others: Sequence[Pool | None]) -> bool:
+    """Whether pools are equal, also in settings that have no effect now, such as an excluded gateway."""
+    return len(pools) == len(others) and all(
+        pool is other or (pool == other and _written(pool) == _written(other))
+        for pool, other in zip(pools, others, strict=True)
+    )
+
+
+def _written(pool: Pool | None) -> list[Written | None]:
+    return [] if pool is None else [part.written for part in pool.ranges]
 
 
 @dataclass(frozen=True, slots=True)

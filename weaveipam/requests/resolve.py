@@ -227,10 +227,10 @@ def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
 
     These are the families of all pools with IPv4, if there are any, and of the pools that the cluster was
     formed with. A cluster that was formed with a pool for each family is dual stack. An IPv6 pool that is
-    created later, for another purpose, changes nothing for existing clients.
+    created later, for another purpose, changes nothing for existing clients; see `state.families`.
     """
     carriers = [name for name in names if pools.has_family(name, Family.V4)]
-    carriers = [*carriers, *(name for name in names if name in pools.initial_names)] if carriers else [*names]
+    carriers = [*carriers, *(name for name in names if name in pools.serving_all)] if carriers else [*names]
     return _families_of(carriers, pools)
 
 

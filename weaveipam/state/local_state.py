@@ -110,7 +110,7 @@ class LocalState:
         return [*split, ended] if frozen else split
 
     def _pools_of(self, pools: Iterable[Pool], birth: Birth) -> Pools:
-        return Pools(pools, self.settings.cooldown_s, [pool.name for pool in birth.pools])
+        return Pools(pools, self.settings.cooldown_s, birth.pools)
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
         """The records that a new identity must delete: cooldowns and loans. Allocations stay."""
@@ -262,7 +262,7 @@ class LocalState:
         """
         rings = {*self.pools.rings()}
         cooling = self.cooldowns.end(self.pools)
-        self.pools = Pools(pools, self.settings.cooldown_s, self.pools.initial_names)
+        self.pools = Pools(pools, self.settings.cooldown_s, self.pools.initial)
         put: list[Record] = []
         delete: list[RecordKey] = []
         for ring in sorted(rings.union(self.pools.rings())):

@@ -11,6 +11,7 @@ from ring.ring import Run
 from ring.space import Space
 from weaveipam.protocol.messages.membership import FreeHint
 from weaveipam.protocol.values import NAMES, Assigned, Order, Pool, PoolRange, RingId
+from weaveipam.state.families import serving_all
 from weaveipam.state.nesting import nest
 
 HINTS_BYTES = 512
@@ -91,10 +92,12 @@ class PoolSpace:
 class Pools:
     """All pools of the cluster, and what this daemon has of them."""
 
-    def __init__(self, pools: Iterable[Pool], cooldown_s: float, first: Collection[str] = ()) -> None:
-        """`first` names the pools that the cluster was formed with."""
-        self.initial_names = frozenset(first)
+    def __init__(self, pools: Iterable[Pool], cooldown_s: float, initial: Collection[Pool] = ()) -> None:
+        self.initial = initial
+        """The pools that the cluster was formed with."""
         self._pools = {pool.name: pool for pool in pools}
+        self.serving_all = serving_all(self._pools.values(), initial)
+        """The pools whose families a client gets if it names none, besides those of pools with IPv4."""
         self._names: dict[str, tuple[str, ...]] = {}
         self._nest = nest(self._pools.values())
         self._kinds = {pool.network for pool in self if pool.kind}

@@ -1,0 +1,171 @@
+"""A pool keeps what the operator wrote: a change of one setting changes no other."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+import pytest
+
+from ring.address import Range, format_address, format_range, meeting, parse_range, subtract
+from weaveipam.config.drafts import written_of
+from weaveipam.config.merging import merged
+from weaveipam.config.patching import patched, replaced
+from weaveipam.config.pools import parse_pool
+from weaveipam.config.printing import pool_table
+from weaveipam.protocol.codec import decode_record, encode_record
+from weaveipam.protocol.decisions import ClusterConfig
+from weaveipam.protocol.records import ConfigRecord
+from weaveipam.protocol.values import Pool, is_default, is_identical
+
+RANGES = (
+    ["10.0.0.0/29"],
+    ["10.0.0.0/30", "10.0.0.4/30"],
+    ["10.0.0.1-10.0.0.7"],
+    ["10.0.0.4/30"],
+    ["10.0.0.0/29", "fd00::/125"],
+)
+KEYS = ("gateway", "set_aside", "exclude", "reserve", "limit", "prefix_length", "services", "vlan")
+
+
+def pool(**table: Any) -> Pool:
+    """A new pool, by default of 10.0.0.0/29."""
+    return parse_pool({"name": "p", "ranges": ["10.0.0.0/29"], **table})
+
+
+def stored(made: Pool) -> Pool:
+    """The pool after it was written to disk and read again."""
+    record = decode_record(encode_record(ConfigRecord(ClusterConfig(1, (), (made,)))))
+    assert isinstance(record, ConfigRecord)
+    return record.config.pools[0]
+
+
+def free(made: Pool) -> list[str]:
+    """The addresses that a request for any address can get."""
+    return [
+        format_range(part.family, addresses)
+        for part in made.ranges
+        for addresses in subtract([part.range], (*part.excluded, *part.reserved))
+    ]
+
+
+def gateways(made: Pool) -> list[str | None]:
+    """The gateway of each range."""
+    return [(part.gateway and format_address(part.family, part.gateway)) or None for part in made.ranges]
+
+
+def drawn(key: str, rng: Random) -> Any:
+    """A value of a setting. The addresses are few, so that settings often name the same ones."""
+    first = rng.choice((0, 1, 1, 4, 5, 6, 7))
+    addresses = f"10.0.0.{first}-10.0.0.{min(7, first + rng.choice((0, 0, 1, 3)))}"
+    values: dict[str, list[Any]] = {
+        "gateway": ["none", "10.0.0.1", "10.0.0.5", "10.0.0.6"],
+        "set_aside": [True, False],
+        "exclude": [None, [addresses], [addresses]],
+        "reserve": [None, [addresses], [addresses]],
+        "limit": [None, 1, 3],
+        "prefix_length": [24, 29, 30],
+        "services": [None, "local"],
+        "vlan": [None, 7],
+    }
+    return rng.choice(values[key])
+
+
+def settings(made: Pool) -> dict[str, Any]:
+    """The value of each key, as the pool shows it."""
+    written = [written_of(part) for part in made.ranges]
+    return {
+        "gateway": [(part.gateway, is_default(part)) for part in made.ranges],
+        "exclude": [entry.exclude for entry in written],
+        "reserve": [entry.reserve for entry in written],
+        "prefix_length": [part.prefix_length for part in made.ranges],
+        "vlan": [part.attributes.vlan for part in made.ranges],
+        "limit": made.limit,
+        "services": made.services,
+    }
+
+
+def check_kept_out(made: Pool, table: dict[str, Any]) -> None:
+    """Checks a pool against the last value that each key was given."""
+    for part in made.ranges:
+        allowed = subtract([part.range], part.excluded)
+        for_all = subtract(allowed, part.reserved)
+        for key, left in (("exclude", allowed), ("reserve", for_all)):
+            assert not any(meeting(left, parse_range(text)[1]) for text in table.get(key) or ()), key
+        assert part.gateway is None or not meeting(for_all, Range(part.gateway, part.gateway + 1))
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_change_of_one_setting_changes_no_other(seed: int) -> None:
+    """After any sequence of changes, what the operator kept out stays out, and the table shows it."""
+    rng, changes = Random(seed), 0
+    while changes < 300:
+        table = {key: drawn(key, rng) for key in rng.sample(KEYS, 3)}
+        table = {key: value for key, value in table.items() if value is not None}
+        with suppress(ValueError):  # the settings contradict each other
+            made = pool(ranges=rng.choice(RANGES), **table)
+            for key in rng.choices(KEYS, k=8):
+                value = drawn(key, rng)
+                before, made = made, stored(patched(made, {key: value}))
+                table[key], changes = value, changes + 1
+
+                others = [{**settings(each), key: None} for each in (before, made)]
+                if key == "prefix_length":  # another range may show that the gateway is the default
+                    others = [{**each, "gateway": [one for one, _ in each["gateway"]]} for each in others]
+                assert others[0] == others[1], (pool_table(before), key, value)
+                if key not in {"set_aside", "prefix_length"}:
+                    aside = [[written_of(part).set_aside for part in each.ranges] for each in (before, made)]
+                    assert all(old == new or None in (old, new) for old, new in zip(*aside, strict=True))
+                check_kept_out(made, table)
+                shown = json.loads(json.dumps(pool_table(made)))
+                assert is_identical([made, made], [patched(made, {}), replaced(made, shown)]), shown
+                assert free(made) == free(parse_pool(shown)), shown
+
+
+@pytest.mark.parametrize(
+    ("table", "change", "left"),
+    [
+        ({"exclude": "10.0.0.1"}, {"gateway": "10.0.0.6"}, ["10.0.0.2-10.0.0.5"]),
+        ({"exclude": "10.0.0.1", "gateway": "10.0.0.1"}, {"gateway": "none"}, ["10.0.0.2-10.0.0.6"]),
+        ({"reserve": "10.0.0.1-10.0.0.2"}, {"gateway": "none"}, ["10.0.0.3-10.0.0.6"]),
+        ({"exclude": "10.0.0.7"}, {"set_aside": False}, ["10.0.0.0", "10.0.0.2-10.0.0.6"]),
+        ({"exclude": "10.0.0.6", "reserve": "10.0.0.6"}, {"exclude": None}, ["10.0.0.2-10.0.0.5"]),
+        ({"limit": 1, "reserve": "10.0.0.6"}, {"limit": None}, ["10.0.0.2-10.0.0.5"]),
+        ({"gateway": "none"}, {"services": "local"}, ["10.0.0.1-10.0.0.6"]),
+    ],
+    ids=repr,
+)
+def test_a_setting_that_another_one_hides_is_kept(
+    table: dict[str, Any], change: dict[str, Any], left: list[str]
+) -> None:
+    """It has its effect again when a command or a configuration file changes the other one."""
+    made = stored(pool(**table))
+    in_file = {"name": "p", "ranges": ["10.0.0.0/29"], **change}
+
+    assert left == free(patched(made, change))
+    if None not in change.values():
+        assert left == free(merged(made, in_file, ()))
+
+
+def test_most_pools_are_stored_as_in_earlier_releases() -> None:
+    """The settings are stored only if some overlap. Without them the pool is equal, but not identical."""
+    plain, hiding = pool(exclude="10.0.0.5", reserve="10.0.0.6"), pool(exclude="10.0.0.1")
+    dropped = replace(hiding, ranges=tuple(replace(part, written=None) for part in hiding.ranges))
+
+    assert [None] == [part.written for part in plain.ranges]
+    assert hiding == dropped
+    assert not is_identical([hiding], [dropped])
+
+
+def test_a_pool_that_sets_nothing_aside_has_no_default_gateway() -> None:
+    """It can name one. A pool that has a default gateway keeps it, and its table names it."""
+    changed = patched(pool(), {"set_aside": False})
+
+    assert ["10.0.0.0/29"] == free(pool(set_aside=False))
+    assert [None] == gateways(pool(set_aside=False))
+    assert ["10.0.0.6"] == gateways(pool(set_aside=False, gateway="10.0.0.6"))
+    assert ["10.0.0.1"] == gateways(changed) == gateways(parse_pool(pool_table(changed)))
+    assert changed == replaced(changed, {"ranges": ["10.0.0.0/29"], "set_aside": False})

@@ -66,6 +66,11 @@ def test_empty_documents_are_ignored(text: str) -> None:
     assert {"name": "a"} == load(text)
 
 
+def test_a_key_in_braces_needs_no_value() -> None:
+    """It is not set then."""
+    assert {"a": {"b": None, "c": None}} == load("a: {b:, c:}")
+
+
 def test_standard_tags_choose_the_type() -> None:
     """They count before quotes."""
     assert ["1", 2, 1.5, False, None] == load("[!!str 1, !!int '2', !!float 1.5, !!bool no, !!null '']")

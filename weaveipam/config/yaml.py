@@ -59,7 +59,9 @@ def load(text: str) -> object:
         ValueError: this is not YAML, or it has several documents. The message has the line.
     """
     try:
-        found = [(line, value) for line, value in documents(text, fractions=True) if value is not None]
+        # The parser in Python is slower than the one in C, but also accepts `{a:, b: 1}`.
+        stream = events(text, yaml.SafeLoader)
+        found = [(line, value) for line, value in _documents(stream, fractions=True) if value is not None]
     except TextError as error:
         raise ValueError(f"line {error.line}: {error}") from None
     if found[1:]:
@@ -67,20 +69,24 @@ def load(text: str) -> object:
     return found[0][1] if found else {}
 
 
-def documents(text: str, *, fractions: bool = False) -> Iterator[tuple[int, Any]]:
+def documents(text: str) -> Iterator[Any]:
     """
-    The first line and the value of each document. An empty one is None. `fractions` is as in `plain`.
+    The value of each document. An empty one is None.
 
     Raises:
         TextError: as `events`; or a key is repeated or no text, or a tag is unknown or does not fit.
     """
-    stream = events(text)
+    return (value for _, value in _documents(events(text), fractions=False))
+
+
+def _documents(stream: Iterator[Any], *, fractions: bool) -> Iterator[tuple[int, Any]]:
+    """The first line and the value of each document."""
     for event in stream:
         if isinstance(event, yaml.DocumentStartEvent):
             yield _line(event), _Values(stream, fractions=fractions).value(next(stream))
 
 
-def events(text: str) -> Iterator[Any]:
+def events(text: str, parser: Any = _PARSER) -> Iterator[Any]:
     """
     The events of PyYAML's parser. Each alias has an anchor that ends before it, in the same document.
 
@@ -89,7 +95,7 @@ def events(text: str) -> Iterator[Any]:
     """
     limits = _Limits(max(REPEATED_CHARACTERS_MAX, 10 * len(text)))
     try:
-        for event in yaml.parse(text, _PARSER):
+        for event in yaml.parse(text, parser):
             limits.count(event)
             yield event
     except yaml.MarkedYAMLError as error:

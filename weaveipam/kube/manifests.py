@@ -72,7 +72,7 @@ def _after_blanks(text: str, at: int) -> int:
 def _yaml_documents(text: str) -> Iterator[Any]:
     separated, added = _separated(text)
     try:
-        yield from (value for _, value in documents(separated))
+        yield from documents(separated)
     except TextError as error:
         line = error.line - sum(number < error.line for number in added)
         raise ValueError(f"not valid YAML: line {line}: {error}") from None

@@ -14,6 +14,7 @@ from support.cluster_objects import (
     pod_owner,
     reservation,
 )
+from weaveipam.kube.manifests import read_objects
 from weaveipam.migration.calico import read_calico
 from weaveipam.migration.entries import Attachment, FormatError
 
@@ -173,3 +174,44 @@ def test_objects_of_others_are_not_calico() -> None:
     other = {"apiVersion": "whereabouts.cni.cncf.io/v1alpha1", "kind": "IPPool", "metadata": {}, "spec": {}}
     with pytest.raises(FormatError, match="no IPPool and no IPAMBlock"):
         read_calico([other])
+
+
+@pytest.mark.parametrize(("word", "disabled"), [("False", None), ("no", None), ("TRUE", True)])
+def test_each_spelling_of_a_switch_counts(word: str, disabled: object) -> None:
+    """People write manifests by hand too."""
+    head = "apiVersion: projectcalico.org/v3\nkind: IPPool\nmetadata: {name: a}\n"
+    (pool,) = read_calico(read_objects(f"{head}spec: {{cidr: 10.0.0.0/24, disabled: {word}}}".encode())).pools
+    assert pool.settings.get("disabled") is disabled
+
+
+@pytest.mark.parametrize(
+    "spec", [{"disabled": "false"}, {"assignmentMode": "manual"}, {"allowedUses": ["workload"]}]
+)
+def test_an_unknown_value_is_a_fault(spec: Object) -> None:
+    """The pool is not created with a guess."""
+    found = read_calico([calico_pool("main", "10.244.0.0/16", **spec)])
+    assert ((), [next(iter(spec))]) == (found.pools, [fault.detail.split()[0] for fault in found.faults])
+
+
+@pytest.mark.parametrize(
+    ("item", "why"),
+    [
+        (calico_pool("a", "10.0.0.0/24", nodeselector="x"), "IPPool a: .*Did you mean nodeSelector"),
+        (calico_pool("a", "10.0.0.0/24", disable=True), "Did you mean disabled"),
+        (reservation() | {"spec": {"reservedCIDR": ["10.0.0.1"]}}, "Did you mean reservedCIDRs"),
+        (reservation() | {"Spec": {}}, "Did you mean spec"),
+        (reservation() | {"kind": "IpReservation"}, "Did you mean IPReservation"),
+        (reservation() | {"apiVersion": "projectcalico.org/v1"}, "must be crd.projectcalico.org/v1 or"),
+        (reservation() | {"apiVersion": None}, "apiVersion is ''"),
+    ],
+)
+def test_a_misspelt_name_stops_the_import(item: Object, why: str) -> None:
+    """Otherwise pools would be created without a selector or a reservation."""
+    with pytest.raises(FormatError, match=why):
+        read_calico([USED, item])
+
+
+def test_other_unknown_keys_are_named() -> None:
+    """Later releases of Calico add keys, so they do not stop the import."""
+    found = read_calico([calico_pool("a", "10.0.0.0/24", awsSubnetID="x", natOutgoing=True)])
+    assert (1, {"ignored_keys": "'awsSubnetID' in IPPool"}) == (len(found.pools), found.facts)

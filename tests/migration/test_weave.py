@@ -112,3 +112,9 @@ def test_any_bytes_are_read_or_refused(content: bytes) -> None:
     """The only error is FormatError."""
     with suppress(FormatError):
         holders(read_weave(content, "file"))
+
+
+def test_an_entry_without_its_addresses_is_refused() -> None:
+    """Otherwise they would stay free unnoticed."""
+    with pytest.raises(FormatError, match="no field addrs, only 'containerid, Addrs'"):
+        read_weave(b'{"owned": [{"containerid": "a", "Addrs": ["10.32.0.1/12"]}]}', "answer")

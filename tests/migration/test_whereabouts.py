@@ -107,3 +107,13 @@ def test_pods_are_shortened_without_a_difference() -> None:
     assert read_whereabouts(objects) == read_whereabouts(
         [{"apiVersion": found["apiVersion"], "kind": found["kind"], **shortened(found)} for found in objects]
     )
+
+
+def test_misspelt_keys_leave_no_address_free_unnoticed() -> None:
+    """One of a pool stops the import, and one of an address is a fault."""
+    pool, pods = range_pool("10.0.0.0/24", {1: (1, "a/b")}, ifName="net1"), pod("a/b", "node-1")
+    assert ["Did you mean ifname?"] == [fault.detail[-20:] for fault in read_whereabouts([pool, pods]).faults]
+
+    pool["spec"]["Allocations"] = pool["spec"].pop("allocations")
+    with pytest.raises(FormatError, match="Did you mean allocations"):
+        read_whereabouts([pool, pods])

@@ -122,7 +122,8 @@ def addresses(*, file: Any, **options: Any) -> None:
 
     Each line has an address, and its key if you want to choose one. The default key is `imported/` and the
     address. A block without host bits, such as 10.32.0.48/28, is taken over as one block. CSV files of
-    spreadsheets work too. FILE may be - for standard input.
+    spreadsheets work too: a first line such as ip,name,comment names the columns. FILE may be - for standard
+    input.
     """
     from weaveipam.migration.listing import read_list  # noqa: PLC0415 - help is quick
 
@@ -204,7 +205,9 @@ def _adopt(what: str, read: Callable[[], Any], *, node: str | None, **options: A
     try:
         found = read()
     except FormatError as error:
-        raise Failure(f"{error}. For the objects that are needed: weaveipam import {what} --help") from None
+        raise Failure(
+            str(error), f"For the objects that are needed: weaveipam import {what} --help"
+        ) from None
     adopt(found, ImportOptions(**options), node, what)
 
 

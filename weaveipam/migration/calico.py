@@ -10,6 +10,7 @@ projectcalico/calico, and "Resource definitions" in its documentation.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -18,23 +19,47 @@ from typing import Any, NamedTuple
 from ring.address import Family, Range, format_address, subtract, union
 from weaveipam.migration.cluster import (
     Cluster,
+    Keys,
     Object,
     SourcePool,
     apart,
     items,
     name_of,
+    sorted_by_kind,
     subnet,
     table,
     texts,
     within,
 )
-from weaveipam.migration.entries import Address, Attachment, Entry, Fault, FormatError
+from weaveipam.migration.entries import Address, Attachment, Entry, Fault, FormatError, short
+from weaveipam.migration.fields import nearest, unknown_keys
 from weaveipam.migration.listing import PREFIX
 from weaveipam.migration.selectors import translate
 
 PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
 """The API version of the stored objects, and that of `calicoctl` and of Calico's own API server."""
-KINDS = ("IPPool", "IPReservation", "IPAMBlock")
+KINDS = {
+    "IPPool": Keys(
+        (
+            "cidr",
+            "blockSize",
+            "disabled",
+            "allowedUses",
+            "assignmentMode",
+            "nodeSelector",
+            "namespaceSelector",
+        ),
+        ("vxlanMode", "ipipMode", "ipip", "natOutgoing", "nat-outgoing", "disableBGPExport"),
+    ),
+    "IPReservation": Keys(("reservedCIDRs",)),
+    "IPAMBlock": Keys(
+        ("cidr", "affinity", "allocations", "attributes"),
+        (
+            *("unallocated", "deleted", "strictAffinity", "affinityClaimTime"),
+            *("sequenceNumber", "sequenceNumberForAllocation"),
+        ),
+    ),
+}
 
 BLOCK_LENGTHS = {Family.V4: 26, Family.V6: 122}
 """The prefix lengths of blocks in pools that do not name another one."""
@@ -70,12 +95,9 @@ def read_calico(objects: Iterable[Object]) -> Cluster:
     What the objects of Calico say. Objects of other kinds are ignored.
 
     Raises:
-        FormatError: there is no pool and no block.
+        FormatError: there is no pool and no block, or a name in an object is misspelt.
     """
-    found: dict[str, list[Object]] = {kind: [] for kind in KINDS}
-    for item in objects:
-        if item.get("apiVersion") in PLACES and item.get("kind") in found:
-            found[item["kind"]].append(item)
+    found, facts = sorted_by_kind(objects, PLACES, KINDS)
     if not found["IPPool"] and not found["IPAMBlock"]:
         raise FormatError("there is no IPPool and no IPAMBlock of Calico")
     faults: list[Fault] = []
@@ -85,7 +107,8 @@ def read_calico(objects: Iterable[Object]) -> Cluster:
     addresses = _Addresses(reserved, list(_blocks(found["IPAMBlock"])), {use.address for use in uses})
     pools = [pool for item in found["IPPool"] for pool in _pools(item, addresses, faults)]
     pools.sort(key=lambda pool: (pool.family, -pool.range.size, pool.range.start))
-    facts = {"of no node": f"{len(kept)}, such as those of Services; reserved in their pools"} if kept else {}
+    if kept:
+        facts["of no node"] = f"{len(kept)}, such as those of Services; reserved in their pools"
     return Cluster(tuple(pools), tuple(_entry(use) for use in uses if use.node), tuple(faults), facts)
 
 
@@ -131,7 +154,9 @@ def _uses(block: Object, faults: list[Fault]) -> Iterator[_Use]:
 def _attribute(attributes: list[Any], index: object) -> Object:
     if type(index) is not int or not 0 <= index < len(attributes):
         raise FormatError(f"its owner has number {index!r}, and there are {len(attributes)}")
-    return table({"attributes": attributes[index]}, "attributes")
+    attribute = table({"attributes": attributes[index]}, "attributes")
+    unknown_keys(attribute, ("handle_id", "secondary"))
+    return attribute
 
 
 def _node(attribute: Object, host: str) -> str:
@@ -192,6 +217,10 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
     settings: dict[str, Any] = {}
     notes: list[str] = []
     uses = items(spec, "allowedUses")
+    _check_choice("assignmentMode", spec.get("assignmentMode") or None, ("Automatic", "Manual"))
+    _check_choice("disabled", spec.get("disabled"), (True, False))
+    if misspelt := [use for use in uses if use != "Workload" and nearest(str(use), ["Workload"])]:
+        raise FormatError(f"allowedUses has {short(misspelt[0])}. Did you mean Workload?")
     if spec.get("assignmentMode") == "Manual" or (uses and "Workload" not in uses):
         settings["manual"] = True
     for key, ours in (("nodeSelector", "node_selector"), ("namespaceSelector", "namespace_selector")):
@@ -211,3 +240,9 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
     elif spec.get("disabled"):
         settings["disabled"] = True
     return settings, notes
+
+
+def _check_choice(key: str, value: object, choices: Sequence[object]) -> None:
+    if value is not None and value not in choices:
+        written = " or ".join(json.dumps(choice) for choice in choices)
+        raise FormatError(f"{key} is {short(str(value))}, and must be {written}")

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_range, meeting, union
 from weaveipam.migration.entries import Entry, Fault, FormatError, short
+from weaveipam.migration.fields import nearest, unknown_keys
 from weaveipam.migration.listing import read_address
 
 Object = Mapping[str, Any]
@@ -60,6 +61,49 @@ class Cluster:
 def name_of(found: Object) -> str:
     """Kind and name of an object, for messages."""
     return f"{found.get('kind')} {table(found, 'metadata').get('name', 'without a name')}"
+
+
+class Keys(NamedTuple):
+    """The keys in `spec` of one kind of object."""
+
+    read: tuple[str, ...]
+    harmless: tuple[str, ...] = ()
+    """They say nothing about addresses."""
+
+
+def sorted_by_kind(
+    objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, Keys]
+) -> tuple[dict[str, list[Object]], dict[str, str]]:
+    """
+    The objects of one address manager by their kind, and a fact that names their unknown keys, if any.
+
+    Raises:
+        FormatError: a kind, API version or key is misspelt. Without that object or key, an import would
+            create wrong pools, or leave addresses free that are in use.
+    """
+    found: dict[str, list[Object]] = {kind: [] for kind in kinds}
+    unknown: set[str] = set()
+    for item in objects:
+        try:
+            if _is_among(item, versions, kinds):
+                kind, spec = item["kind"], item.get("spec")
+                keys = unknown_keys(item, ("spec", "metadata"), ("apiVersion", "kind", "status"))
+                inner = unknown_keys(spec, *kinds[kind]) if isinstance(spec, Mapping) else ()
+                unknown.update(f"{short(key)} in {kind}" for key in (*keys, *inner))
+                found[kind].append(item)
+        except FormatError as error:
+            raise FormatError(f"{name_of(item)}: {error}") from None
+    return found, {"ignored_keys": ", ".join(sorted(unknown))} if unknown else {}
+
+
+def _is_among(item: Object, versions: Sequence[str], kinds: Collection[str]) -> bool:
+    kind, version = str(item.get("kind")), str(item.get("apiVersion") or "")
+    if version in versions:
+        if kind not in kinds and (meant := nearest(kind, kinds)):
+            raise FormatError(f"there is no kind {short(kind)}. Did you mean {meant}?")
+    elif kind in kinds and (not version or nearest(version, versions)):
+        raise FormatError(f"apiVersion is {short(version)}, and must be {' or '.join(versions)}")
+    return version in versions and kind in kinds
 
 
 def table(found: Object, key: str) -> Object:

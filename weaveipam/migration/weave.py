@@ -96,6 +96,8 @@ def _read_json(text: str, name: str) -> Findings:
     found: list[tuple[str, Attachment | str, str]] = []
     for entry in map(_fields, _listed(document["owned"])):
         ident = _text(entry.get("containerid"))
+        if "addrs" not in entry:
+            raise FormatError(f"an entry of owned has no field addrs, only {short(', '.join(entry))}")
         where, holder = f"{name}: {short(ident)}", _holder(ident)
         found += [(where, holder, _text(text)) for text in _listed(entry.get("addrs"))]
     return _read_texts(found)

@@ -11,16 +11,32 @@ Multus about `network-status`.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.migration.cluster import Cluster, Object, SourcePool, apart, items, name_of, subnet, table
+from weaveipam.migration.cluster import (
+    Cluster,
+    Keys,
+    Object,
+    SourcePool,
+    apart,
+    items,
+    name_of,
+    sorted_by_kind,
+    subnet,
+    table,
+)
 from weaveipam.migration.entries import Address, Attachment, Entry, Fault, FormatError, short
+from weaveipam.migration.fields import unknown_keys
 
 _VERSION = "whereabouts.cni.cncf.io/v1alpha1"
-KINDS = ("IPPool", "NodeSlicePool", "OverlappingRangeIPReservation")
+KINDS = {
+    "IPPool": Keys(("range", "allocations")),
+    "NodeSlicePool": Keys(("range",), ("sliceSize",)),
+    "OverlappingRangeIPReservation": Keys(("containerid", "podref", "ifname")),
+}
 PLACES: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys(KINDS, (_VERSION,)),
     "NetworkAttachmentDefinition": ("k8s.cni.cncf.io/v1",),
@@ -45,17 +61,18 @@ class _Pods:
     """The range of each definition, with the name of the CNI network."""
 
 
-def read_whereabouts(objects: Iterable[Object]) -> Cluster:
+def read_whereabouts(objects: Sequence[Object]) -> Cluster:
     """
     What the objects of whereabouts say. The nodes are those of the pods that are among the objects.
 
     An address whose pod is missing has no node. If the name of the CNI network is not known, it is empty.
 
     Raises:
-        FormatError: there is no pool, or no pod.
+        FormatError: there is no pool or no pod, or a name in an object is misspelt.
     """
-    known, faults = _Pods(), list[Fault]()
-    found = _sorted(objects, known, faults)
+    faults: list[Fault] = []
+    found, facts = sorted_by_kind(objects, (_VERSION,), KINDS)
+    known = _pods(objects, faults)
     if not found["IPPool"]:
         raise FormatError("there is no IPPool of whereabouts")
     if not known.nodes:
@@ -65,24 +82,21 @@ def read_whereabouts(objects: Iterable[Object]) -> Cluster:
     for item in found["OverlappingRangeIPReservation"]:
         entries += [entry for entry in _reservation(item, known, faults) if entry.address not in used]
     pools = _pools([*found["NodeSlicePool"], *found["IPPool"]], {entry.address for entry in entries})
-    return Cluster(pools, tuple(entries), tuple(faults))
+    return Cluster(pools, tuple(entries), tuple(faults), facts)
 
 
-def _sorted(objects: Iterable[Object], known: _Pods, faults: list[Fault]) -> dict[str, list[Object]]:
-    """The objects of whereabouts by kind. Notes what the others say."""
-    found: dict[str, list[Object]] = {kind: [] for kind in KINDS}
+def _pods(objects: Iterable[Object], faults: list[Fault]) -> _Pods:
+    known = _Pods()
     for item in objects:
         kind = str(item.get("kind"))
         try:
-            if item.get("apiVersion") == _VERSION and kind in found:
-                found[kind].append(item)
-            elif kind == "Pod":
+            if kind == "Pod":
                 _note_pod(item, known)
             elif kind == "NetworkAttachmentDefinition":
                 _note_network(item, known)
         except FormatError as error:
             faults.append(Fault(name_of(item), str(error)))
-    return found
+    return known
 
 
 def shortened(found: dict[str, Any]) -> dict[str, Any]:
@@ -142,7 +156,9 @@ def _allocations(found: Object, known: _Pods, faults: list[Fault]) -> Iterator[E
     for offset, allocation in allocations.items():
         try:
             address = (family, _position(offset, addresses))
-            yield _entry(f"{where}, address {offset}", address, table({"": allocation}, ""), known)
+            holder = table({"": allocation}, "")
+            unknown_keys(holder, ("id", "podref", "ifname"))
+            yield _entry(f"{where}, address {offset}", address, holder, known)
         except FormatError as error:
             faults.append(Fault(where, str(error)))
 

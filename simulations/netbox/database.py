@@ -15,6 +15,7 @@ PREFIXES = "ipam/prefixes"
 RANGES = "ipam/ip-ranges"
 VRFS = "ipam/vrfs"
 TENANTS = "tenancy/tenants"
+TAGS = "extras/tags"
 DESCRIPTION_CHARACTERS = 200
 _BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
 _DEFAULTS = {"vrf": None, "tenant": None, "status": "active", "description": "", "comments": ""}
@@ -65,12 +66,14 @@ class Database:
 
     def __init__(self) -> None:
         self.tables: dict[str, dict[int, Record]] = {
-            name: {} for name in (ADDRESSES, PREFIXES, RANGES, VRFS, TENANTS)
+            name: {} for name in (ADDRESSES, PREFIXES, RANGES, VRFS, TENANTS, TAGS)
         }
         self.ignored_filters: set[str] = set()
         """Treated as unknown, which NetBox does not report."""
         self.refused: set[str] = set()
         """Addresses and prefixes that cannot be written, as with a custom validator."""
+        self.custom_fields: dict[str, dict[str, bool]] = {ADDRESSES: {}, PREFIXES: {}}
+        """Whether each field is required, by table and name."""
         self._ticks = itertools.count(1)
 
     def add(self, table: str, **fields: Any) -> Record:
@@ -99,6 +102,7 @@ class Database:
         if len(record["description"]) > DESCRIPTION_CHARACTERS:
             raise RefusalError(400, {"description": ["Ensure this field has no more than 200 characters."]})
         if table in {ADDRESSES, PREFIXES}:
+            self._check_extras(table, record)
             field = "address" if table == ADDRESSES else "prefix"
             record[field] = str(ip_interface(record[field]))
             if _host(record[field]) in self.refused:
@@ -109,6 +113,25 @@ class Database:
                 if is_same and other["id"] != record.get("id"):
                     raise RefusalError(400, {field: [f"Duplicate found: {other[field]}"]})
         return record
+
+    def changed(self, table: str, number: int, fields: Record) -> Record:
+        """A record with other values, not checked yet. Custom fields that are not named stay."""
+        record = self.tables[table][number]
+        custom = {**record.get("custom_fields", {}), **fields.get("custom_fields", {})}
+        return {**record, **fields, "custom_fields": custom}
+
+    def _check_extras(self, table: str, record: Record) -> None:
+        known, values = self.custom_fields[table], record.get("custom_fields", {})
+        for name in values.keys() - known.keys():
+            why = f"Custom field '{name}' does not exist for this object type."
+            raise RefusalError(400, {"custom_fields": {name: why}})
+        for name, is_required in known.items():
+            if is_required and values.get(name) in {None, ""}:
+                raise RefusalError(400, {"__all__": [f"Missing required custom field '{name}'."]})
+        for tag in record.get("tags", ()):
+            if all(tag["slug"] != other["slug"] for other in self.all(TAGS)):
+                why = f"Related object not found using the provided attributes: {tag}"
+                raise RefusalError(400, {"tags": [[why]]})
 
     def matching(self, table: str, query: Mapping[str, Sequence[str]]) -> Iterator[Record]:
         """The records that match one value of each known filter."""
@@ -131,6 +154,22 @@ class Database:
             "vrf": vrf and {"id": vrf["id"], "name": vrf["name"]},
             "tenant": tenant and {"id": tenant["id"], "slug": tenant["slug"]},
         }
+
+    def free_addresses(self, prefix: Record) -> Iterator[str]:
+        """The addresses of a prefix that have no record, and are in no range that is marked as populated."""
+        network = ip_network(prefix["prefix"])
+        used = {_host(record["address"]) for record in self.all(ADDRESSES) if record["vrf"] == prefix["vrf"]}
+        ends = [
+            [ip_interface(record[field]).ip for field in ("start_address", "end_address")]
+            for record in self.all(RANGES)
+            if record["vrf"] == prefix["vrf"] and record.get("mark_populated")
+        ]
+        ranges = [
+            range(int(first), int(last) + 1) for first, last in ends if first in network and last in network
+        ]
+        for address in network if prefix.get("is_pool") else network.hosts():
+            if str(address) not in used and not any(int(address) in found for found in ranges):
+                yield f"{address}/{network.prefixlen}"
 
     def free_prefix(self, parent: Record, length: int) -> str:
         """The first block of a prefix that no child prefix overlaps. Addresses and ranges do not count."""

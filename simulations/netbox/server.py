@@ -14,9 +14,10 @@ from __future__ import annotations
 import asyncio
 import ssl
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Self
 
 from aiohttp import web
@@ -56,6 +57,8 @@ class NetBoxServer:
         self.has_etags = True
         """False: as before NetBox 4.6."""
         self.read_only = False
+        self.constraint: Callable[[Record], bool] = lambda _: True
+        """Which records the token may view and change."""
         self.page_max = 1000
         self.delay_s = 0.0
         self.faults: list[Fault] = []
@@ -71,6 +74,7 @@ class NetBoxServer:
                 web.delete(_TABLE, self._delete_many),
                 web.get(_TABLE + "{id:[0-9]+}/", self._get),
                 web.patch(_TABLE + "{id:[0-9]+}/", self._change),
+                web.get(_TABLE + "{id:[0-9]+}/available-ips/", self._available),
                 web.post(_TABLE + "{id:[0-9]+}/available-prefixes/", self._carve),
             ]
         )
@@ -131,7 +135,7 @@ class NetBoxServer:
 
     def _matching(self, request: web.Request) -> Iterator[Record]:
         query = {name: request.query.getall(name) for name in request.query}
-        return self.database.matching(request.match_info["table"], query)
+        return filter(self.constraint, self.database.matching(request.match_info["table"], query))
 
     def _one(self, request: web.Request) -> Record:
         for record in self._matching(request):
@@ -146,11 +150,19 @@ class NetBoxServer:
     async def _list(self, request: web.Request) -> web.Response:
         records = list(self._matching(request))
         offset = int(request.query.get("offset", 0))
-        stop = offset + min(int(request.query.get("limit", 50)) or self.page_max, self.page_max)
+        stop = offset + self._limit(request)
         following = f"{self.public_url or self.url}{request.rel_url.update_query(offset=stop)}"
         results = [self.database.shown(record) for record in records[offset:stop]]
         page = {"count": len(records), "next": following if stop < len(records) else None, "results": results}
         return web.json_response(page)
+
+    def _limit(self, request: web.Request) -> int:
+        return min(int(request.query.get("limit", 50)) or self.page_max, self.page_max)
+
+    async def _available(self, request: web.Request) -> web.Response:
+        """Only the prefix must be visible. Addresses count although the token may not view them."""
+        free = islice(self.database.free_addresses(self._one(request)), self._limit(request))
+        return web.json_response([{"address": address} for address in free])
 
     async def _get(self, request: web.Request) -> web.Response:
         return self._answer(self._one(request))
@@ -159,8 +171,8 @@ class NetBoxServer:
         table, record = request.match_info["table"], self._one(request)
         if self.has_etags and request.headers.get("If-Match", "*") not in {"*", _etag(record)}:
             raise RefusalError(412, "Precondition failed.")
-        changed = self.database.checked(table, {**record, **await request.json()})
-        return self._answer(self.database.store(table, changed))
+        changed = self.database.changed(table, record["id"], await request.json())
+        return self._answer(self.database.store(table, self.database.checked(table, changed)))
 
     async def _carve(self, request: web.Request) -> web.Response:
         parent, fields = self._one(request), await request.json()
@@ -176,7 +188,11 @@ class NetBoxServer:
     async def _change_many(self, request: web.Request) -> web.Response:
         table = request.match_info["table"]
         stored = self.database.tables[table]
-        changed = [{**stored[each["id"]], **each} for each in await request.json() if each["id"] in stored]
+        changed = [
+            self.database.changed(table, each["id"], each)
+            for each in await request.json()
+            if each["id"] in stored
+        ]
         return self._store_all(table, changed, 200)
 
     def _store_all(self, table: str, records: list[Record], status: int) -> web.Response:

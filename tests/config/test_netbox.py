@@ -42,6 +42,9 @@ def test_flags_override_variables_and_the_file(tmp_path: Path) -> None:
         ({"source": "pool=a,prefix=10.0.0.0/16,subnet=prefix,gateway=::1"}, "is not in 10.0.0.0/16"),
         ({"source": ("pool=a,prefix=10.0.0.0/16",) * 2}, "twice"),
         ({"interval": "nan"}, "--interval: expected seconds"),
+        ({"address_fields": '{"custom_field": {}}'}, "did you mean custom_fields"),
+        ({"prefix_fields": '{"status": "reserved"}'}, "there is no 'status'"),
+        ({"prefix_fields": "team=web"}, "expected a table such as"),
         ({"http": "8080"}, "HOST:PORT"),
     ],
 )

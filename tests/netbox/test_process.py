@@ -18,7 +18,7 @@ from click.testing import CliRunner
 from simulations.hosts.cluster import plan_cluster
 from simulations.hosts.processes import Daemon
 from simulations.hosts.relay import Relay
-from simulations.netbox.database import ADDRESSES, PREFIXES, RANGES, TENANTS, VRFS
+from simulations.netbox.database import ADDRESSES, PREFIXES, RANGES, TAGS, TENANTS, VRFS
 from simulations.netbox.server import TOKEN, Fault, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.api.client import Client
@@ -162,6 +162,93 @@ async def test_blocks_spare_what_is_in_use(daemons: list[Daemon], server: NetBox
     assert (pool["excluded"], pool["definition"]["labels"]) == (["10.4.0.16/31", "10.4.0.20"], {"a": "b"})
     given = allocate(daemons[0], "lan", "lan", address="10.4.0.23")
     assert (given["prefix_length"], given["gateway"], given["dns"], given["vlan"]) == (24, "10.4.0.1", dns, 7)
+
+
+async def test_blocks_spare_what_the_token_cannot_view(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Also at both ends of a block. Addresses that the mirror has written are ours."""
+    server.database.add(PREFIXES, prefix="10.41.0.0/24")
+    for last in (0, 5, 15):
+        server.database.add(ADDRESSES, address=f"10.41.0.{last}/24", description="secret")
+    ends = {"start_address": "10.41.0.8/24", "end_address": "10.41.0.9/24"}
+    server.database.add(RANGES, **ends, mark_populated=True, description="secret")
+    server.database.add(ADDRESSES, address="10.41.0.3/24", description="[weaveipam:c] web on a")
+    server.constraint = lambda record: record["description"] != "secret"
+
+    assert await build(source="pool=hidden,prefix=10.41.0.0/24,block=28,subnet=none,manual=true").once() == []
+
+    assert pool_of(daemons[0], "hidden")["excluded"] == [
+        "10.41.0.0",
+        "10.41.0.5",
+        "10.41.0.8/31",
+        "10.41.0.15",
+    ]
+
+
+@pytest.mark.parametrize(("name", "page_max"), [("fd00:42::", 1000), ("fd00:43::", 20)])
+async def test_a_large_block_with_hidden_addresses_waits(
+    daemons: list[Daemon], server: NetBoxServer, build: Build, name: str, page_max: int
+) -> None:
+    """NetBox only tells about its beginning. No other block is taken meanwhile."""
+    server.page_max, pool = page_max, f"large-{page_max}"
+    server.database.add(PREFIXES, prefix=f"{name}/48")
+    server.database.add(ADDRESSES, address=f"{name}9/64")
+    server.constraint = lambda record: "address" not in record
+    sync = build(source=f"pool={pool},prefix={name}/48,manual=true")
+    for _ in range(2):
+        assert f"NetBox hides {name}9 from the token" in (await sync.once())[0]
+
+    server.constraint = lambda _: True
+    assert (await sync.once(), sync.added) == ([], [f"{name}/64"])
+    assert f"{name}9" in pool_of(daemons[0], pool)["excluded"]
+
+
+async def test_a_block_that_the_token_cannot_view_stops_the_source(
+    server: NetBoxServer, build: Build
+) -> None:
+    """It cannot be checked, and further ones would use up the prefix."""
+    server.database.add(PREFIXES, prefix="10.44.0.0/16")
+    server.constraint = lambda record: not record["description"]
+    sync = build(source="pool=unseen,prefix=10.44.0.0/16,manual=true")
+    for _ in range(2):
+        assert "cannot view the new block 10.44.0.0/24" in (await sync.once())[0]
+
+    server.constraint = lambda _: True
+    assert (await sync.once(), sync.added) == ([], ["10.44.0.0/24"])
+
+
+async def test_a_block_that_another_pool_has_is_skipped(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """The source goes on with the next one."""
+    server.database.add(PREFIXES, prefix="10.46.0.0/16")
+    create(daemons[0], "earlier", "10.46.0.0/24", manual=True)
+    sync = build(source="pool=later,prefix=10.46.0.0/16,manual=true")
+
+    assert (await sync.once(), sync.added) == ([], ["10.46.1.0/24"])
+
+
+async def test_records_get_fields_and_tags(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """Blocks and addresses have fields of their own. An older record gets them when it is changed."""
+    server.database.add(PREFIXES, prefix="10.45.0.0/16")
+    server.database.add(ADDRESSES, address="10.45.0.9/24", description="[weaveipam:c] old")
+    server.database.add(TAGS, slug="k8s")
+    server.database.custom_fields = {ADDRESSES: {"team": True}, PREFIXES: {"zone": True}}
+    settings: dict[str, object] = {"source": "pool=tagged,prefix=10.45.0.0/16,manual=true", "tags": ("k8s",)}
+    assert "prefix_fields" in (await build(**settings).once())[0]
+
+    settings["prefix_fields"] = '{"custom_fields": {"zone": 3}}'
+    assert await build(**settings).once() == []
+    for last in (9, 10):
+        allocate(daemons[0], "tagged", f"tagged-{last}", address=f"10.45.0.{last}")
+    fields = {"custom_fields": {"team": "web"}, "role": "vip"}
+    assert await build(**settings, mirror="tagged", address_fields=fields).once() == []
+
+    (old, new), block = server.database.all(ADDRESSES), server.database.all(PREFIXES)[1]
+    assert (block["custom_fields"], block["tags"]) == ({"zone": 3}, [{"slug": "k8s"}])
+    assert {**fields, "tags": [{"slug": "k8s"}]}.items() <= new.items()
+    assert (old["custom_fields"], old["description"]) == ({"team": "web"}, "[weaveipam:c] tagged-9 on a")
 
 
 async def test_a_network_is_a_vrf(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ring.address import Family
-from simulations.netbox.database import ADDRESSES, TENANTS
+from simulations.netbox.database import ADDRESSES, TENANTS, VRFS
 from simulations.netbox.server import TOKEN, Fault, NetBoxServer
 from weaveipam.managers.interface import AbsentError, FullError, ManagerError, Wanted
 from weaveipam.netbox.reserved import ReservedAddresses
@@ -28,8 +28,8 @@ async def build(server: NetBoxServer, request: pytest.FixtureRequest) -> AsyncIt
         server.database.add(ADDRESSES, address=address, tenant=shop, status="reserved")
     made: list[ReservedAddresses] = []
 
-    def make(cluster: str = "one", tenant: str = "shop") -> ReservedAddresses:
-        made.append(ReservedAddresses(server.url, tenant, lambda: TOKEN, cluster))
+    def make(cluster: str = "one", tenant: str = "shop", **more: Any) -> ReservedAddresses:
+        made.append(ReservedAddresses(server.url, tenant, lambda: TOKEN, cluster, **more))
         return made[-1]
 
     yield make
@@ -140,3 +140,57 @@ async def test_ignored_filters_do_no_harm(server: NetBoxServer, build: Build) ->
     server.database.ignored_filters = {"tenant", "status", "family", "description__isw", "address"}
 
     assert await build().allocate(Wanted(service="a/a", families=(V4, V6))) == ["192.0.2.9", "2001:db8::1"]
+
+
+def copy_to_vrf(server: NetBoxServer, name: str) -> None:
+    """Adds all addresses again in a VRF."""
+    vrf = server.database.add(VRFS, name=name)["id"]
+    for each in server.database.all(ADDRESSES):
+        server.database.add(ADDRESSES, **{key: each[key] for key in ("address", "tenant", "status")}, vrf=vrf)
+
+
+async def test_an_address_in_two_vrfs_is_given_once(server: NetBoxServer, build: Build) -> None:
+    """Five clusters ask at the same time for four addresses with eight records."""
+    copy_to_vrf(server, "red")
+    server.delay_s = 0.002
+    wanted = Wanted(service="shop/web", families=(V4,))
+
+    answers = await asyncio.gather(
+        *(build(name).allocate(wanted) for name in "abcde"), return_exceptions=True
+    )
+
+    (refusal,) = (answer for answer in answers if isinstance(answer, BaseException))
+    assert isinstance(refusal, FullError)
+    assert "is in several VRFs" in str(refusal)
+    assert active(server) == ["192.0.2.10/24", "192.0.2.11/24", "192.0.2.12/24", "192.0.2.9/24"]
+    with pytest.raises(ManagerError, match=r"192\.0\.2\.9 is in use.*set vrf"):
+        await build().allocate(Wanted(service="shop/db", families=(V4,), addresses=("192.0.2.9",)))
+    usage = await build().usage()
+    assert (usage.used, usage.sizes) == ({V4: 4}, {V4: 4, V6: 1})
+
+
+async def test_a_vrf_is_a_network_of_its_own(server: NetBoxServer, build: Build) -> None:
+    """Each VRF gives out its record of an address. A release also works after the setting has changed."""
+    copy_to_vrf(server, "red")
+    wanted = Wanted(service="shop/web", families=(V4,))
+
+    assert await build("a", vrf="red").allocate(wanted) == ["192.0.2.9"]
+    assert record(server, "192.0.2.9")["status"] == "reserved"
+    assert await build("b", vrf="").allocate(wanted) == ["192.0.2.9"]
+    with pytest.raises(FullError, match="tenant shop in VRF 'blue' has no reserved"):
+        await build("a", vrf="blue").allocate(wanted)
+
+    await build("a", vrf="blue").release("shop/web")
+    assert (active(server), record(server, "192.0.2.9")["status"]) == (["192.0.2.9/24"], "active")
+
+
+async def test_required_custom_fields_are_filled(server: NetBoxServer, build: Build) -> None:
+    """Records are often older than the field. Values that they have stay."""
+    server.database.custom_fields[ADDRESSES] = {"team": True, "cost": False}
+    record(server, "192.0.2.9")["custom_fields"] = {"cost": 0}
+    wanted = Wanted(service="shop/web", families=(V4,))
+    with pytest.raises(ManagerError, match=r"required custom field 'team'.*customFields"):
+        await build().allocate(wanted)
+
+    assert await build(custom_fields={"team": "web", "cost": 7}).allocate(wanted) == ["192.0.2.9"]
+    assert record(server, "192.0.2.9")["custom_fields"] == {"team": "web", "cost": 0}

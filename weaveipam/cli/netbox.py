@@ -36,6 +36,11 @@ _SETTINGS = (
     click.option("--ca-file", metavar="FILE", help="Certificates to trust. Default: those of the system."),
     click.option("--cluster", metavar="NAME", help="Marks the records of this cluster. Default: its id."),
     click.option("--tenant", metavar="SLUG", help="The tenant of new records."),
+    click.option("--tags", metavar="SLUG", multiple=True, help="A tag of new records; repeatable."),
+    click.option(
+        "--address-fields", metavar="JSON", help="More fields of new addresses, such as custom_fields."
+    ),
+    click.option("--prefix-fields", metavar="JSON", help="More fields of new prefixes."),
     click.option(
         "--source",
         metavar="pool=NAME,prefix=CIDR[,KEY=VALUE]",

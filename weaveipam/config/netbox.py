@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -19,6 +20,9 @@ from weaveipam.protocol.values import DEFAULT_NETWORK
 Network: TypeAlias = IPv4Network | IPv6Network
 _BLOCK = {4: 24, 6: 64}
 """The default length of a block, by family."""
+_ADDRESS_FIELDS = ("custom_fields", "role", "dns_name", "owner", "comments")
+_PREFIX_FIELDS = ("custom_fields", "role", "scope_type", "scope_id", "site", "vlan", "owner", "comments")
+"""Fields of NetBox that we do not set ourselves. NetBox would ignore a misspelt one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,6 +56,12 @@ class NetBoxConfig:
     """Marks our records. None: the id of the cluster."""
     tenant: str | None = None
     """The slug of the tenant of new records."""
+    tags: tuple[str, ...] = ()
+    """The slugs of the tags of new records."""
+    address_fields: Mapping[str, Any] = field(default_factory=dict)
+    """Further fields of new IP addresses, as the API of NetBox takes them."""
+    prefix_fields: Mapping[str, Any] = field(default_factory=dict)
+    """The same for new prefixes."""
     source: tuple[Source, ...] = ()
     mirror: tuple[str, ...] = ()
     """Names of pools, or `*`."""
@@ -146,6 +156,24 @@ def _vrfs(value: object) -> dict[str, str]:
     return {_name(network): _text(vrf) for network, vrf in value.items()}
 
 
+def _names(value: object) -> tuple[str, ...]:
+    return tuple(normal("texts", ",".join(normal("texts", value))))
+
+
+def _fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
+    expected = """expected a table such as {"custom_fields": {"team": "platform"}}, not """ + repr(value)
+    try:
+        # TOML has dates, which NetBox takes as text.
+        table = json.loads(value if isinstance(value, str) else json.dumps(value, default=str))
+    except ValueError:
+        raise ValueError(expected) from None
+    if not isinstance(table, dict) or not isinstance(table.get("custom_fields", {}), dict):
+        raise ValueError(expected)  # noqa: TRY004 - the message is about a value
+    if problems := check_keys(table, known):
+        raise ValueError("; ".join(problems))
+    return table
+
+
 def _sources(value: object) -> tuple[Source, ...]:
     entries = re.sub(r",\s+", ",", value).split() if isinstance(value, str) else value
     sources = tuple(map(_source, entries if isinstance(entries, list | tuple) else [entries]))
@@ -195,8 +223,11 @@ _PARSERS: Mapping[str, Callable[[object], Any]] = {
     "ca_file": lambda value: Path(_text(value)),
     "cluster": _name,
     "tenant": _text,
+    "tags": _names,
+    "address_fields": partial(_fields, _ADDRESS_FIELDS),
+    "prefix_fields": partial(_fields, _PREFIX_FIELDS),
     "source": _sources,
-    "mirror": lambda value: tuple(normal("texts", ",".join(normal("texts", value)))),
+    "mirror": _names,
     "vrfs": _vrfs,
     "interval": _seconds,
     "verify_interval": _seconds,

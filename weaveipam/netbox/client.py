@@ -32,7 +32,7 @@ PAUSES_S = (0.1, 0.5, 2.0)
 """Waits before a request is repeated."""
 DETAIL_CHARACTERS = 300
 _FIELDS = "id,address,prefix,start_address,end_address,name,slug,vrf,tenant,status,description,comments"
-_FIELDS += ",assigned_object_id,last_updated"
+_FIELDS += ",assigned_object_id,last_updated,custom_fields,is_pool,mark_utilized"
 """All that we read. NetBox answers faster without the rest."""
 
 
@@ -258,7 +258,27 @@ class NetBox:
                 raise DeniedError(said)
         if status == HTTPStatus.NOT_FOUND and answer.body is None:
             raise DeniedError(f"{self.url}{path} does not exist. Correct the URL of NetBox")
+        if status == HTTPStatus.BAD_REQUEST and "custom field" in said.lower():
+            said += (
+                ". Check address_fields and prefix_fields in [netbox], or customFields of the service group"
+            )
         raise RejectedError(status, said)
+
+
+def lacking_fields(record: Record, custom_fields: Mapping[str, Any]) -> Record:
+    """
+    The changes that give a record those of these custom fields that are empty in it.
+
+    NetBox refuses each change of a record that lacks a required field, even if the field is newer.
+    """
+    present = record.get("custom_fields") or {}
+    lacking = {name: value for name, value in custom_fields.items() if present.get(name) in (None, "", [])}
+    return {"custom_fields": lacking} if lacking else {}
+
+
+def new_fields(fields: Mapping[str, Any], tags: Sequence[str]) -> Record:
+    """The fields of each new record, with tags by their slugs."""
+    return {**fields, "status": "active", **({"tags": [{"slug": tag} for tag in tags]} if tags else {})}
 
 
 def _decoded(content: bytes) -> Any:

@@ -9,11 +9,21 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
+from typing import Any
 
 from weaveipam.config.netbox import NetBoxConfig
-from weaveipam.netbox.client import TENANTS, VRFS, NetBox, Record, RejectedError
+from weaveipam.netbox.client import (
+    ADDRESSES,
+    TENANTS,
+    VRFS,
+    NetBox,
+    Record,
+    RejectedError,
+    lacking_fields,
+    new_fields,
+)
 from weaveipam.netbox.cluster import Cluster, Difference
 from weaveipam.netbox.entries import FIELDS, Entry, Place, read_entries
 from weaveipam.netbox.marks import Mark
@@ -96,8 +106,8 @@ class Mirror:
         for batch in (*_batches(first), *_batches(last)):
             self._interrupted.update(batch)
             # Requests for many records have no conditions, and an earlier answer may have been lost.
-            await self._read_again(batch)
-            await self._write([place for place in batch if place not in self._blocked])
+            records = await self._read_again(batch)
+            await self._write([place for place in batch if place not in self._blocked], records)
         self._interrupted.clear()
 
     def _differing(self) -> Iterator[Place]:
@@ -116,7 +126,8 @@ class Mirror:
             kind, detail = "changed", f"{' '.join(wanted)}; NetBox has {', '.join(map(' '.join, stored))}"
         return Difference(kind, place.address, place.vrf, detail)
 
-    async def _read_again(self, batch: Sequence[Place]) -> None:
+    async def _read_again(self, batch: Sequence[Place]) -> dict[int, Record]:
+        """Returns the records at these places, by their id."""
         path = batch[0].path
         records = await self._netbox.records(
             path,
@@ -131,13 +142,14 @@ class Mirror:
             if place in self._wanted and place not in self._stored:
                 why = f"{self._wanted[place].description}; NetBox has another: {record['description']!r}"
                 self._blocked[place] = Difference("taken", place.address, place.vrf, why)
+        return {record["id"]: record for record in records}
 
     def _keep(self, path: str, records: Iterable[Record]) -> None:
         for record in records:
             place = Place.of_record(path, record)
             self._stored.setdefault(place, {})[record["id"]] = Entry.of_record(path, record)
 
-    async def _write(self, batch: Sequence[Place]) -> None:
+    async def _write(self, batch: Sequence[Place], records: Mapping[int, Record]) -> None:
         requests: dict[str, list[tuple[Place, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
         for place in batch:
             wanted, stored = self._wanted.get(place), self._stored.get(place, {})
@@ -148,7 +160,10 @@ class Mirror:
                 if not ids:
                     requests["POST"].append((place, fields))
                 elif stored[ids[0]] != wanted:
-                    requests["PATCH"].append((place, {"id": ids[0], **fields}))
+                    lacking = lacking_fields(
+                        records[ids[0]], self._extra(place.path).get("custom_fields", {})
+                    )
+                    requests["PATCH"].append((place, {"id": ids[0], **fields, **lacking}))
         for method, items in requests.items():
             if items:
                 await self._send(method, items)
@@ -160,7 +175,7 @@ class Mirror:
         """NetBox writes all records of a request or none, so a refused request is halved."""
         path, vrf, _ = items[0][0]
         try:
-            common = await self._fields_of_new(vrf) if method == "POST" else {}
+            common = await self._fields_of_new(path, vrf) if method == "POST" else {}
         except RejectedError as error:
             self._refuse(items, error)
             return
@@ -184,8 +199,11 @@ class Mirror:
         for place, _ in items:
             self._blocked[place] = Difference("refused", place.address, place.vrf, str(error))
 
-    async def _fields_of_new(self, vrf: str) -> Record:
-        fields: Record = {"status": "active"}
+    def _extra(self, kind: str) -> Mapping[str, Any]:
+        return self._config.address_fields if kind == ADDRESSES else self._config.prefix_fields
+
+    async def _fields_of_new(self, kind: str, vrf: str) -> Record:
+        fields = new_fields(self._extra(kind), self._config.tags)
         named = (("vrf", VRFS, "name", vrf), ("tenant", TENANTS, "slug", self._config.tenant))
         for field, path, key, value in named:
             if value:

@@ -3,6 +3,9 @@ PureLB's scheme: the addresses of a tenant with the status `reserved` are free, 
 
 An active address has our mark in its description. A note at the end of its comments has its Services, and the
 description that it gets back when it is released.
+
+An address can have several records, for example in two VRFs. It is free only if all of them are free, and all
+clusters take the oldest one. So their conditional changes meet at one record.
 """
 
 from __future__ import annotations
@@ -12,14 +15,15 @@ import contextlib
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from ipaddress import ip_address, ip_interface
+from typing import Any
 
 from ring.address import Family
 from weaveipam.managers.interface import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
-from weaveipam.netbox.client import ADDRESSES, Filters, NetBox, Record, RejectedError
-from weaveipam.netbox.marks import Mark, has_any_mark
+from weaveipam.netbox.client import ADDRESSES, Filters, NetBox, Record, RejectedError, lacking_fields
+from weaveipam.netbox.marks import Mark, has_any_mark, vrf_of
 
 ATTEMPTS = 5
 """How often a record is read again, if others change it at the same time."""
@@ -33,13 +37,25 @@ class _Note:
     description: str = ""
     """What the record had before."""
 
+    def without(self, service: str) -> _Note:
+        return replace(self, services=[name for name in self.services if name != service])
+
 
 class ReservedAddresses(Manager):
     """The addresses of one tenant."""
 
     can_list = True
 
-    def __init__(self, url: str, tenant: str, token: Callable[[], str], cluster: str) -> None:
+    def __init__(
+        self,
+        url: str,
+        tenant: str,
+        token: Callable[[], str],
+        cluster: str,
+        *,
+        vrf: str | None = None,
+        custom_fields: Mapping[str, Any] | None = None,
+    ) -> None:
         """
         Does not connect yet.
 
@@ -48,6 +64,8 @@ class ReservedAddresses(Manager):
             tenant: Its slug.
             token: Called for each request.
             cluster: Marks the addresses of this cluster.
+            vrf: The name of the only VRF whose addresses are given out. Empty: the global table. None: all.
+            custom_fields: Values for the fields that are empty in a record that is changed.
 
         Raises:
             ManagerError: the URL is wrong, or the tenant is empty.
@@ -56,6 +74,10 @@ class ReservedAddresses(Manager):
         self._tenant = tenant.strip()
         if not self._tenant:
             raise ManagerError("the tenant is empty. Name the slug of a tenant in NetBox")
+        self._vrf = vrf
+        self._custom_fields = custom_fields or {}
+        table = f" in VRF {vrf!r}" if vrf else "" if vrf is None else " in the global table"
+        self._name = f"tenant {self._tenant}{table}"
         self._mark = Mark.of(cluster, "service")
         self._lock = asyncio.Lock()
 
@@ -63,7 +85,9 @@ class ReservedAddresses(Manager):
         """All wanted addresses or none, in the order of the request. Takes the lowest reserved ones."""
         choices: Sequence[str | Family] = [_normal(text) for text in wanted.addresses] or wanted.families
         async with self._lock:
-            held = [_host(record) for record in await self._held_by(wanted.service)]
+            held = [
+                _host(record) for record in await self._held_by(wanted.service) if self._is_in_vrf(record)
+            ]
             given: list[str] = []
             try:
                 for choice in dict.fromkeys(choices):
@@ -89,10 +113,10 @@ class ReservedAddresses(Manager):
 
     async def usage(self) -> Usage:
         """Counts active addresses as used, and reserved ones as free."""
-        records = await self._records({}, "reserved", "active")
-        used = Counter(_family(_host(record)) for record in records if _status(record) == "active")
-        sizes = Counter(_family(_host(record)) for record in records)
-        return Usage(used=dict(used), sizes=dict(sizes), ranges=(f"NetBox tenant {self._tenant}",))
+        hosts = self._by_host(await self._records({}, "reserved", "active"))
+        used = Counter(_family(host) for host, same in hosts.items() if "active" in map(_status, same))
+        sizes = Counter(map(_family, hosts))
+        return Usage(used=dict(used), sizes=dict(sizes), ranges=(f"NetBox {self._name}",))
 
     async def holders(self) -> Mapping[str, Sequence[str]]:
         """The addresses with the mark of this cluster, by Service."""
@@ -119,39 +143,65 @@ class ReservedAddresses(Manager):
     async def _candidates(self, choice: str | Family, wanted: Wanted) -> list[Record]:
         """The records that a Service may take, the lowest first. Raises if there is none."""
         if isinstance(choice, Family):
-            records = await self._records({"family": int(choice)}, "reserved")
-            free = [record for record in records if _is_free(record) and _family(_host(record)) is choice]
+            hosts = self._by_host(await self._records({"family": int(choice)}, "reserved", "active"))
+            free = [
+                same[0]
+                for host, same in hosts.items()
+                if _family(host) is choice and all(map(_is_free, same))
+            ]
             if not free:
                 raise FullError(
-                    f"tenant {self._tenant} has no reserved IPv{int(choice)} address in NetBox. "
-                    "Add addresses with this tenant and the status reserved"
+                    f"{self._name} has no reserved IPv{int(choice)} address in NetBox. "
+                    f"Add addresses with this tenant and the status reserved{self._advice(hosts.values())}"
                 )
             return sorted(free, key=lambda record: int(ip_address(_host(record))))
-        records = await self._at(choice)
-        if not records:
+        same = self._by_host(await self._at(choice)).get(choice)
+        if not same:
             raise ManagerError(
-                f"{choice} is no reserved address of tenant {self._tenant} in NetBox. Add it, or use another"
+                f"{choice} is no reserved address of {self._name} in NetBox. Add it, or use another"
             )
+        used = [record for record in same if not _is_free(record)]
         key = wanted.sharing_key
-        usable = [each for each in records if _is_free(each) or (key and self._note(each).sharing_key == key)]
-        if not usable:
-            users = ", ".join(self._note(records[0]).services)
-            raise ManagerError(f"{choice} is in use{f' by {users}' if users else ''}, as NetBox says")
-        return usable
+        if others := [record for record in used if not key or self._note(record).sharing_key != key]:
+            users = ", ".join(self._note(others[0]).services)
+            raise ManagerError(
+                f"{choice} is in use{f' by {users}' if users else ''}, as NetBox says{self._advice([same])}"
+            )
+        return (used or same)[:1]
+
+    def _is_in_vrf(self, record: Record) -> bool:
+        return self._vrf in {None, vrf_of(record)}
+
+    def _by_host(self, records: Iterable[Record]) -> dict[str, list[Record]]:
+        """The records of each address that may be given out, in their order."""
+        hosts: dict[str, list[Record]] = {}
+        for record in filter(self._is_in_vrf, records):
+            hosts.setdefault(_host(record), []).append(record)
+        return hosts
+
+    @staticmethod
+    def _advice(hosts: Iterable[Sequence[Record]]) -> str:
+        """A further sentence if an address is free in one VRF, and in use in another."""
+        for same in hosts:
+            used = {vrf_of(record) for record in same if not _is_free(record)}
+            if used and any(vrf_of(record) not in used for record in same):
+                return f". {_host(same[0])} is in several VRFs: if these are separate networks, set vrf"
+        return ""
 
     async def _release(self, service: str, host: str, *, unmarked: bool) -> None:
         for _ in range(ATTEMPTS):
             active = [record for record in await self._at(host) if _status(record) == "active"]
-            if own := next((record for record in active if service in self._note(record).services), None):
-                note = self._note(own)
-                others = [name for name in note.services if name != service]
-                done = await self._write(own, replace(note, services=others))
-            elif unmarked and len(active) == 1 and _may_be_of_purelb(active[0]):
-                done = await self._netbox.change_if_same(ADDRESSES, active[0], {"status": "reserved"})
+            near = list(filter(self._is_in_vrf, active))
+            # In all VRFs, because the setting may have changed since the Service got the address.
+            if own := [record for record in active if service in self._note(record).services]:
+                done = [await self._write(record, self._note(record).without(service)) for record in own]
+            elif unmarked and len(near) == 1 and _may_be_of_purelb(near[0]):
+                done = [await self._change(near[0], {"status": "reserved"})]
             else:
                 return
-            if done:
+            if all(done):
                 return
+            unmarked = unmarked and not own
         raise self._contested()
 
     async def _write(self, record: Record, note: _Note) -> bool:
@@ -166,7 +216,11 @@ class ReservedAddresses(Manager):
                 "description": self._mark.describe(", ".join(note.services)),
                 "comments": f"{comments}\n\n```weaveipam\n{line}\n```".lstrip(),
             }
-        return await self._netbox.change_if_same(ADDRESSES, record, changes)
+        return await self._change(record, changes)
+
+    async def _change(self, record: Record, changes: Record) -> bool:
+        lacking = lacking_fields(record, self._custom_fields)
+        return await self._netbox.change_if_same(ADDRESSES, record, changes | lacking)
 
     def _note(self, record: Record) -> _Note:
         """The note of an address that this cluster uses; an empty one for all others."""

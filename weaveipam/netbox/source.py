@@ -16,8 +16,18 @@ from ring.address import Family, Range, format_range, subtract, union
 from weaveipam.config.netbox import NetBoxConfig, Source
 from weaveipam.managers.interface import FullError, ManagerError
 from weaveipam.netbox import blocks
-from weaveipam.netbox.client import ADDRESSES, PREFIXES, RANGES, TENANTS, NetBox, Record, RejectedError
+from weaveipam.netbox.client import (
+    ADDRESSES,
+    PREFIXES,
+    RANGES,
+    TENANTS,
+    NetBox,
+    Record,
+    RejectedError,
+    new_fields,
+)
 from weaveipam.netbox.cluster import Cluster, Difference
+from weaveipam.netbox.hidden import find_hidden
 from weaveipam.netbox.marks import Mark, vrf_of
 
 
@@ -53,6 +63,8 @@ class Supply:
         self._settled: list[str] | None = None
         """The ranges with which the pool had all of its blocks."""
         self._settled_until = 0.0
+        self._taken: Record | None = None
+        """The last block, until it is known that the token can view it."""
 
     async def step(self, pools: Pools) -> list[str] | None:
         """
@@ -101,7 +113,8 @@ class Supply:
             why = (pool and blocks.obstacle(self.source, pool)) or why
             found.append(Difference("low", str(self.source.prefix), vrf, why))
         whole = blocks.range_of(self.source.prefix)
-        for piece in subtract(blocks.ranges_in(pool["ranges"] if pool else (), self._family), union(held)):
+        known = union(map(_range, held))
+        for piece in subtract(blocks.ranges_in(pool["ranges"] if pool else (), self._family), known):
             if both := piece.meet(whole):
                 why = f"pool {name} has it, but NetBox has no such block of this pool"
                 found.append(Difference("unknown-block", format_range(self._family, both), vrf, why))
@@ -118,7 +131,7 @@ class Supply:
     def _vrf(self, pools: Pools) -> str:
         return self._config.vrf_of(self._network(pools))
 
-    async def _held(self, pools: Pools) -> list[Range]:
+    async def _held(self, pools: Pools) -> list[Record]:
         """The blocks of this pool in NetBox."""
         vrf, whole = self._vrf(pools), blocks.range_of(self.source.prefix)
         records = await self._netbox.records(
@@ -129,10 +142,15 @@ class Supply:
                 f"{record['description']} ".startswith(f"{self._description} ") and vrf_of(record) == vrf
             ),
         )
-        held = (blocks.ranges_in([record["prefix"]], self._family) for record in records)
-        return [block for found in held for block in found if whole.covers(block)]
+        if self._taken and any(record["id"] == self._taken["id"] for record in records):
+            self._taken = None
+        return [
+            record
+            for record in records
+            if ip_network(record["prefix"]).version == self._family and whole.covers(_range(record))
+        ]
 
-    async def _lacking(self, held: list[Range], pools: Pools) -> list[Record]:
+    async def _lacking(self, held: list[Record], pools: Pools) -> list[Record]:
         """Entries of `ranges` for the parts of these blocks that are in no pool."""
         network = self._network(pools)
         texts = (
@@ -142,24 +160,40 @@ class Supply:
         pool = pools.by_name.get(self.source.pool)
         entries = []
         for block in held:
-            if pieces := subtract((block,), present):
+            if pieces := subtract((_range(block),), present):
                 foreign = await self._foreign(block, self._vrf(pools))
                 for piece in pieces:
                     entries += blocks.entries_for(self.source, piece, foreign, pool)
         return entries
 
-    async def _foreign(self, block: Range, vrf: str) -> tuple[Range, ...]:
+    async def _foreign(self, block: Record, vrf: str) -> tuple[Range, ...]:
         """Addresses and ranges of others. NetBox calls a block free although it has them."""
 
-        def is_foreign(record: Record) -> bool:
-            return vrf_of(record) == vrf and not self._mirrored.is_on(record)
+        def is_in_vrf(record: Record) -> bool:
+            return vrf_of(record) == vrf
 
-        inside = {"parent": format_range(self._family, block)}
-        texts = [_host(each["address"]) for each in await self._netbox.records(ADDRESSES, inside, is_foreign)]
+        records = await self._netbox.records(ADDRESSES, {"parent": block["prefix"]}, is_in_vrf)
         # A range may begin outside of the block, and even outside of the prefix.
-        ranges = await self._netbox.records(RANGES, {"family": int(self._family)}, is_foreign)
-        texts += [f"{_host(each['start_address'])}-{_host(each['end_address'])}" for each in ranges]
-        return blocks.ranges_in(texts, self._family)
+        records += await self._netbox.records(RANGES, {"family": int(self._family)}, is_in_vrf)
+        hidden = await self._hidden(block, vrf, blocks.ranges_in(map(_addresses, records), self._family))
+        texts = (_addresses(record) for record in records if not self._mirrored.is_on(record))
+        return union([*blocks.ranges_in(texts, self._family), *hidden])
+
+    async def _hidden(self, block: Record, vrf: str, visible: tuple[Range, ...]) -> tuple[Range, ...]:
+        parent = await self._parent(vrf)
+        try:
+            hidden = await find_hidden(self._netbox, block, parent, visible)
+        except RejectedError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            raise _invisible(block) from None
+        if hidden.addresses and not hidden.is_complete:
+            first = format_range(self._family, hidden.addresses[0])
+            raise ManagerError(
+                f"NetBox hides {first} from the token, and maybe more addresses of block {block['prefix']}. "
+                f"Let the token view all IP addresses and IP ranges in {self.source.prefix}"
+            )
+        return hidden.addresses
 
     async def _parent(self, vrf: str) -> Record:
         prefix = self.source.prefix
@@ -173,9 +207,14 @@ class Supply:
             raise ManagerError(f"NetBox has no prefix {prefix} in {table}. Create it, or correct vrfs")
         return found[0]
 
-    async def _take(self, pools: Pools) -> Range:
+    async def _take(self, pools: Pools) -> Record:
         parent = await self._parent(self._vrf(pools))
-        body = {"prefix_length": self.source.block, "status": "active", "description": self._description}
+        if self._taken is not None:  # without this check, each round would take another block
+            raise _invisible(self._taken)
+        body = new_fields(self._config.prefix_fields, self._config.tags)
+        body |= {"prefix_length": self.source.block, "description": self._description}
+        # The first and the last address are given out too, so `available-ips` must tell about them.
+        body["is_pool"] = self.source.subnet != "block"
         if self._config.tenant:
             body["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
         try:
@@ -189,7 +228,8 @@ class Supply:
                 f"prefix {self.source.prefix} has no free /{self.source.block} for pool {self.source.pool}. "
                 "Add another source, or set smaller blocks"
             ) from None
-        return blocks.range_of(ip_network(answer.body["prefix"]))
+        self._taken = dict(answer.body)
+        return self._taken
 
     async def _add(self, entries: list[Record]) -> None:
         # Read again, because NetBox may have been slow, and a user may have changed the ranges meanwhile.
@@ -200,6 +240,24 @@ class Supply:
             await self._cluster.create({**table, "ranges": entries})
         else:
             await self._cluster.set_ranges(source.pool, [*pool["definition"]["ranges"], *entries])
+
+
+def _invisible(block: Record) -> ManagerError:
+    return ManagerError(
+        f"the token cannot view the new block {block['prefix']}. Widen the constraints of its permission. "
+        "If you have deleted the block, start this command again"
+    )
+
+
+def _range(block: Record) -> Range:
+    return blocks.range_of(ip_network(block["prefix"]))
+
+
+def _addresses(record: Record) -> str:
+    """Those of an IP address or an IP range."""
+    if "address" in record:
+        return _host(record["address"])
+    return f"{_host(record['start_address'])}-{_host(record['end_address'])}"
 
 
 def _host(text: str) -> str:

@@ -76,6 +76,17 @@ class Plans(ClaimCluster):
             CLAIMS, name, lambda item: said in condition_of(item, "Ready").get("message", "")
         )
 
+    async def clear(self) -> None:
+        """Stops the controller and deletes all objects, because the next test has the same API server."""
+        if self._running is not None:
+            await self.stop()
+        for kind in KINDS.values():
+            for item in await self.items(kind):
+                name = item["metadata"]["name"]
+                with suppress(NotFoundError):  # without its finalizer, a deleted object is gone
+                    await self.change(kind, name, metadata={"finalizers": None})
+                    await self.client.delete(kind, name, self.namespace)
+
     def addresses(self) -> dict[str, str]:
         """The addresses at the daemon, by the names of their claims."""
         return {
@@ -110,10 +121,12 @@ async def plans(any_kubeconfig: Path, tmp_path: Path) -> AsyncIterator[Plans]:
                     daemon.wait_ready()
                     cluster.start()
                     yield cluster
-                    await cluster.stop()
                 finally:
-                    cluster.other.close()
-                    daemon.close()
+                    try:
+                        await cluster.clear()
+                    finally:
+                        cluster.other.close()
+                        daemon.close()
     assert not [report for report in cluster.reports if report.level is Level.ERROR]
 
 
@@ -159,6 +172,46 @@ async def test_waiting_and_changes(plans: Plans) -> None:
     assert [network["name"] for network in plans.daemon.ask("GET", "/v1/networks")] == ["default"]
 
 
+async def test_waiting_claims_are_served_by_age(plans: Plans) -> None:
+    """The oldest claim gets a free address, whatever its name is and however the address became free."""
+    await plans.add(instance("line", "10.0.0.0/8"), prefix("line", "net", "10.0.1.1/30", labels=NET))
+    await plans.add(claim("line", "z", NET))
+    await plans.has("z", "10.0.1.2/30")
+    await plans.add(*(claim("line", name, NET) for name in "yxwvu"))
+    await plans.waits("u", "no free address")
+
+    # The controller pauses for a loopback claim. So it sees the deletion and a new claim together.
+    await plans.add(claim("line", "pause", kind="loopback"), claim("line", "c", NET))
+    await plans.delete(CLAIMS, "z")
+    await plans.has("y", "10.0.1.2/30")
+
+    await plans.stop()
+    await plans.client.delete(CLAIMS, "y", "default")
+    await plans.add(claim("line", "b", NET))
+    plans.start()
+    await plans.has("x", "10.0.1.2/30")
+    await plans.waits("b", "no free address")
+
+    await plans.add(claim("line", "pause-again", kind="loopback"), claim("line", "a", NET))
+    await plans.add(prefix("line", "more", "10.0.2.1/30", labels=NET))
+    await plans.has("w", "10.0.2.2/30")
+
+
+async def test_address_that_another_client_releases(plans: Plans) -> None:
+    """A new claim does not get it while an older one waits."""
+    await plans.add(instance("both", "10.0.0.0/8"), prefix("both", "net", "10.0.1.1/30", labels=NET))
+    await plans.until(PREFIXES, "net", shown_prefix)
+    async with aclosing(async_client.Daemon(str(plans.daemon.socket))) as daemon:
+        planner = Planner(daemon)
+        foreign = await planner.claim(read_claim(claim("both", "foreign", NET)))
+        await plans.add(claim("both", "older", NET))
+        await plans.waits("older", "no free address")
+        await planner.delete_claim(foreign.instance, foreign.owner)
+    await plans.add(claim("both", "newer", NET))
+    await plans.waits("newer", "no free address")
+    await plans.has("older", "10.0.1.2/30")
+
+
 async def test_restart_and_lost_store(plans: Plans) -> None:
     """A new leader finishes deletions, keeps what others own, and rebuilds what is lost."""
     await plans.add(instance("kept", "10.0.0.0/8"), prefix("kept", "lan", "10.0.1.1/24", labels=NET))
@@ -189,9 +242,6 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
     await plans.until(CLAIMS, "another", lambda _: len(plans.addresses()) == len(kept) + 2)
     assert plans.addresses().items() >= kept.items()
     assert set(plans.addresses().values()) == {f"10.0.1.{number}" for number in (2, 3, 4, 5)}
-    await plans.delete(CLAIMS, "a-new-one", "another", *kept)
-    await plans.delete(PREFIXES, "lan")
-    await plans.delete(INSTANCES, "kept")
 
 
 async def test_node_of_the_leader_is_lost(plans: Plans) -> None:
@@ -224,9 +274,6 @@ async def test_node_of_the_leader_is_lost(plans: Plans) -> None:
     await plans.add(claim("far", "newer", NET, index=2))
     await plans.waits("newer", "10.0.1.2 of IPClaim default/old is in use")
     assert plans.addresses() == shown
-    await plans.delete(CLAIMS, "newer", *shown)
-    await plans.delete(PREFIXES, "wan")
-    await plans.delete(INSTANCES, "far")
 
 
 @pytest.mark.nightly
@@ -243,7 +290,6 @@ async def test_only_claims_in_a_cluster(plans: Plans) -> None:
     await plans.add(claim("shared", "own", kind="loopback"))
     await plans.until(CLAIMS, "own", lambda item: condition_of(item, "Ready"))
     assert plans.addresses() == {"foreign": "10.0.0.0", "own": "10.0.0.1"}
-    await plans.delete(CLAIMS, "own")
 
 
 @pytest.mark.nightly
@@ -262,5 +308,3 @@ async def test_files_in_any_order(plans: Plans) -> None:
     await plans.has("host", "10.0.0.2/24")
     await plans.delete(PREFIXES, "late")
     assert not shown_prefix(await plans.waits("host", "No prefix of kind network exists"))
-    await plans.delete(CLAIMS, "block", "host")
-    await plans.delete(INSTANCES, "mixed")

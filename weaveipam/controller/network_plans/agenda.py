@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
-from weaveipam.controller.network_plans.objects import is_going, shown_prefix
+from weaveipam.controller.network_plans.objects import age, is_going, is_refused, shown_prefix
 from weaveipam.controller.reconciling import Key
 from weaveipam.kube.client import Kind, Object
 from weaveipam.planning.errors import Reason
@@ -37,6 +37,8 @@ class Agenda:
     """The state of the NetworkInstance that was last carried out."""
     entered_at: float = 0.0
     """When the last member was new or changed."""
+    is_unsorted: bool = False
+    """Whether waiting members may have a chance that they did not have when the due ones were sorted."""
 
     def enter(self, member: Member, now: float) -> None:
         """Makes a new or changed member due."""
@@ -47,7 +49,9 @@ class Agenda:
     def wake(self, reasons: Collection[Reason] = tuple(Reason)) -> None:
         """Makes the members due that wait for one of some reasons."""
         for reason in reasons:
-            self.due |= self.waiting.pop(reason, set())
+            if woken := self.waiting.pop(reason, None):
+                self.due |= woken
+                self.is_unsorted = True
 
     def note(self, member: Member, holding: Holding | None, refusal: Reason | None = None) -> None:
         """Notes what a member has and why it waits. If it gave something up, others may get that."""
@@ -70,23 +74,38 @@ class Agenda:
         return not (self.due or self.held or any(self.waiting.values()))
 
 
-def turn(item: Object | None, claim: Claim | None) -> tuple[int, int, int, tuple[str, str]]:
-    """
-    Sorts the objects of an instance, so that no new claim takes what an older one had.
+class Turn(NamedTuple):
+    """Sorts the objects of an instance."""
 
-    Deletions come first. Then come objects that show a prefix, those that had one, and new ones. In each
-    group outer prefixes come before inner ones, and static claims before dynamic ones.
+    stage: tuple[int, int] = (0, 0)
+    """What one stage frees or creates is offered to the waiting objects before the next stage begins."""
+    rank: int = 0
+    age: tuple[str, int, str] = ("", 0, "")
+
+
+def turn(item: Object | None, claim: Claim | None) -> Turn:
+    """
+    Sorts the objects of an instance, so that no new claim takes what an older one had or waits for.
+
+    Deletions come first. Then come objects that show a prefix, those that had one, and waiting or new ones.
+    In each group outer prefixes come before inner ones, static claims before dynamic ones, and then the
+    older before the younger.
     """
     if item is None or claim is None or is_going(item):
-        return 0, 0, 0, ("", "")
-    group = 1 if shown_prefix(item) else 2 if claim.hint else 3
-    known = claim.static or claim.hint
-    age = item["metadata"]["creationTimestamp"], item["metadata"]["name"]
+        return Turn()
+    waits = is_refused(item)
+    group = (3 if waits else 1) if shown_prefix(item) else 2 if claim.hint else 3
+    known = claim.static or (claim.hint if group < 3 else None)  # noqa: PLR2004 - the last group
     if claim.is_prefix and known is not None:
-        return group, 0, known.network.prefixlen, age
+        return Turn((group, 0), known.network.prefixlen, age(item))
     if claim.is_prefix:
-        return group, 2, claim.length or 0, age
-    return group, 1 if claim.static else 3, int(claim.index is None), age
+        return Turn((group, 2), 0 if waits else claim.length or 0, age(item))
+    return Turn((group, 1 if claim.static else 3), int(claim.index is None), age(item))
+
+
+def wants_room(item: Object | None) -> bool:
+    """Whether an object may ask for something that it does not have."""
+    return item is not None and not is_going(item) and (not shown_prefix(item) or is_refused(item))
 
 
 def takes_free_space(claim: Claim | None) -> bool:

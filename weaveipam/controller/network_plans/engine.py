@@ -19,7 +19,15 @@ from weaveipam.controller.announcing import Announcer
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.installed import Found, Installed
 from weaveipam.controller.network_plans import objects
-from weaveipam.controller.network_plans.agenda import Agenda, Member, shape, takes_free_space, turn
+from weaveipam.controller.network_plans.agenda import (
+    NEED_ROOM,
+    Agenda,
+    Member,
+    shape,
+    takes_free_space,
+    turn,
+    wants_room,
+)
 from weaveipam.controller.network_plans.members import Writer, claim_of, still_held, valid_claim_of
 from weaveipam.controller.network_plans.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, Place
 from weaveipam.controller.reconciling import Key, Reconciler, RepeatError
@@ -43,6 +51,8 @@ NOWHERE = InstanceName("", "")
 """For objects that name no instance."""
 
 Leads = Callable[[], Awaitable[bool]]
+Full = dict[Hashable, str]
+"""The refusal for each `shape` of claims that has just found no room."""
 
 
 async def serve_plans(
@@ -238,33 +248,46 @@ class Engine:
         return True
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
-        """Serves the members that are due now."""
+        """Serves the members that are due now. Returns early if others must be sorted in."""
         if any(takes_free_space(valid_claim_of(self._item(member))) for member in agenda.due):
             await _until_quiet(agenda, self._quiet_s)
+        if any(wants_room(self._item(member)) for member in agenda.due):
+            agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without telling anybody
         claims = {member: valid_claim_of(self._item(member)) for member in agenda.due}
-        full: set[Hashable] = set()
+        full: Full = {}
+        stage, agenda.is_unsorted = None, False
         for member in sorted(
             claims, key=lambda member: (member in agenda.failed, turn(self._item(member), claims[member]))
         ):
             if member in agenda.failed and agenda.due - agenda.failed:
                 return  # others have become due meanwhile
+            before, stage = stage, turn(self._item(member), claims[member]).stage
+            if agenda.is_unsorted and stage != before:
+                return
             agenda.due.discard(member)
             had_failed = bool(agenda.failed)
-            try:
-                await self._serve(name, agenda, member, full)
-            except (ConflictError, NotFoundError):
-                pass  # the object has changed, and is entered again
-            except ApiError as error:
-                self._diary.api_failed(error)
-                agenda.note(member, agenda.held.get(member), Reason.UNAVAILABLE)
-            except BaseException:
-                agenda.due.add(member)
-                raise
+            await self._try(name, agenda, member, full)
             if member in agenda.failed and not had_failed:
                 agenda.wake([Reason.UNAVAILABLE])
                 raise RepeatError  # try once more, before later claims can take what this one had
 
-    async def _serve(self, name: InstanceName, agenda: Agenda, member: Member, full: set[Hashable]) -> None:
+    async def _try(self, name: InstanceName, agenda: Agenda, member: Member, full: Full) -> None:
+        """Serves a member. It stays due if this raises an exception."""
+        try:
+            await self._serve(name, agenda, member, full)
+        except NotFoundError:
+            pass  # the object is deleted, and is entered again
+        except ConflictError:
+            agenda.due.add(member)  # it keeps its turn until its new state arrives
+            raise
+        except ApiError as error:
+            self._diary.api_failed(error)
+            agenda.note(member, agenda.held.get(member), Reason.UNAVAILABLE)
+        except BaseException:
+            agenda.due.add(member)
+            raise
+
+    async def _serve(self, name: InstanceName, agenda: Agenda, member: Member, full: Full) -> None:
         """Gives up what a member no longer wants, and claims what it wants."""
         item, writer = self._item(member), self._writers[member[0]]
         wanted = None if item is None or objects.is_going(item) else objects.wanted_place(item)
@@ -275,7 +298,7 @@ class Engine:
                 await self._planner.delete_claim(*place)
                 del self._places[member]
                 agenda.note(member, None)
-                agenda.wake([Reason.REFERRED, Reason.TAKEN])
+                agenda.wake(NEED_ROOM)
                 full.clear()
             if is_gone or item is None:
                 agenda.note(member, None)
@@ -293,22 +316,27 @@ class Engine:
         except PlanError as error:
             await self._refuse(name, agenda, member, item, error)
 
-    async def _claim(
-        self, agenda: Agenda, member: Member, item: Object, claim: Claim, full: set[Hashable]
-    ) -> None:
+    async def _claim(self, agenda: Agenda, member: Member, item: Object, claim: Claim, full: Full) -> None:
         before = agenda.held.get(member)
-        if member in agenda.exhausted and shape(claim) in full:  # its status says so already
-            agenda.note(member, None, Reason.EXHAUSTED)
-            return
+        if (
+            before is None and shape(claim) in full
+        ):  # an address that is released just now is for the older claim
+            if member in agenda.exhausted:  # its status says so already
+                agenda.note(member, None, Reason.EXHAUSTED)
+                return
+            if claim.hint is None and await self._planner.kept(claim) is None:
+                raise PlanError(Reason.EXHAUSTED, full[shape(claim)])
         try:
             holding = await self._planner.claim(claim, is_known=bool(objects.shown_prefix(item)))
         except PlanError as error:
             if error.reason is Reason.EXHAUSTED:
-                full.add(shape(claim))
+                full[shape(claim)] = str(error)
             raise
         agenda.note(member, holding)
         if before is not None and before.prefix != holding.prefix:
             full.clear()
+        if claim.is_prefix and before != holding:
+            agenda.is_unsorted = True  # `_compare` wakes the members that wait for a prefix
         if claim.static is not None and not claim.is_prefix:  # other claims may select it, or no longer
             agenda.wake([Reason.NO_PARENT])
             if before is not None:

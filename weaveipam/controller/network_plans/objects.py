@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -23,6 +24,8 @@ CLAIMED_AS = "weaveipam.io/claimed-as"
 """An annotation with the `Place` of an object. It is written before the claim, so that none is forgotten."""
 LAST_PREFIX = "weaveipam.io/last-prefix"
 """An annotation with what an object had before it lost it. It gets this back if it can."""
+FIRST_VERSION = "weaveipam.io/first-version"
+"""An annotation with the first `resourceVersion` that a controller saw. It orders objects of one second."""
 
 _SYNCED = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="The daemons have answered.")
 
@@ -47,6 +50,27 @@ def is_going(item: Object) -> bool:
 def shown_prefix(item: Object) -> str:
     """The prefix in the status; empty if there is none."""
     return str((item.get("status") or {}).get("prefix", ""))
+
+
+def is_refused(item: Object) -> bool:
+    """Whether the daemons have refused what an object asks for now."""
+    ready = condition_of(item, "Ready")
+    is_current = ready.get("observedGeneration") == item["metadata"]["generation"]
+    return is_current and (ready.get("status"), condition_of(item, "Synced").get("status")) == (
+        "False",
+        "True",
+    )
+
+
+def age(item: Object) -> tuple[str, int, str]:
+    """Sorts older objects first. All controllers get the same order."""
+    about = item["metadata"]
+    version = annotation(item, FIRST_VERSION) if noted_place(item) else about["resourceVersion"]
+    return (
+        about["creationTimestamp"],
+        int(version) if re.fullmatch("[0-9]{1,30}", version) else 0,
+        about["name"],
+    )
 
 
 def wanted_place(item: Object) -> Place | None:
@@ -78,7 +102,10 @@ def annotated(item: Object, name: str, value: str) -> dict[str, Any]:
 def placed(item: Object, place: Place) -> dict[str, Any]:
     """The metadata that an object needs before it claims."""
     finalizers = list(dict.fromkeys([*(item["metadata"].get("finalizers") or ()), FINALIZER]))
-    return annotated(item, CLAIMED_AS, json.dumps(place)) | {"finalizers": finalizers}
+    annotations = annotated(item, CLAIMED_AS, json.dumps(place))["annotations"]
+    if noted_place(item) is None:
+        annotations[FIRST_VERSION] = item["metadata"]["resourceVersion"]
+    return {"annotations": annotations, "finalizers": finalizers}
 
 
 def served(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -28,15 +28,16 @@ def pool(name: str, *cidrs: str) -> Pool:
     )
 
 
+BOTH = pool("both", "10.1.0.0/24", "fd01::/64")
 POOLS = Pools(
     (
-        pool("both", "10.1.0.0/24", "fd01::/64"),
+        BOTH,
         pool("four", "10.2.0.0/24"),
         pool("six", "fd02::/64"),
         pool("too", "10.3.0.0/24", "fd03::/64"),
     ),
     0,
-    first=("both",),
+    initial=(BOTH,),
 )
 FOUR, SIX = {"cni.projectcalico.org/ipv4pools": '["four"]'}, {"cni.projectcalico.org/ipv6pools": '["six"]'}
 

@@ -125,6 +125,14 @@ spec:
                     tenant:
                       type: string
                       description: The slug of the tenant.
+                    vrf:
+                      type: string
+                      description: The name of the only VRF whose addresses are given out. Empty means the
+                        global table. Without it, an address that is in several VRFs is given out once.
+                    customFields:
+                      type: object
+                      description: Values for the custom fields that an address lacks when it is changed.
+                      x-kubernetes-preserve-unknown-fields: true
                     aggregation: *aggregation
                 namespaces: &namespaces
                   type: array

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from simulations.hosts.processes import Daemon
-from simulations.netbox.database import ADDRESSES, TENANTS
+from simulations.netbox.database import ADDRESSES, TENANTS, VRFS
 from simulations.netbox.server import TOKEN, Fault, NetBoxServer
 from support.balancing import serving_services, v4
 from weaveipam.controller.services.connecting import SECRETS
@@ -114,6 +114,26 @@ async def test_an_external_group(any_kubeconfig: Path, daemon: Daemon) -> None:
                 await cluster.served("b", "192.0.2.0")
                 item = await cluster.until(SERVICES, "b", lambda item: not item["metadata"].get("finalizers"))
                 assert (used(), MANAGED in item["metadata"]["annotations"]) == ([], False)
+
+
+async def test_a_netbox_group_names_its_vrf_and_fields(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """The API server keeps both settings, and the controller uses them."""
+    async with NetBoxServer() as netbox, serving_services(any_kubeconfig, daemon, "vrf") as cluster:
+        free = {"tenant": netbox.database.add(TENANTS, slug="shop")["id"], "status": "reserved"}
+        netbox.database.add(ADDRESSES, address="10.1.0.1/24", **free)
+        netbox.database.add(
+            ADDRESSES, address="10.1.0.2/24", vrf=netbox.database.add(VRFS, name="red")["id"], **free
+        )
+        netbox.database.custom_fields[ADDRESSES] = {"cost": True}
+        secret = {"metadata": {"name": "netbox-client"}, "stringData": {"user-token": TOKEN}}
+        await cluster.client.create(SECRETS, secret, "vrf")
+        settings = {"url": netbox.url, "tenant": "shop", "vrf": "red", "customFields": {"cost": 7}}
+        await cluster.make(GROUPS, "default", {"netbox": settings})
+
+        await cluster.service("a")
+
+        await cluster.served("a", "10.1.0.2")
+        assert netbox.database.all(ADDRESSES)[1]["custom_fields"] == {"cost": 7}
 
 
 async def test_changes_in_a_netbox_group(any_kubeconfig: Path, daemon: Daemon) -> None:

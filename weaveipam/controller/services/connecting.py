@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 import os
 from contextlib import suppress
 
@@ -49,7 +50,12 @@ class Connections:
         # It differs between clusters that use one tenant, and stays if weaveipam is installed again.
         cluster = (await self._client.get(NAMESPACES, "kube-system"))["metadata"]["uid"]
         return ReservedAddresses(
-            settings.url, settings.tenant, lambda: self._tokens[settings.namespace], cluster
+            settings.url,
+            settings.tenant,
+            lambda: self._tokens[settings.namespace],
+            cluster,
+            vrf=settings.vrf,
+            custom_fields=json.loads(settings.custom_fields),
         )
 
     async def _token(self, namespace: str) -> str:

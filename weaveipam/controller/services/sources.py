@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, TypeAlias, cast
@@ -63,6 +64,10 @@ class NetBox(NamedTuple):
     tenant: str
     namespace: str
     """Of the group, and of the Secret with the token."""
+    vrf: str | None = None
+    """Its name. Empty: the global table. None: all."""
+    custom_fields: str = "{}"
+    """As JSON, so that the settings can be a key."""
 
 
 class External(NamedTuple):
@@ -169,7 +174,8 @@ def of_group(item: Object) -> Source:
         url, tenant = (settings.get(key, "").strip() for key in ("url", "tenant"))
         if not url or not tenant:
             raise ValueError("netbox needs url and tenant. Write both")
-        source.manager = NetBox(url, tenant, about["namespace"])
+        custom_fields = json.dumps(settings.get("customFields") or {}, sort_keys=True)
+        source.manager = NetBox(url, tenant, about["namespace"], settings.get("vrf"), custom_fields)
         source.length = _length(settings.get("aggregation"), Family.V6.bits)
     elif kind == "external":
         source.manager = External(settings.get("socket") or SOCKET, source.name, settings.get("provider", ""))

@@ -6,6 +6,7 @@ This module creates what controllers would: the EndpointSlice of the Service, an
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Mapping
 from pathlib import Path
@@ -13,18 +14,25 @@ from typing import Any
 
 import yaml
 
-from weaveipam.kube.client import CONFIG_MAPS, DAEMON_SETS, IPAM_CLAIMS, LEASES, Client, ExistsError, Kind
+from weaveipam.kube.client import (
+    CONFIG_MAPS,
+    DAEMON_SETS,
+    IPAM_CLAIMS,
+    LEASES,
+    Client,
+    ExistsError,
+    Kind,
+    NotFoundError,
+)
 from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, SLICES
 from weaveipam.kube.objects import DEFINITIONS
 
 NAMESPACE = "kube-system"
 ACCOUNT = "weaveipam"
-RIGHTS = (
-    ("", "configmaps", (OBJECT,), ("get", "update")),
-    ("apps", "daemonsets", (DAEMON_SET,), ("get",)),
-    ("discovery.k8s.io", "endpointslices", (), ("list",)),
-)
-"""The permissions of a daemon in its namespace: group, resource, object names if not all, verbs."""
+MANIFESTS = Path("deploy/kubernetes").absolute()
+"""Tests and benchmarks start in the root of a checkout."""
+SERVED_S = 60.0
+"""The time limit for the API server to serve a new kind."""
 
 _ACCOUNTS = Kind("serviceaccounts")
 _RBAC = "rbac.authorization.k8s.io"
@@ -54,7 +62,7 @@ async def install(client: Client, addresses: Mapping[str, str]) -> str:
         addresses: Of the nodes, by name.
 
     Returns:
-        A token of the daemons' account.
+        A token of the daemons' account, which has the roles of the manifests.
     """
     await _create(client, CONFIG_MAPS, {"metadata": {"name": OBJECT}}, NAMESPACE)
     template = {
@@ -67,9 +75,9 @@ async def install(client: Client, addresses: Mapping[str, str]) -> str:
     }
     await _create(client, DAEMON_SETS, daemon_set, NAMESPACE)
     await schedule(client, len(addresses))
-    # The version that every server in these tests supports.
-    await _create(client, SLICES[1], slice_of(addresses), NAMESPACE)
-    return await _grant(client)
+    await _create(client, SLICES[0], slice_of(addresses), NAMESPACE)
+    await apply(client, MANIFESTS / "rbac.yaml")
+    return await _token(client, ACCOUNT)
 
 
 async def install_controller(client: Client, manifests: Path, kubeconfig: str) -> str:
@@ -85,10 +93,8 @@ async def install_controller(client: Client, manifests: Path, kubeconfig: str) -
         A kubeconfig of the controller's own account.
     """
     await apply(client, manifests / "objects.yaml", manifests / "controller.yaml")
-    asked = Kind("serviceaccounts/weaveipam-controller/token")
-    token = (await client.create(asked, {"spec": {}}, NAMESPACE))["status"]["token"]
     table = yaml.safe_load(kubeconfig)
-    table["users"][0]["user"] = {"token": token}
+    table["users"][0]["user"] = {"token": await _token(client, "weaveipam-controller")}
     return str(yaml.safe_dump(table))
 
 
@@ -97,11 +103,37 @@ async def apply(client: Client, *files: Path) -> None:
     for file in files:
         for item in yaml.safe_load_all(file.read_text()):
             kind = _KINDS[item["kind"]]
-            if kind is DEFINITIONS:  # deleting one takes long
-                with contextlib.suppress(ExistsError):
-                    await client.create(kind, item)
+            if kind is DEFINITIONS:
+                await define(client, item)
             else:
                 await _create(client, kind, item, item["metadata"].get("namespace"))
+
+
+async def define(client: Client, *definitions: dict[str, Any]) -> None:
+    """
+    Create the CustomResourceDefinitions that are missing, and wait until their kinds are served.
+
+    Raises:
+        TimeoutError: a kind is not served after `SERVED_S`.
+    """
+    for definition in definitions:
+        with contextlib.suppress(ExistsError):  # deleting one takes long
+            await client.create(DEFINITIONS, definition)
+    async with asyncio.timeout(SERVED_S):
+        for definition in definitions:
+            spec = (await client.get(DEFINITIONS, definition["metadata"]["name"]))["spec"]
+            for version in spec["versions"]:
+                kind = Kind(spec["names"]["plural"], spec["group"], version["name"])
+                while version["served"] and not await _is_served(client, kind):  # noqa: ASYNC110 - no event tells
+                    await asyncio.sleep(0.05)
+
+
+async def _is_served(client: Client, kind: Kind) -> bool:
+    try:
+        await client.listing(kind)
+    except NotFoundError:
+        return False
+    return True
 
 
 def claims_definition() -> dict[str, Any]:
@@ -151,15 +183,12 @@ async def schedule(client: Client, count: int) -> None:
 
 
 def slice_of(addresses: Mapping[str, str]) -> dict[str, Any]:
-    """An EndpointSlice as Kubernetes 1.20 makes it."""
+    """An EndpointSlice as Kubernetes makes it for the Service of the daemons."""
     return {
         "metadata": {"name": f"{SERVICE}-1", "labels": {"kubernetes.io/service-name": SERVICE}},
         "addressType": "IPv4",
         "ports": [{"name": "gossip-udp", "port": 6783, "protocol": "UDP"}],
-        "endpoints": [
-            {"addresses": [address], "topology": {"kubernetes.io/hostname": name}}
-            for name, address in addresses.items()
-        ],
+        "endpoints": [{"addresses": [address], "nodeName": name} for name, address in addresses.items()],
     }
 
 
@@ -168,31 +197,15 @@ async def _create(client: Client, kind: Kind, item: dict[str, Any], namespace: s
     try:
         await client.create(kind, item, namespace)
     except ExistsError:
-        await client.delete(kind, item["metadata"]["name"], namespace)
-        await client.create(kind, item, namespace)
+        name = item["metadata"]["name"]
+        # The API server caches accounts and roles. It would refuse requests for a moment after a deletion.
+        if kind is _ACCOUNTS or kind.group == _RBAC:
+            await client.patch(kind, name, item, namespace)
+        else:
+            await client.delete(kind, name, namespace)
+            await client.create(kind, item, namespace)
 
 
-async def _grant(client: Client) -> str:
-    await _create(client, _ACCOUNTS, {"metadata": {"name": ACCOUNT}}, NAMESPACE)
-    rules = [
-        {"apiGroups": [group], "resources": [resource], "resourceNames": names, "verbs": verbs}
-        for group, resource, names, verbs in RIGHTS
-    ]
-    of_cluster = [
-        {"apiGroups": [""], "resources": ["nodes", "pods", "namespaces"], "verbs": ["get", "list", "watch"]},
-        {"apiGroups": [IPAM_CLAIMS.group], "resources": ["ipamclaims"], "verbs": ["get"]},
-        {"apiGroups": [IPAM_CLAIMS.group], "resources": ["ipamclaims/status"], "verbs": ["patch"]},
-    ]
-    for kind, found, namespace in (("Role", rules, NAMESPACE), ("ClusterRole", of_cluster, None)):
-        plural = f"{kind.lower()}s"
-        role = {"metadata": {"name": ACCOUNT}, "rules": found}
-        await _create(client, Kind(plural, _RBAC), role, namespace)
-        binding = {
-            "metadata": {"name": ACCOUNT},
-            "roleRef": {"apiGroup": _RBAC, "kind": kind, "name": ACCOUNT},
-            "subjects": [{"kind": "ServiceAccount", "name": ACCOUNT, "namespace": NAMESPACE}],
-        }
-        await _create(client, Kind(f"{kind.lower()}bindings", _RBAC), binding, namespace)
-    asked = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"audiences": []}}
-    answer = await client.create(Kind(f"serviceaccounts/{ACCOUNT}/token"), asked, NAMESPACE)
+async def _token(client: Client, account: str) -> str:
+    answer = await client.create(Kind(f"serviceaccounts/{account}/token"), {"spec": {}}, NAMESPACE)
     return str(answer["status"]["token"])

@@ -135,14 +135,14 @@ class AnnouncingCluster(Closable):
             await client.create(SERVICES, service, _SPACE)
             await client.patch(SERVICES, name, {"status": status}, _SPACE, part="status")
             endpoints = {"metadata": {"name": name, "labels": labels}, "addressType": "IPv4"}
-            await client.create(SLICES[1], {**endpoints, "endpoints": _endpoints(nodes)}, _SPACE)
+            await client.create(SLICES[0], {**endpoints, "endpoints": _endpoints(nodes)}, _SPACE)
 
         self.administer(create)
 
     def move_endpoints(self, name: str, nodes: Iterable[str]) -> None:
         """Replaces the endpoints of a Service."""
         self.administer(
-            lambda client: client.patch(SLICES[1], name, {"endpoints": _endpoints(nodes)}, _SPACE)
+            lambda client: client.patch(SLICES[0], name, {"endpoints": _endpoints(nodes)}, _SPACE)
         )
 
     def start(self, *names: str) -> None:
@@ -210,10 +210,7 @@ class AnnouncingCluster(Closable):
 
 
 def _endpoints(nodes: Iterable[str]) -> list[dict[str, Any]]:
-    return [
-        {"addresses": [f"10.32.0.{number}"], "topology": {"kubernetes.io/hostname": node}}
-        for number, node in enumerate(nodes, 1)
-    ]
+    return [{"addresses": [f"10.32.0.{number}"], "nodeName": node} for number, node in enumerate(nodes, 1)]
 
 
 def _greet(name: str, connection: socket.socket) -> None:

@@ -12,10 +12,10 @@ import pytest_asyncio
 import yaml
 
 from simulations.apiserver import ApiServer
-from simulations.installation import NAMESPACE, RIGHTS, install, schedule
+from simulations.installation import NAMESPACE, install, schedule
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind
-from weaveipam.kube.discovery import OBJECT, Discovery, agents_of
+from weaveipam.kube.discovery import DAEMON_SET, OBJECT, Discovery, agents_of
 from weaveipam.kube.formation import Agent
 from weaveipam.protocol.values import Endpoint
 
@@ -67,7 +67,7 @@ async def test_what_a_daemon_may_do(clients: tuple[Client, Client]) -> None:
 
 
 def test_the_manifest_grants_just_that() -> None:
-    """The shipped manifest grants exactly the rights in `installation`, which these tests use."""
+    """In its namespace, a daemon has only the rights that it needs to find the others."""
     manifest = Path(__file__).parents[2] / "deploy" / "kubernetes" / "rbac.yaml"
     (role,) = [part for part in yaml.safe_load_all(manifest.read_text()) if part["kind"] == "Role"]
     granted = {
@@ -75,7 +75,11 @@ def test_the_manifest_grants_just_that() -> None:
         for rule in role["rules"]
     }
 
-    assert {(group, resource, *names, *sorted(verbs)) for group, resource, names, verbs in RIGHTS} == granted
+    assert {
+        ("", "configmaps", OBJECT, "get", "update"),
+        ("apps", "daemonsets", DAEMON_SET, "get"),
+        ("discovery.k8s.io", "endpointslices", "list"),
+    } == granted
 
 
 @pytest.mark.parametrize(("here", "expected"), [("192.0.2.9", "192.0.2.1"), ("2001:db8::9", "2001:db8::1")])

@@ -67,7 +67,7 @@ async def test_pod_cidrs_are_known_after_a_restart(api_server: ApiServer, tmp_pa
     access, daemon = from_kubeconfig([api_server.kubeconfig]), Daemon(Allocations(()))
     settings = NodeSettings(endpoint=Endpoint("127.0.0.1", 6783))
     before = with_pod_cidrs(settings, tmp_path)
-    cidrs = ["10.244.9.0/24"]  # Kubernetes 1.20 has one, unless a feature gate is set
+    cidrs = ["10.244.9.0/24"]
     async with Client(access) as client:
         await client.create(
             NODES, {"metadata": {"name": "node-9"}, "spec": {"podCIDR": cidrs[0], "podCIDRs": cidrs}}

@@ -15,7 +15,7 @@ from simulations.installation import ACCOUNT, apply, install
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.announced import ANNOTATION, LABEL, SERVICES, Announced, text_of
 from weaveipam.kube.announcers import Node, Service
-from weaveipam.kube.client import Client, Kind, NotFoundError, Object
+from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.services import Facts, Services, read_facts, write_facts
 
@@ -72,23 +72,18 @@ def has(*endpoints: str) -> Callable[[Services], bool]:
 
 
 def endpoint(node: str, *, ready: bool) -> Object:
-    """An endpoint for both versions of EndpointSlices."""
-    place = {"nodeName": node, "topology": {"kubernetes.io/hostname": node}}
-    return {"addresses": ["10.32.0.1"], "conditions": {"ready": ready}, **place}
+    """An endpoint of an EndpointSlice."""
+    return {"addresses": ["10.32.0.1"], "conditions": {"ready": ready}, "nodeName": node}
 
 
 @pytest.mark.slow
 async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
-    """This holds with both versions of EndpointSlices. Damaged entries of the annotation are left out."""
+    """Other endpoints are left out, and so are damaged entries of the annotation."""
     about = {"name": NAME, "labels": {LABEL: "true", "kubernetes.io/service-name": NAME}}
     endpoints = [endpoint("a", ready=True), endpoint("b", ready=False)]
     part = {"metadata": about, "addressType": "IPv4", "endpoints": endpoints}
     async with Client(from_kubeconfig([any_kubeconfig])) as client, a_service(client):
         kind = SLICES[0]
-        try:
-            await client.listing(kind)
-        except NotFoundError:
-            kind = SLICES[1]
         async with following(client) as until:
             await until(has(""))
             await client.create(kind, part, "default")
@@ -98,13 +93,13 @@ async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
 
 
 @pytest.mark.nightly
-async def test_rights_come_and_go(api_server: ApiServer, tmp_path: Path) -> None:
+async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> None:
     """Without the rights there are no Services, and the reason says what to apply."""
-    async with Client(from_kubeconfig([api_server.kubeconfig])) as admin, a_service(admin):
-        table = yaml.safe_load(api_server.kubeconfig.read_text())
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as admin, a_service(admin):
+        table = yaml.safe_load(own_api_server.kubeconfig.read_text())
         table["users"][0]["user"] = {"token": await install(admin, {"a": "192.0.2.1"})}
         table["clusters"][0]["cluster"]["certificate-authority"] = str(
-            api_server.kubeconfig.parent / "ca.crt"
+            own_api_server.kubeconfig.parent / "ca.crt"
         )
         (tmp_path / "kubeconfig").write_text(yaml.safe_dump(table))
         async with Client(from_kubeconfig([tmp_path / "kubeconfig"])) as client, following(client) as until:

@@ -11,7 +11,7 @@ from typing import Any
 
 from simulations.cluster_api import definitions
 from simulations.hosts.processes import Daemon
-from simulations.installation import apply, install_controller
+from simulations.installation import apply, define, install_controller
 from support.patience import PATIENCE_S
 from weaveipam.api.client import Client as HttpClient
 from weaveipam.controller.announcing import Announcer
@@ -19,7 +19,6 @@ from weaveipam.controller.claims.machines import MachineClaims
 from weaveipam.controller.diary import Diary
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, Kind, NotFoundError, Object
-from weaveipam.kube.objects import DEFINITIONS
 from weaveipam.protocol.effects import Level, Report
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
@@ -120,12 +119,9 @@ async def serving_claims(
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))  # noqa: ASYNC240 - short
         await apply(admin, DEPLOY / "claims" / manifest)
-        for definition in definitions("v1beta2", "v1beta1"):
-            with suppress(ExistsError):
-                await admin.create(DEFINITIONS, definition)
+        await define(admin, *definitions("v1beta2", "v1beta1"))
         with suppress(ExistsError):
             await admin.create(NAMESPACES, {"metadata": {"name": namespace}})
-        await asyncio.sleep(1)  # until the API server offers the new kinds
         async with Client(from_kubeconfig([own])) as client:
             cluster = ClaimCluster(admin, client, daemon, namespace)
             cluster.start()

@@ -12,6 +12,12 @@ ARGS :=
 # make test WHEEL=1 and make demo WHEEL=1 run dist/*.whl, in an environment and a folder without the sources.
 WHEEL :=
 INSTALLED := build/wheel
+# The folder in which the tests of the wheel run. Two runs at the same time need two.
+CHECKOUT := $(INSTALLED)/checkout
+# What `make kubernetes` installs, and where. All targets use these programs, unless you name others.
+KUBERNETES_VERSION := 1.34.3
+KUBERNETES := .cache/kubernetes-$(KUBERNETES_VERSION)
+export KUBEBUILDER_ASSETS ?= $(CURDIR)/$(KUBERNETES)/bin
 
 SHELL := /bin/sh
 .SHELLFLAGS := -eu -c
@@ -23,7 +29,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Many images set it, and then every daemon that a test starts compiles all its sources first.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test check bench bench-compare bench-scale sim sim-nightly wheel lock clean
+.PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly wheel lock clean
 
 help: ## this list
 	@echo "make TARGET [ARGS=...]"
@@ -36,18 +42,20 @@ demo: $(if $(WHEEL),$(INSTALLED)/runtime,$(VENV)/installed) ## a cluster of thre
 # Of a wheel the tests get everything but the packages, so that these come from the wheel.
 test: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all tests that this machine can run
 	@if [ -n "$(WHEEL)" ]; then
-	  rm -rf $(INSTALLED)/checkout
-	  mkdir $(INSTALLED)/checkout
+	  rm -rf $(CHECKOUT)
+	  mkdir $(CHECKOUT)
 	  for name in *; do
 	    case $$name in build | cni | dist | ring | simulations | weaveipam) continue ;; esac
-	    cp -r "$$name" $(INSTALLED)/checkout
+	    cp -r "$$name" $(CHECKOUT)
 	  done
 	  PATH="$(CURDIR)/$(INSTALLED)/bin:$$PATH"
-	  cd $(INSTALLED)/checkout
+	  cd $(CHECKOUT)
 	  exec pytest --numprocesses=logical --dist=worksteal $(ARGS)
 	fi
 	$(BIN)/python hatch_build.py
 	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(ARGS)
+
+kubernetes: $(KUBERNETES)/images/base.tar ## install Kubernetes into .cache, for the tests that need it
 
 check: $(VENV)/dev $(VENV)/installed ## format, lint, types and import rules
 	@echo "ruff format"; $(BIN)/ruff format --check .
@@ -181,3 +189,21 @@ $(INSTALLED)/tests: $(INSTALLED)/runtime requirements/dev.lock
 	@awk '/^[a-z]/ { wanted = !/^(grimp|import-linter|mypy|ruff|ziglang)==/ } wanted' $(word 2,$^) > $@.lock
 	$(INSTALLED)/bin/python -m pip install --quiet --require-hashes --requirement $@.lock
 	touch $@
+
+# --- Kubernetes for tests ----------------------------------------------------------------------
+
+$(KUBERNETES)/installed:
+	@if ! command -v micromamba > /dev/null; then
+	  echo "micromamba is not on PATH. It installs Kubernetes $(KUBERNETES_VERSION) from conda-forge." >&2
+	  echo "Install micromamba, or set KUBEBUILDER_ASSETS to a directory with the programs of Kubernetes." >&2
+	  exit 1
+	fi
+	echo "Installing Kubernetes $(KUBERNETES_VERSION) from conda-forge into $(KUBERNETES): 600 MB on disk"
+	rm -rf $(KUBERNETES)
+	micromamba create --quiet --yes --prefix "$(CURDIR)/$(KUBERNETES)" --override-channels --channel conda-forge \
+	  $(foreach part,server node client,kubernetes-$(part)=$(KUBERNETES_VERSION))
+	touch $@
+
+$(KUBERNETES)/images/base.tar: $(KUBERNETES)/installed $(wildcard simulations/kubernetes/base_image.py) | $(VENV)/installed
+	@$(BIN)/python -m simulations.kubernetes.base_image $@
+	echo "Built $@, with the images pause and busybox"

@@ -8,16 +8,12 @@ so that later images take a second or two.
 
 from __future__ import annotations
 
-import hashlib
-import json
 import os
-import platform
-import tarfile
 import time
 from collections.abc import Callable, Collection
 from pathlib import Path, PurePosixPath
 
-from simulations.kubernetes import contents, layers
+from simulations.kubernetes import archives, contents, layers
 from simulations.kubernetes.layers import Layer
 
 NAME = "docker.io/library/weaveipam:0.1.0"
@@ -29,9 +25,16 @@ KEPT = Path("/var/tmp/weaveipam-image")  # noqa: S108 - a fixed place is how lay
 _KEPT_S = 86400.0
 """Seconds after which unused layers are removed."""
 
-_OCI = "application/vnd.oci.image"
 _USER = 65532
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+_SETTINGS = {
+    "Env": [
+        f"PATH={contents.HOME}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+        "PYTHONUNBUFFERED=1",
+    ],
+    "User": f"{_USER}:{_USER}",
+    "Entrypoint": ["weaveipam"],
+    "Cmd": ["agent"],
+}
 
 
 class Image:
@@ -59,40 +62,15 @@ class Image:
 
     def save(self, archive: Path) -> None:
         """Writes an archive with the whole image, as `ctr images import` reads it."""
-        self._pack(archive, [self._machine, self._sources])
+        self._pack(archive, left_out=[])
 
     def save_update(self, archive: Path) -> None:
         """Writes an archive without the large layer, for nodes that have had an image made here."""
-        self._pack(archive, [self._sources])
+        self._pack(archive, left_out=[self._machine])
 
-    def _pack(self, archive: Path, included: Collection[Path]) -> None:
-        """Writes the image in the layout of the Open Container Initiative; not all layers need be in it."""
-        paths = [self._machine, self._sources]
-        config = json.dumps(_configuration([_digest(path) for path in paths])).encode()
-        manifest = {
-            "schemaVersion": 2,
-            "mediaType": f"{_OCI}.manifest.v1+json",
-            "config": _described(config, "config.v1+json"),
-            "layers": [
-                {
-                    "mediaType": f"{_OCI}.layer.v1.tar",
-                    "digest": f"sha256:{_digest(path)}",
-                    "size": path.stat().st_size,
-                }
-                for path in paths
-            ],
-        }
-        text = json.dumps(manifest).encode()
-        pointer = _described(text, "manifest.v1+json")
-        pointer["annotations"] = {"io.containerd.image.name": self.name}
-        index = {"schemaVersion": 2, "manifests": [pointer]}
-        with tarfile.open(archive, "w") as image:
-            layers.add_text(image, "oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
-            for path in included:
-                image.add(path, f"blobs/sha256/{_digest(path)}")
-            for content in (config, text):
-                layers.add_text(image, f"blobs/sha256/{hashlib.sha256(content).hexdigest()}", content)
-            layers.add_text(image, "index.json", json.dumps(index).encode())
+    def _pack(self, archive: Path, left_out: Collection[Path]) -> None:
+        digests = {path: _digest(path) for path in (self._machine, self._sources)}
+        archives.write(archive, [self.name], _SETTINGS, digests, left_out)
 
 
 def _layer(name: str) -> Path | None:
@@ -134,29 +112,3 @@ def _fill_machine(layer: Layer) -> None:
 def _fill_sources(layer: Layer, compiled: contents.Compiled) -> None:
     for target, content in contents.own_packages(compiled):
         layer.file(target, content, executable=target.parent.name == "bin")
-
-
-def _described(content: bytes, kind: str) -> dict[str, object]:
-    return {
-        "mediaType": f"{_OCI}.{kind}",
-        "digest": f"sha256:{hashlib.sha256(content).hexdigest()}",
-        "size": len(content),
-    }
-
-
-def _configuration(digests: list[str]) -> dict[str, object]:
-    machine = platform.machine()
-    return {
-        "architecture": _ARCHITECTURES.get(machine, machine),
-        "os": "linux",
-        "config": {
-            "Env": [
-                f"PATH={contents.HOME}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-                "PYTHONUNBUFFERED=1",
-            ],
-            "User": f"{_USER}:{_USER}",
-            "Entrypoint": ["weaveipam"],
-            "Cmd": ["agent"],
-        },
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in digests]},
-    }

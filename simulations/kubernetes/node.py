@@ -16,7 +16,7 @@ from simulations.kubernetes.entering import CLONE_NEWPID, in_network, in_node
 from simulations.kubernetes.layout import Layout, node_address, node_name
 from simulations.kubernetes.network import Network
 from simulations.kubernetes.processes import Records, spawn
-from simulations.kubernetes.programs import PLUGINS, CannotStartError, kubernetes_minor, program
+from simulations.kubernetes.programs import PLUGINS, CannotStartError, program
 
 CONTAINERD, KUBELET, PROXY = "containerd", "kubelet", "kube-proxy"
 _INIT = "init"
@@ -89,13 +89,11 @@ class Node:
         user = self.name
         if not self._layout.kubeconfig(user).exists():
             Authority(self._layout).admit(user, f"/O=system:nodes/CN=system:node:{user}")
-        older = ["--container-runtime=remote"] if kubernetes_minor() < 24 else []  # noqa: PLR2004 - a version
         self._launch(
             KUBELET,
             str(self.directory / "bin" / KUBELET),
             f"--config={self.directory / nodefiles.KUBELET}",
             f"--kubeconfig={self._layout.kubeconfig(user)}",
-            *older,
             "--container-runtime-endpoint=unix:///run/containerd/containerd.sock",
             f"--hostname-override={self.name}",
             f"--node-ip={self.address}",

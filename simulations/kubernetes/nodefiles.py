@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from simulations.kubernetes.base_image import PAUSE
+
 CONTAINERD = "containerd.toml"
 KUBELET = "kubelet.yaml"
-
-PAUSE_IMAGE = "registry.k8s.io/pause:3.6"
 
 _CONTAINERD_TEXT = f"""\
 version = 2
@@ -16,7 +16,7 @@ state = "/run/containerd"
 [grpc]
   address = "/run/containerd/containerd.sock"
 [plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "{PAUSE_IMAGE}"
+  sandbox_image = "{PAUSE}"
   restrict_oom_score_adj = true
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "/opt/cni/bin"

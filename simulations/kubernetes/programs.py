@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
@@ -79,9 +77,7 @@ def why_unavailable(images: Path | None = None) -> str | None:
         return "nodes are made of namespaces, which exist on Linux only"
     absent = [name for name in KUBERNETES_PROGRAMS if find(name) is None]
     if absent:
-        return (
-            f"{', '.join(absent)} not found: set ${ASSETS} to the directory that has the Kubernetes programs"
-        )
+        return f"{', '.join(absent)} not found: run `make kubernetes`, or set ${ASSETS} to their directory"
     packages = sorted({package for name, package in DEBIAN_PACKAGES.items() if find(name) is None})
     if not (PLUGINS / "loopback").exists():
         packages.append("containernetworking-plugins")
@@ -91,12 +87,5 @@ def why_unavailable(images: Path | None = None) -> str | None:
         return "making nodes needs root"
     archive = images_directory(images) / BASE_IMAGES
     if not archive.exists():
-        return f"{archive} is missing: --images names the directory that has it, with pause and busybox"
+        return f"{archive} is missing: `make kubernetes` builds one, and --images names its directory"
     return None
-
-
-def kubernetes_minor() -> int:
-    """The minor version of the kubelet: 20 for Kubernetes 1.20.2; some options depend on it."""
-    answer = subprocess.run([program("kubelet"), "--version"], check=True, capture_output=True, text=True)
-    matched = re.search(r"v1\.(\d+)", answer.stdout)
-    return int(matched[1]) if matched else 0

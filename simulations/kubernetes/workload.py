@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from simulations.kubernetes.base_image import BUSYBOX
 from simulations.kubernetes.cluster import Cluster
 from simulations.kubernetes.programs import CannotStartError
 
 NAME = "web"
 PORT = 8080
 SERVICE_PORT = 80
-_IMAGE = "docker.io/library/busybox:1"
 _SERVER = f"mkdir -p /www; hostname > /www/index.html; exec httpd -f -p {PORT} -h /www"
 
 
@@ -42,7 +42,7 @@ def _deployment(pods_count: int) -> dict[str, Any]:
     labels = {"app": NAME}
     container = {
         "name": "server",
-        "image": _IMAGE,
+        "image": BUSYBOX,
         "imagePullPolicy": "Never",
         "command": ["/bin/sh", "-c", _SERVER],
         "readinessProbe": {"httpGet": {"path": "/", "port": PORT}, "periodSeconds": 1},

@@ -60,6 +60,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "help",
         "demo",
         "test",
+        "kubernetes",
         "check",
         "bench",
         "bench-compare",
@@ -84,6 +85,16 @@ def test_old_python_is_one_sentence(tmp_path: Path, path: Path) -> None:
     assert outcome.returncode != 0
     assert "needs Python 3.11 or newer" in outcome.stderr
     assert "make PYTHON=" in outcome.stderr
+
+
+def test_kubernetes_needs_micromamba(tmp_path: Path, path: Path) -> None:
+    """Without it the target installs nothing, and the message has the other way to run the tests."""
+    outcome = make(tmp_path, "kubernetes", path)
+
+    assert outcome.returncode != 0
+    assert outcome.stderr.startswith("micromamba is not on PATH.")
+    assert "set KUBEBUILDER_ASSETS" in outcome.stderr
+    assert not (tmp_path / ".cache").exists()
 
 
 def test_missing_ensurepip_is_mended_by_one_line(tmp_path: Path, path: Path) -> None:

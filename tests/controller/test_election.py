@@ -118,7 +118,7 @@ async def test_a_leader_may_resign(api_server: ApiServer) -> None:
 
 
 @pytest.mark.nightly
-async def test_a_leader_without_the_api_server_stops(api_server: ApiServer) -> None:
+async def test_a_leader_without_the_api_server_stops(own_api_server: ApiServer) -> None:
     """It stops before the Lease expires, and leads again when the server is back."""
     leading, stopped = asyncio.Event(), asyncio.Event()
 
@@ -129,18 +129,18 @@ async def test_a_leader_without_the_api_server_stops(api_server: ApiServer) -> N
         finally:
             stopped.set()
 
-    async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(90):
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, asyncio.timeout(90):
         running = asyncio.ensure_future(
             Election(client, "default", "cut-off", "a", Diary(lambda _report: None)).run(lead)
         )
         await leading.wait()
         leading.clear()
-        api_server.stop()
+        own_api_server.stop()
         try:
             async with asyncio.timeout(LEASE_S):
                 await stopped.wait()
         finally:
-            await asyncio.to_thread(api_server.start)
+            await asyncio.to_thread(own_api_server.start)
         await leading.wait()
         running.cancel()
         await asyncio.wait([running])

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from simulations.apiserver import ApiServer
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.installation import install_controller
 from support.loopback import own_place
@@ -139,9 +140,9 @@ def new(name: str, **spec: Any) -> Object:
     return {"apiVersion": "weaveipam.io/v1", "metadata": {"name": name}, "spec": spec}
 
 
-async def test_pools_and_objects_are_equal(any_kubeconfig: Path, daemon: Daemon, tmp_path: Path) -> None:
+async def test_pools_and_objects_are_equal(own_api_server: ApiServer, daemon: Daemon, tmp_path: Path) -> None:
     """The last change wins, whether it was made with kubectl, with a command, or in a file."""
-    async with controlled(any_kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+    async with controlled(own_api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
         await follow_and_count(cluster)
         await edit(cluster)
         await reserve(cluster)
@@ -242,9 +243,8 @@ async def uninstall(cluster: Cluster) -> None:
     definition = await cluster.client.get(DEFINITIONS, name)
     await cluster.client.delete(DEFINITIONS, name)
     await cluster.until(name, lambda item: not item, DEFINITIONS)
-    await asyncio.sleep(1)
-    assert before == cluster.ask("GET", "/v1/pools")
 
     about = {"name": name}
     await cluster.client.create(DEFINITIONS, {**definition, "metadata": about, "status": None})
     await cluster.until("pods", bool)
+    assert before == cluster.ask("GET", "/v1/pools")

@@ -85,21 +85,21 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
     assert [] == reports
 
 
-async def test_an_outage_delays_only_unknown_pods(api_server: ApiServer) -> None:
+async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> None:
     """The others are found in memory. An unknown one waits for a limited time, and the log names it."""
-    access, reports = from_kubeconfig([api_server.kubeconfig]), list[Report]()
+    access, reports = from_kubeconfig([own_api_server.kubeconfig]), list[Report]()
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(PODS, pod("known"), "default")
         await until(lambda: bool(directory.pods()))
         found = await directory.find("default", "known")
-        api_server.stop()
+        own_api_server.stop()
         try:
             assert found == await directory.find("default", "known")
             since = time.monotonic()
             assert (None, found.namespace) == await directory.find("default", "unknown", "some")
             assert WAIT_S <= time.monotonic() - since < 2 * WAIT_S
         finally:
-            await asyncio.to_thread(api_server.start)
+            await asyncio.to_thread(own_api_server.start)
         await client.delete(PODS, "known", "default")
     (report,) = reports
     assert ("pod-unknown", "default/unknown") == (report.event, dict(report.fields)["pod"])

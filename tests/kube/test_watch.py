@@ -50,7 +50,7 @@ async def test_changes_are_seen(api_server: ApiServer) -> None:
 @pytest.mark.filterwarnings(
     "ignore::pytest.PytestUnraisableExceptionWarning"
 )  # aiohttp drops a dead connection
-async def test_an_outage_hides_nothing(api_server: ApiServer) -> None:
+async def test_an_outage_hides_nothing(own_api_server: ApiServer) -> None:
     """
     A restarted server has another certificate and no old versions.
 
@@ -58,7 +58,7 @@ async def test_an_outage_hides_nothing(api_server: ApiServer) -> None:
     """
     failures: asyncio.Queue[Exception] = asyncio.Queue()
     async with (
-        Client(from_kubeconfig([api_server.kubeconfig])) as client,
+        Client(from_kubeconfig([own_api_server.kubeconfig])) as client,
         aclosing(
             watch(client, CONFIG_MAPS, "default", labels="is=watched", failed=failures.put_nowait)
         ) as states,
@@ -68,10 +68,10 @@ async def test_an_outage_hides_nothing(api_server: ApiServer) -> None:
         for number in range(5):  # creates versions that this watch does not see
             await client.create(CONFIG_MAPS, {"metadata": {"name": f"other-{number}"}}, "default")
         reading = asyncio.ensure_future(until(states, {"after"}))
-        api_server.stop()
+        own_api_server.stop()
         assert isinstance(await failures.get(), UnreachableError)
-        api_server.renew_certificate()
-        await asyncio.to_thread(api_server.start)
+        own_api_server.renew_certificate()
+        await asyncio.to_thread(own_api_server.start)
         await client.delete(CONFIG_MAPS, "before", "default")
         await client.create(CONFIG_MAPS, labelled("after"), "default")
         await reading

@@ -15,7 +15,7 @@ from simulations.apiserver import ApiServer
 from simulations.cluster_api import definitions
 from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.installation import apply
+from simulations.installation import apply, define
 from support.loopback import own_place
 from support.patience import PATIENCE_S
 from weaveipam.api.client import Client as HttpClient
@@ -25,7 +25,7 @@ from weaveipam.controller.claims.machines import CLUSTERS, MachineClaims
 from weaveipam.controller.diary import Diary
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, Kind, NotFoundError, Object
-from weaveipam.kube.objects import DEFINITIONS, condition_of
+from weaveipam.kube.objects import condition_of
 from weaveipam.protocol.effects import Report
 
 DEFINITION = Path(__file__).parents[3] / "deploy" / "claims" / "cluster-api.yaml"
@@ -38,7 +38,7 @@ class PausedClient(Client):
 
     def __init__(self, kubeconfig: Path) -> None:
         super().__init__(from_kubeconfig([kubeconfig]))
-        self.reached, self.resumed = asyncio.Event(), asyncio.Event()
+        self.reached, self.resumed, self.deleted = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
     async def _pause(self, kind: Kind) -> None:
         if kind.plural == ADDRESSES.plural:
@@ -55,7 +55,11 @@ class PausedClient(Client):
     ) -> None:
         """Waits if it is an address."""
         await self._pause(kind)
-        await super().delete(kind, name, namespace, seen=seen)
+        try:
+            await super().delete(kind, name, namespace, seen=seen)
+        finally:
+            if kind.plural == ADDRESSES.plural:
+                self.deleted.set()  # or the API server has refused
 
 
 class Scene:
@@ -64,6 +68,8 @@ class Scene:
     def __init__(self, client: Client) -> None:
         self.client = client
         self.leader = ""
+        self.replaced = asyncio.Event()
+        """Set when a controller learns that it no longer leads."""
         self.reports: list[Report] = []
         self._running: dict[str, asyncio.Future[None]] = {}
 
@@ -71,6 +77,8 @@ class Scene:
         """Starts a controller, which leads from now on."""
 
         async def still_leads() -> bool:
+            if self.leader != name:
+                self.replaced.set()
             return self.leader == name
 
         self.leader = name
@@ -146,12 +154,9 @@ async def test_a_paused_leader_does_no_harm(api_server: ApiServer, daemons: tupl
     async with AsyncExitStack() as stack:
         admin = await stack.enter_async_context(Client(from_kubeconfig([api_server.kubeconfig])))
         await apply(admin, DEFINITION)
-        for definition in definitions("v1beta2", "v1beta1"):
-            with suppress(ExistsError):
-                await admin.create(DEFINITIONS, definition)
+        await define(admin, *definitions("v1beta2", "v1beta1"))
         with suppress(ExistsError):
             await admin.create(NAMESPACES, {"metadata": {"name": SPACE}})
-        await asyncio.sleep(1)  # until the API server offers the new kinds
         scene = Scene(admin)
         stack.push_async_callback(scene.stop)
         spec = {"addresses": ["10.1.0.5-10.1.0.7"], "prefix": 24}
@@ -184,7 +189,7 @@ async def late_creation(scene: Scene, client: PausedClient, daemons: tuple[Daemo
     late = await scene.until(ADDRESSES, "a", bool)
     assert "10.1.0.5" == late["spec"]["address"]
 
-    await asyncio.sleep(1)
+    await asyncio.wait_for(scene.replaced.wait(), PATIENCE_S)
     assert not address_of(await scene.client.get(CLAIMS, "a", SPACE))
     await scene.pause(is_paused=False)
     claim = await scene.until(CLAIMS, "a", lambda item: condition_of(item, "Ready"))
@@ -197,7 +202,9 @@ async def late_creation(scene: Scene, client: PausedClient, daemons: tuple[Daemo
 async def late_deletion(scene: Scene, client: PausedClient, daemons: tuple[Daemon, Daemon]) -> None:
     """The claim was created anew since, and keeps its new address object."""
     scene.start("third", client, daemons[0])
-    await asyncio.sleep(1)  # until it has read the objects
+    await asyncio.to_thread(
+        daemons[0].wait, lambda: "10.1.0.6" in str(daemons[0].ask("GET", "/v1/allocations")), "restored"
+    )
     await scene.client.delete(CLAIMS, "a", SPACE)
     await client.reached.wait()
     scene.start("fourth", scene.client, daemons[1])
@@ -206,7 +213,7 @@ async def late_deletion(scene: Scene, client: PausedClient, daemons: tuple[Daemo
     assert "10.1.0.6" == await scene.served("a")
     before = await scene.client.get(ADDRESSES, "a", SPACE)
     client.resumed.set()
-    await asyncio.sleep(1)
+    await asyncio.wait_for(client.deleted.wait(), PATIENCE_S)
     after = await scene.client.get(ADDRESSES, "a", SPACE)
     assert before["metadata"]["uid"] == after["metadata"]["uid"]
     assert "deletionTimestamp" not in after["metadata"]

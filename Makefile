@@ -200,10 +200,11 @@ $(KUBERNETES)/installed:
 	fi
 	echo "Installing Kubernetes $(KUBERNETES_VERSION) from conda-forge into $(KUBERNETES): 600 MB on disk"
 	rm -rf $(KUBERNETES)
-	micromamba create --quiet --yes --prefix "$(CURDIR)/$(KUBERNETES)" --override-channels --channel conda-forge \
+	micromamba create --quiet --yes --prefix "$(CURDIR)/$(KUBERNETES)" \
+	  --override-channels --channel conda-forge \
 	  $(foreach part,server node client,kubernetes-$(part)=$(KUBERNETES_VERSION))
 	touch $@
 
-$(KUBERNETES)/images/base.tar: $(KUBERNETES)/installed $(wildcard simulations/kubernetes/base_image.py) | $(VENV)/installed
+$(KUBERNETES)/images/base.tar: $(KUBERNETES)/installed | $(VENV)/installed
 	@$(BIN)/python -m simulations.kubernetes.base_image $@
 	echo "Built $@, with the images pause and busybox"

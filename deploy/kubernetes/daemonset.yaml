@@ -194,6 +194,8 @@ spec:
               mountPath: /etc/cni/net.d
             - name: xtables-lock
               mountPath: /run/xtables.lock
+            - name: net-settings
+              mountPath: /host/proc/sys/net
       volumes:
         - name: config
           configMap:
@@ -225,6 +227,11 @@ spec:
           hostPath:
             path: /etc/cni/net.d
             type: DirectoryOrCreate
+        # To turn on the forwarding of packets. A container cannot write its own /proc/sys.
+        - name: net-settings
+          hostPath:
+            path: /proc/sys/net
+            type: Directory
         # The lock that kube-proxy and others use when they change firewall rules.
         - name: xtables-lock
           hostPath:

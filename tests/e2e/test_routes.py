@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -304,16 +305,14 @@ def test_a_free_address_is_refused_at_once(shared: RoutedCluster) -> None:
     """Connections to an address without a pod fail at once, whichever node owns the address."""
     pod = shared.add_pod("a")
 
-    def connect(address: str) -> tuple[int, float]:
-        began = time.monotonic()
+    def connect(address: str) -> int:
         with socket.socket() as asking:
-            asking.settimeout(5.0)
-            return asking.connect_ex((address, 80)), time.monotonic() - began
+            asking.settimeout(2.5)  # after 3 s, the search for a neighbour would fail with the same error
+            return asking.connect_ex((address, 80))
 
     for address in ("10.32.0.60", "10.32.0.150", "10.32.0.250"):
-        error, seconds = within(pod.attachment.netns, lambda address=address: connect(address))  # type: ignore[misc] # bound above
+        error = within(pod.attachment.netns, partial(connect, address))
         assert (errno.errorcode[error], address) == ("EHOSTUNREACH", address)
-        assert seconds < 1.0
 
 
 @needs_iptables

@@ -13,6 +13,7 @@ from ring.address import blocks
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES, Pods
+from weaveipam.routing.forwarding import keep_forwarding
 from weaveipam.routing.kernel import MAIN_TABLE, Hop, Installed, Mark, Table, marked_tables
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Prefix, Route, View
@@ -98,7 +99,9 @@ class Host:
         prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
         ways = Ways(self._config.mode, underlay, own, sources)
         others = {node for name, node in view.nodes.items() if node is not None and name != view.name}
-        far = ways.far(others, {prefix.version for prefix in prefixes})
+        versions = {prefix.version for prefix in prefixes}
+        keep_forwarding(versions, None if own is None else underlay.device_of(own), self._log)
+        far = ways.far(others, versions)
         mtu = self._mtu(underlay, own)
         # Routes to members without a known address stay, and may need the tunnel.
         needed = bool(far) or (tunnel > 0 and None in view.nodes.values())

@@ -28,7 +28,7 @@ START_S = 120.0
 _KUBECONFIG = """\
 apiVersion: v1
 kind: Config
-clusters: [{{name: test, cluster: {{server: "https://127.0.0.1:{port}", certificate-authority: ca.crt}}}}]
+clusters: [{{name: test, cluster: {{server: "https://127.0.0.1:{port}", certificate-authority: "{ca}"}}}}]
 users: [{{name: admin, user: {{client-certificate: admin.crt, client-key: admin.key}}}}]
 contexts: [{{name: test, context: {{cluster: test, user: admin}}}}]
 current-context: test
@@ -57,7 +57,8 @@ class ApiServer:
         self._sign("ca", "/CN=test")
         self.renew_certificate()
         self._sign("admin", "/O=system:masters/CN=admin", "extendedKeyUsage=clientAuth")
-        self.kubeconfig.write_text(_KUBECONFIG.format(port=self._port))
+        # With the whole path, a copy for another user works in any directory.
+        self.kubeconfig.write_text(_KUBECONFIG.format(port=self._port, ca=self._folder.absolute() / "ca.crt"))
         store, peers = f"http://127.0.0.1:{self._store_port}", f"http://127.0.0.1:{self._store_peer_port}"
         self._run(
             "etcd",
@@ -103,7 +104,7 @@ class ApiServer:
             "--service-account-signing-key-file=ca.key",
             "--authorization-mode=Node,RBAC",
             f"--enable-admission-plugins={ADMISSION_PLUGINS}",
-            "--service-cluster-ip-range=10.96.0.0/16",
+            "--service-cluster-ip-range=10.96.0.0/16,fd00:96::/112",
             "--disable-admission-plugins=ServiceAccount",  # no controller creates the default accounts
             "--shutdown-watch-termination-grace-period=1s",  # or else open watches delay `stop`
         )

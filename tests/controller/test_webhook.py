@@ -7,14 +7,14 @@ import socket
 import ssl
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from simulations.cluster_api import definitions
-from simulations.installation import NAMESPACE, apply, install_controller
+from simulations.installation import NAMESPACE, apply, define, install_controller
 from support.api_servers import new_api_server
 from support.patience import PATIENCE_S
 from weaveipam.controller.claims.cluster_api import ADDRESSES, GROUP
@@ -26,8 +26,7 @@ from weaveipam.controller.diary import Diary
 from weaveipam.controller.shared_certificate import CONFIGURATIONS, NAME, SECRETS, SharedCertificate
 from weaveipam.controller.webhook import Webhook
 from weaveipam.kube.access import Access, from_kubeconfig
-from weaveipam.kube.client import ApiError, Client, ExistsError, Kind, NotFoundError, Object
-from weaveipam.kube.objects import DEFINITIONS
+from weaveipam.kube.client import ApiError, Client, Kind, Object
 from weaveipam.protocol.effects import Report
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -103,19 +102,6 @@ class Cluster:
             await asyncio.sleep(0.1)
 
 
-async def until_offered(client: Client, *kinds: Kind) -> None:
-    """Waits until the API server has noticed the definitions of some kinds."""
-    for kind in kinds:
-        ends = time.monotonic() + PATIENCE_S
-        while True:
-            try:
-                await client.listing(kind)
-                break
-            except NotFoundError:
-                assert time.monotonic() < ends, kind
-            await asyncio.sleep(0.1)
-
-
 @asynccontextmanager
 async def controlled(kubeconfig: Path, own: Path, count: int = 2) -> AsyncIterator[Cluster]:
     """Runs the webhook of some controllers on one host, with the rights of their account."""
@@ -127,11 +113,7 @@ async def controlled(kubeconfig: Path, own: Path, count: int = 2) -> AsyncIterat
         own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))  # noqa: ASYNC240 - short
         claims = [DEPLOY / "claims" / f"{name}.yaml" for name in ("cluster-api", "metal3")]
         await apply(admin, *claims, DEPLOY / "claims-webhook" / "webhook.yaml")
-        for definition in definitions("v1beta2", "v1beta1"):
-            with suppress(ExistsError):
-                await admin.create(DEFINITIONS, definition)
-        await until_offered(admin, POOLS, GLOBAL_POOLS, PREFIX_POOLS, ADDRESSES)
-        await until_offered(admin, METAL3_POOLS, METAL3_CLAIMS, METAL3_ADDRESSES)
+        await define(admin, *definitions("v1beta2", "v1beta1"))
         # There is no network in which the API server could reach the Service.
         configuration = await admin.get(CONFIGURATIONS, NAME)
         for webhook in configuration["webhooks"]:

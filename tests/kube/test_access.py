@@ -122,6 +122,7 @@ def test_the_first_of_several_kubeconfigs_counts(tmp_path: Path) -> None:
     [
         ("current-context: x", "has no context 'x'"),
         ("users: []", "no current-context"),
+        ("current-context: x\ncontexts: [{name: x, context: {Namespace: a}}]", "Did you mean namespace"),
         ("{", "not valid"),
     ],
 )
@@ -133,6 +134,14 @@ def test_a_kubeconfig_that_cannot_be_used_is_named(tmp_path: Path, text: str, co
         from_kubeconfig([tmp_path / "config"])
 
     assert str(tmp_path) in str(caught.value)
+
+
+@pytest.mark.parametrize(("value", "verifies"), [("true", False), ("False", True), ('"false"', True)])
+def test_only_true_skips_the_check_of_the_server(tmp_path: Path, value: str, *, verifies: bool) -> None:
+    """A text in quotes is not true just because it is there."""
+    path = kubeconfig(tmp_path / "config", "{token: abc}")
+    path.write_text(path.read_text().replace("{server:", f"{{insecure-skip-tls-verify: {value}, server:"))
+    assert from_kubeconfig([path]).verifies is verifies
 
 
 def test_login_programs_are_refused(tmp_path: Path) -> None:

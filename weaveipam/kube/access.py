@@ -18,9 +18,23 @@ from typing import Any
 
 from weaveipam.config.documents import read_table
 from weaveipam.errors import ConfigError
+from weaveipam.migration.fields import unknown_keys
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """Where the kubelet puts a pod's token, its namespace, and the certificate authority of the API server."""
+_KEYS = {
+    "context": ("cluster", "user", "namespace"),
+    "cluster": ("server", "certificate-authority", "certificate-authority-data", "insecure-skip-tls-verify"),
+    "user": (
+        "token",
+        "tokenFile",
+        "client-certificate",
+        "client-certificate-data",
+        "client-key",
+        "client-key-data",
+    ),
+}
+"""What is read of each kind of entry in a kubeconfig."""
 
 
 @dataclass(slots=True)
@@ -113,7 +127,7 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
     If several define the same name, the first one counts.
 
     Raises:
-        ConfigError: a file cannot be read, lacks something, or needs a program to log in.
+        ConfigError: a file cannot be read, lacks something, has a misspelt key, or needs a program to log in.
     """
     files = [(path, _table(path)) for path in paths]
     names = ":".join(str(path) for path, _ in files)
@@ -135,7 +149,7 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
         certificate=_part(user, "client-certificate", place),
         key=_part(user, "client-key", place),
         namespace=about.get("namespace") or "default",
-        verifies=not cluster.get("insecure-skip-tls-verify", False),
+        verifies=cluster.get("insecure-skip-tls-verify") not in (True, "true"),
     )
 
 
@@ -173,7 +187,12 @@ def _named(
     for path, table in files:
         for entry in table.get(f"{kind}s") or ():
             if entry.get("name") == name:
-                return path.parent, entry.get(kind) or {}
+                settings = entry.get(kind) or {}
+                try:
+                    unknown_keys(settings, _KEYS[kind], ("username",))
+                except ValueError as error:
+                    raise ConfigError(f"{path}: {kind} {name!r}: {error}") from None
+                return path.parent, settings
     raise ConfigError(f"{':'.join(str(path) for path, _ in files)} has no {kind} {name!r}")
 
 

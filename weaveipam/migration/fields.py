@@ -1,4 +1,4 @@
-"""Finds misspelt keys in the objects of other address managers, which would change an import unnoticed."""
+"""Finds misspelt keys in the files of other programs, which would change a result unnoticed."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ def unknown_keys(keys: Iterable[str], read: Collection[str], harmless: Collectio
 
     Args:
         keys: Of a table.
-        read: Keys that the import reads.
+        read: Keys that the caller reads.
         harmless: Other keys that the table may have.
 
     Raises:
-        FormatError: a key is almost one that the import reads.
+        FormatError: a key is almost one that the caller reads.
     """
     unknown = [key for key in keys if key not in read and key not in harmless]
     for key in unknown:

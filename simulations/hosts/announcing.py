@@ -30,13 +30,16 @@ from simulations.hosts.routed import RoutesProcess
 from simulations.hosts.segments import Segments
 from simulations.installation import NAMESPACE, apply, install
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
-from weaveipam.kube.announced import ANNOTATION, LABEL, SERVICES, Announced, text_of
+from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, text_of
 from weaveipam.kube.client import NODES, Client
 from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.objects import Condition, with_conditions
 
 T = TypeVar("T")
 
 PORT = 80
+OTHER_PORT = 22
+"""Of a program that listens at all addresses of each node. No Service has it."""
 PATIENCE_S = 90.0
 _SPACE = "default"
 _TRY_S = 0.1
@@ -84,7 +87,8 @@ class AnnouncingCluster(Closable):
             self._client = self.lab.add("client", 0, 100)
             self._hosts = {name: self.lab.add(name, 0, number) for number, name in enumerate(names, 1)}
             for name, host in self._hosts.items():
-                _serve(stack, host, ("::", PORT), partial(_greet, name))
+                for number in (PORT, OTHER_PORT):
+                    _serve(stack, host, ("::", number), partial(_greet, name))
                 _serve(stack, host, ("::ffff:127.0.0.1", port), partial(self._forward, port))
             account = self._install(directory / "account", kubeconfig.with_name("ca.crt"))
             self.daemons: dict[str, Daemon] = {}
@@ -125,9 +129,13 @@ class AnnouncingCluster(Closable):
         self, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
     ) -> None:
         """Creates a Service with its addresses, and a ready endpoint on each of these nodes."""
-        about = {"name": name, "labels": {LABEL: "true"}, "annotations": {ANNOTATION: text_of(addresses)}}
+        about = {"name": name, "labels": {LABEL: "true"}}
         spec = {"type": "LoadBalancer", "selector": {"app": name}, "ports": [{"port": PORT}]}
-        status = {"loadBalancer": {"ingress": [{"ip": entry.address} for entry in addresses]}}
+        record = Condition(RECORD, True, "Assigned", text_of(addresses))
+        status = {
+            "loadBalancer": {"ingress": [{"ip": entry.address} for entry in addresses]},
+            "conditions": with_conditions({"metadata": {"generation": 0}}, record),
+        }
         labels = {LABEL: "true", "kubernetes.io/service-name": name}
 
         async def create(client: Client) -> None:
@@ -160,11 +168,11 @@ class AnnouncingCluster(Closable):
         self.daemons[name].kill()
         self.routes[name].kill()
 
-    def reach(self, address: str) -> str | None:
+    def reach(self, address: str, port: int = PORT) -> str | None:
         """The node that answers the client at an address; None if none does at once."""
 
         def connect() -> str | None:
-            with suppress(OSError), socket.create_connection((address, PORT), _TRY_S) as connection:
+            with suppress(OSError), socket.create_connection((address, port), _TRY_S) as connection:
                 connection.settimeout(1)
                 return connection.recv(64).decode() or None
             return None

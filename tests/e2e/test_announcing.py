@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from simulations.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.hosts.announcing import AnnouncingCluster
+from simulations.hosts.announcing import OTHER_PORT, AnnouncingCluster
 from simulations.hosts.namespaces import why_unavailable
 from simulations.hosts.place import within
 from weaveipam.kube.announced import SERVICES, Announced
@@ -67,7 +67,11 @@ def settled(cluster: AnnouncingCluster, address: str, names: tuple[str, ...] = N
 
 @pytest.mark.slow
 def test_another_node_takes_over(cluster: AnnouncingCluster) -> None:
-    """The client reaches both addresses again after their node is killed, while the API server is away."""
+    """
+    The client reaches both addresses again after their node is killed, while the API server is away.
+
+    Only the port of the Service answers there.
+    """
     cluster.allow(RIGHTS)
     cluster.start(*NAMES)
     lost = settled(cluster, V4)
@@ -77,12 +81,21 @@ def test_another_node_takes_over(cluster: AnnouncingCluster) -> None:
         line.split()[:4] for line in command(cluster, "node-1", "announcements").splitlines()
     ]
 
+    # A Service with the address of a node closes none of its ports.
+    cluster.add_service("wrong", [Announced(f"172.30.0.{number}", "local") for number in (1, 2, 3)], NAMES)
+    for name in NAMES:
+        look = partial(cluster.daemons[name].ask, "GET", "/v1/announcements")
+        cluster.wait(lambda look=look: len(look()["addresses"]) == 5, "the node knows it")  # type: ignore[misc] # a default
+
     cluster.has_api_server = False
     cluster.kill(lost)
 
     others = tuple(name for name in NAMES if name != lost)
     for address in (V4, V6):
-        assert settled(cluster, address, others) != lost
+        holder = settled(cluster, address, others)
+        assert cluster.reach(address, OTHER_PORT) is None
+    own = f"172.30.0.{NAMES.index(holder) + 1}"
+    cluster.wait(lambda: cluster.reach(own, OTHER_PORT), "the port answers at the node's own address")
 
 
 @pytest.mark.nightly

@@ -1,21 +1,32 @@
-"""The annotation by which nodes announce the addresses of a Service."""
+"""How nodes announce the addresses of a Service."""
 
 import pytest
 
-from weaveipam.kube.announced import ANNOTATION, Announced, announced_by, text_of
+from weaveipam.kube.announced import ANNOTATION, ASSIGNED, RECORD, Announced, announced_by, text_of
 from weaveipam.kube.client import Object
 
 OWN = Announced("192.0.2.5", "local", "192.0.2.0/24", 24)
+FORGED = Announced(OWN.address, "remote", length=8)
 
 
-def service(text: str) -> Object:
-    """A Service that has one address."""
-    status = {"loadBalancer": {"ingress": [{"ip": OWN.address}]}}
+def service(text: str, conditions: dict[str, str] | None = None) -> Object:
+    """A Service with one address and this annotation. By default, an earlier release has served it."""
+    messages = {ASSIGNED: ""} if conditions is None else conditions
+    status = {
+        "loadBalancer": {"ingress": [{"ip": OWN.address}]},
+        "conditions": [{"type": name, "message": message} for name, message in messages.items()],
+    }
     return {"metadata": {"annotations": {ANNOTATION: text}}, "status": status}
 
 
-def test_only_addresses_in_the_status() -> None:
-    """An address that a user has added to the annotation is not announced."""
+def test_users_do_not_choose() -> None:
+    """The annotation changes no record, and does not count in a Service of another controller."""
+    assert [OWN] == announced_by(service(text_of([FORGED]), {ASSIGNED: "", RECORD: text_of([OWN])}))
+    assert [] == announced_by(service(text_of([FORGED]), {}))
+
+
+def test_an_address_of_an_earlier_controller() -> None:
+    """It stays announced during an upgrade. An address that a user has added to the annotation is not."""
     assert [OWN] == announced_by(service(text_of([Announced("192.0.2.1", "local"), OWN])))
 
 

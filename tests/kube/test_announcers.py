@@ -43,6 +43,14 @@ def test_all_nodes_agree() -> None:
     assert [node] == [me for me, found in choices.items() if found.here]
 
 
+def test_the_ports_of_all_sharers_answer() -> None:
+    """If those of one are not known, none is closed."""
+    web, dns = service("a")._replace(ports=["80/TCP"]), service("b")._replace(ports=["53/UDP"])
+
+    assert ["53/UDP", "80/TCP"] == choice(web, dns).ports
+    assert choice(web, service("c")).ports is None
+
+
 def test_addresses_spread_and_stay() -> None:
     """Each node of the segment gets its share, and only the addresses of a lost node move."""
     services = [service("abcz", Announced(f"fd00::{number}", "local")) for number in range(1, 301)]
@@ -68,7 +76,17 @@ def test_addresses_spread_and_stay() -> None:
         ([service("z")], "z", None, "are down"),
         ([service("x")], "xc", "c", "forwards"),
         ([service("ab", is_local=True), service("bc", is_local=True)], "abc", "b", "endpoint"),
-        ([service("a", is_local=True), service("c", is_local=True)], "abc", None, "is Local"),
+        ([service("a", is_local=True), service("c", is_local=True)], "abc", "a", "endpoint"),
+        (
+            [
+                service("a", is_local=True)._replace(created="2026"),
+                service("c", is_local=True)._replace(created="2025"),
+            ],
+            "abc",
+            "c",
+            "endpoint",
+        ),
+        ([service("a", is_local=True), service("c")], "abc", "a", "endpoint"),
         ([service("", is_local=True), service("c")], "abc", "c", "endpoint"),
         ([service("a", Announced("10.0.0.2", "local"))], "abc", None, "address of the node b"),
         ([service("a", Announced("192.0.2.1", "local"))], "abc", None, "not in its network"),

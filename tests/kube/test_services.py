@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
@@ -13,15 +14,20 @@ import yaml
 from simulations.apiserver import ApiServer
 from simulations.installation import ACCOUNT, apply, install
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import ANNOTATION, LABEL, SERVICES, Announced, text_of
+from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, text_of
 from weaveipam.kube.announcers import Node, Service
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.objects import Condition, with_conditions
 from weaveipam.kube.services import Facts, Services, read_facts, write_facts
 
 RIGHTS = Path(__file__).parents[2] / "deploy" / "services" / "node-rights.yaml"
 GOOD = Announced("192.0.2.5", "local", "192.0.2.0/24", 24)
-DAMAGED = [GOOD._replace(length=0), GOOD._replace(subnet="x"), GOOD._replace(mode=[])]  # type: ignore[arg-type] # a user wrote it
+DAMAGED = [
+    Announced("192.0.2.1", "local", length=0),
+    Announced("192.0.2.2", "local", "x"),
+    Announced("192.0.2.3", []),  # type: ignore[arg-type] # it is damaged
+]
 NAME = "announced"
 
 Until = Callable[[Callable[[Services], object]], Awaitable[Services]]
@@ -47,13 +53,16 @@ async def following(client: Client) -> AsyncIterator[Until]:
 
 @contextlib.asynccontextmanager
 async def a_service(client: Client) -> AsyncIterator[None]:
-    """A Service without a selector, whose annotation has damaged entries."""
-    annotations = {ANNOTATION: text_of([*DAMAGED, GOOD])}
-    about = {"name": NAME, "labels": {LABEL: "true"}, "annotations": annotations}
+    """A Service without a selector, whose record has damaged entries."""
+    record = Condition(RECORD, True, "Assigned", text_of([*DAMAGED, GOOD]))
+    about = {"name": NAME, "labels": {LABEL: "true"}}
     spec = {"type": "LoadBalancer", "ports": [{"port": 80}], "externalTrafficPolicy": "Local"}
     await client.create(SERVICES, {"metadata": about, "spec": spec}, "default")
     try:
-        status = {"loadBalancer": {"ingress": [{"ip": GOOD.address}]}}
+        status = {
+            "loadBalancer": {"ingress": [{"ip": entry.address} for entry in (*DAMAGED, GOOD)]},
+            "conditions": with_conditions({"metadata": {"generation": 0}}, record),
+        }
         await client.patch(SERVICES, NAME, {"status": status}, "default", part="status")
         yield
     finally:
@@ -62,11 +71,13 @@ async def a_service(client: Client) -> AsyncIterator[None]:
 
 def has(*endpoints: str) -> Callable[[Services], bool]:
     """Whether the only Service has these endpoints."""
-    wanted = [Service(f"default/{NAME}", [GOOD], is_local=True, endpoints=[*endpoints])]
+    wanted = [Service(f"default/{NAME}", [GOOD], is_local=True, endpoints=[*endpoints], ports=("80/TCP",))]
 
     def holds(services: Services) -> bool:
         facts = services.facts()
-        return facts is not None and wanted == [s._replace(endpoints=[*s.endpoints]) for s in facts.services]
+        return facts is not None and wanted == [
+            s._replace(endpoints=[*s.endpoints], created="") for s in facts.services
+        ]
 
     return holds
 
@@ -78,7 +89,7 @@ def endpoint(node: str, *, ready: bool) -> Object:
 
 @pytest.mark.slow
 async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
-    """Other endpoints are left out, and so are damaged entries of the annotation."""
+    """Other endpoints are left out, and so are damaged entries of the record."""
     about = {"name": NAME, "labels": {LABEL: "true", "kubernetes.io/service-name": NAME}}
     endpoints = [endpoint("a", ready=True), endpoint("b", ready=False)]
     part = {"metadata": about, "addressType": "IPv4", "endpoints": endpoints}
@@ -121,6 +132,8 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
     facts = Facts([Service("a/b", [GOOD], is_local=True, endpoints=["a"])], {"a": Node(["192.0.2.1"])})
 
     write_facts(file, facts)
+    assert facts == read_facts(file)
+    file.write_text(json.dumps([[facts.services[0][:4]], facts.nodes]))  # earlier releases stored no ports
     assert facts == read_facts(file)
     write_facts(file, Facts((), {}))
     assert not file.exists()

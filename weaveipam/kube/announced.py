@@ -1,7 +1,8 @@
 """
 How the controller tells nodes which addresses of a Service to announce.
 
-It writes a label, by which nodes watch only these Services, and an annotation with the details.
+It writes a label, by which nodes watch only these Services, and a condition with the details. Users can write
+labels and annotations, but not the status.
 """
 
 from __future__ import annotations
@@ -11,11 +12,17 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.objects import condition_of
 
 SERVICES = Kind("services", name="Service")
 LABEL = "weaveipam.io/announced"
 """Its value is `true`. Kubernetes copies it to the endpoints of the Service."""
+ASSIGNED = "weaveipam.io/AddressAssigned"
+"""The condition of each Service that the controller serves."""
+RECORD = "weaveipam.io/AnnounceAs"
+"""The condition whose message says how nodes announce the addresses."""
 ANNOTATION = "weaveipam.io/announce-as"
+"""The same text, for daemons of earlier releases."""
 
 
 class Announced(NamedTuple):
@@ -36,21 +43,41 @@ class Announced(NamedTuple):
     """Whether the node uses an IPv6 address without detecting duplicates first."""
 
 
+def ports_of(service: Object) -> tuple[str, ...]:
+    """The ports of a Service, such as `80/TCP`."""
+    ports = (service.get("spec") or {}).get("ports") or ()
+    return tuple(f"{port['port']}/{port.get('protocol', 'TCP')}" for port in ports)
+
+
 def text_of(addresses: Sequence[Announced]) -> str:
-    """The value of the annotation."""
+    """The message of `RECORD`."""
     return json.dumps([address._asdict() for address in addresses], separators=(",", ":"))
+
+
+def recorded(service: Object) -> list[Announced]:
+    """What `RECORD` says, also about addresses that the Service no longer has."""
+    return _entries(condition_of(service, RECORD).get("message", "[]"))
 
 
 def announced_by(service: Object) -> list[Announced]:
     """
-    What the annotation of a Service says, for the addresses in its status.
+    How nodes announce the addresses in the status of a Service.
 
-    Users can write annotations, but not the status. So they cannot make nodes announce other addresses.
+    The annotation only counts for an address that a controller of an earlier release has given, until this
+    release's controller has written the record.
     """
+    entries = recorded(service)
+    if condition_of(service, ASSIGNED):
+        entries += _entries((service["metadata"].get("annotations") or {}).get(ANNOTATION, "[]"))
     ingress = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
-    given = [entry.get("ip") for entry in ingress]
+    found = (
+        next((entry for entry in entries if entry.address == given.get("ip")), None) for given in ingress
+    )
+    return [entry for entry in found if entry is not None]
+
+
+def _entries(text: str) -> list[Announced]:
     try:
-        entries = json.loads((service["metadata"].get("annotations") or {}).get(ANNOTATION, "[]"))
-        return [Announced(**entry) for entry in entries if entry["address"] in given]
-    except (ValueError, TypeError, KeyError, RecursionError):
+        return [Announced(**entry) for entry in json.loads(text)]
+    except (ValueError, TypeError, RecursionError):
         return []  # the controller writes it again

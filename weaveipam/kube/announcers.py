@@ -33,6 +33,10 @@ class Service(NamedTuple):
     """Whether its `externalTrafficPolicy` is `Local`: nodes without an endpoint drop its packets."""
     endpoints: Collection[str]
     """The nodes of its ready endpoints. An empty name stands for endpoints outside the cluster."""
+    ports: Sequence[str] | None = None
+    """Such as `80/TCP`. None: not known, because an earlier release has stored the Service."""
+    created: str = ""
+    """Its `creationTimestamp`."""
 
 
 class Node(NamedTuple):
@@ -55,6 +59,7 @@ class Choice(NamedTuple):
     why: str
     length: int | None
     skips_dad: bool
+    ports: Sequence[str] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +115,17 @@ class Election:
             here = node == self._me
         names = [service.name for service in services]
         mode = "remote" if is_remote else "local"
-        return Choice(announced.address, names, mode, node, here, why, announced.length, announced.skips_dad)
+        return Choice(
+            announced.address,
+            names,
+            mode,
+            node,
+            here,
+            why,
+            announced.length,
+            announced.skips_dad,
+            _ports(services),
+        )
 
     def _remote(self, services: Sequence[Service]) -> tuple[bool, str]:
         """Whether this node has a remote address, and why."""
@@ -145,6 +160,13 @@ class Election:
         return self._segments[link, is_here]
 
 
+def _ports(services: Sequence[Service]) -> list[str] | None:
+    """The ports that answer at the address of these Services; None if some are not known."""
+    if any(service.ports is None for service in services):
+        return None
+    return sorted({port for service in services for port in service.ports or ()})
+
+
 def _local(address: str, services: Sequence[Service], segment: _Segment) -> tuple[str | None, str]:
     """The node that answers for an address, and why."""
     endpoints = frozenset(node for service in services for node in service.endpoints)
@@ -167,10 +189,15 @@ def _required(services: Sequence[Service]) -> frozenset[str] | None:
     """
     The nodes that can serve all Services with the policy `Local`; None if any node can.
 
-    A Service without endpoints does not take the address from the others.
+    A Service takes the address from no other one: not if it has no endpoints, and not if they are on other
+    nodes than those of older Services.
     """
-    sets = [frozenset(service.endpoints) for service in services if service.is_local and service.endpoints]
-    return frozenset.intersection(*sets) if sets else None
+    required: frozenset[str] | None = None
+    for service in sorted(services, key=lambda service: (service.created, service.name)):
+        if service.is_local and service.endpoints:
+            nodes = frozenset(service.endpoints)
+            required = nodes if required is None else required & nodes or required
+    return required
 
 
 @lru_cache(maxsize=1 << 12)  # most addresses keep their candidates when something changes

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from weaveipam.daemon import durable
 from weaveipam.errors import ConfigError
-from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by
+from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by, ports_of
 from weaveipam.kube.announcers import EXCLUDED, Node, Service
 from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.kube.discovery import SERVICE, SLICES, node_of
@@ -155,12 +155,13 @@ def _service(item: Object) -> Object:
     # Endpoints that people write themselves do not get the label, so they are assumed to exist.
     endpoints = () if spec.get("selector") else ("",)
     is_local = spec.get("externalTrafficPolicy") == "Local"
-    service = Service(f"{about['namespace']}/{about['name']}", addresses, is_local, endpoints)
+    name = f"{about['namespace']}/{about['name']}"
+    service = Service(name, addresses, is_local, endpoints, ports_of(item), about["creationTimestamp"])
     return {**_named(item), "service": service}
 
 
 def _checked(announced: Announced) -> Announced | None:
-    """An entry of the annotation in canonical form; None if it is damaged. Users can write annotations."""
+    """An entry in canonical form; None if it is damaged."""
     try:
         address = ip_address(str(announced.address))
         subnet = str(ip_network(str(announced.subnet), strict=False)) if announced.subnet else ""
@@ -233,8 +234,8 @@ def read_facts(file: Path) -> Facts | None:
     try:
         stored: Any = json.loads(file.read_bytes())
         services = [
-            Service(name, [Announced(*entry) for entry in addresses], is_local, endpoints)
-            for name, addresses, is_local, endpoints in stored[0]
+            Service(name, [Announced(*entry) for entry in addresses], *more)
+            for name, addresses, *more in stored[0]
         ]
         return Facts(services, {name: Node(*node) for name, node in stored[1].items()})
     except (OSError, ValueError, TypeError, LookupError, AttributeError):

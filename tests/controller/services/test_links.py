@@ -136,6 +136,29 @@ async def test_a_netbox_group_names_its_vrf_and_fields(any_kubeconfig: Path, dae
         assert netbox.database.all(ADDRESSES)[1]["custom_fields"] == {"cost": 7}
 
 
+@pytest.mark.parametrize("kind", ["LoadBalancer", "NodePort"])
+async def test_replaced_while_no_controller_runs(any_kubeconfig: Path, daemon: Daemon, kind: str) -> None:
+    """The Service gets its finalizer back, and the server its address, also if the type has changed."""
+    daemon.ask("POST", "/v1/pools", {"name": "other", "ranges": ["10.1.0.1-10.1.0.1"], "manual": True})
+    with tempfile.TemporaryDirectory() as directory:
+        socket = f"{directory}/ipam.sock"
+        async with server(daemon, socket), serving_services(any_kubeconfig, daemon, kind.lower()) as cluster:
+            external = {"provider": "test", "socket": socket, "announce": "remote"}
+            await cluster.make(GROUPS, "other", {"external": external})
+            await cluster.service("a", OTHER)
+            await cluster.served("a", "10.1.0.1")
+            await cluster.stop()
+            await cluster.replace("a", OTHER)
+            await cluster.change(SERVICES, "a", spec={"type": kind})
+
+            cluster.start()
+            if kind == "LoadBalancer":
+                await cluster.until(SERVICES, "a", lambda item: item["metadata"].get("finalizers"))
+                await cluster.delete(SERVICES, "a")
+            await cluster.eventually(lambda: not daemon.ask("GET", "/v1/allocations?pool=other"))
+            await cluster.until(SERVICES, "a", lambda item: not item.get("metadata", {}).get("finalizers"))
+
+
 async def test_changes_in_a_netbox_group(any_kubeconfig: Path, daemon: Daemon) -> None:
     """A Service keeps its address if it is replaced or its group is renamed. One family may be enough."""
     async with NetBoxServer() as netbox, serving_services(any_kubeconfig, daemon, "renamed") as cluster:

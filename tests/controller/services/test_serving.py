@@ -15,8 +15,8 @@ from weaveipam.cli.program import program
 from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.outputs import CONDITION
-from weaveipam.controller.services.service import RE_EVALUATE
-from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by
+from weaveipam.controller.services.service import MANAGED, RE_EVALUATE
+from weaveipam.kube.announced import ANNOTATION, LABEL, SERVICES, Announced, announced_by, text_of
 from weaveipam.kube.client import EVENTS, NAMESPACES, NODES
 from weaveipam.kube.objects import condition_of
 
@@ -76,7 +76,11 @@ async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:
         await cluster.served("a", "192.0.2.0")
         await cluster.service("b", {SHARING: "web ü"}, port=443)
         await cluster.served("b", "192.0.2.0")
-        await cluster.until(SERVICES, "a", lambda item: item["spec"]["externalTrafficPolicy"] == "Cluster")
+        await cluster.change(SERVICES, "b", spec={"externalTrafficPolicy": "Local"})
+        assert "Service sharing/b" in await cluster.event("a", "LocalConflict")
+        assert "Service sharing/a" in await cluster.event("b", "LocalConflict")
+        for name in "ab":
+            assert (await cluster.item(SERVICES, name))["spec"]["externalTrafficPolicy"] == "Local"
         await cluster.service("c", {SHARING: "web ü"})
         await cluster.waits("c", "PortConflict")
         assert cluster.keys() == {"service/shared:web%20%C3%BC/192.0.2.0": "192.0.2.0"}
@@ -90,6 +94,39 @@ async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:
         await cluster.eventually(lambda: "service/sharing/c/192.0.2.0" in cluster.keys())  # noqa: SIM118 - no dict
         await cluster.delete(SERVICES, "b", "c")
         await cluster.eventually(lambda: not cluster.keys())
+
+
+async def test_users_do_not_choose_the_mode(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """No annotation changes how an address is announced, also if its group is gone."""
+    async with serving_services(any_kubeconfig, daemon, "forged") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/30")})
+        external = {"provider": "test", "socket": str(daemon.socket.with_name("none")), "announce": "remote"}
+        await cluster.make(GROUPS, "other", {"external": external})
+        await cluster.service("a")
+        right = announced_by(await cluster.served("a", "192.0.2.0"))
+        forged: dict[str, str | None] = {
+            ANNOTATION: text_of([Announced("192.0.2.0", "remote", length=8)]),
+            MANAGED: '{"other":["192.0.2.0"]}',
+            "purelb.io/pool-type": "remote",
+        }
+
+        async def forge() -> None:
+            await cluster.stop()
+            await annotate(cluster, "a", forged)
+            assert announced_by(await cluster.item(SERVICES, "a")) == right
+            cluster.start()
+            item = await cluster.until(
+                SERVICES, "a", lambda item: item["metadata"]["annotations"][ANNOTATION] != forged[ANNOTATION]
+            )
+            assert announced_by(item) == right
+
+        await forge()
+        await cluster.delete(GROUPS, "default")
+        await forge()
+        forged["purelb.io/allocated-from"] = "other"
+        await forge()
+        await cluster.stop()
+        await cluster.change(SERVICES, "a", metadata={"finalizers": None})
 
 
 async def test_switching_and_restarts(any_kubeconfig: Path, daemon: Daemon) -> None:

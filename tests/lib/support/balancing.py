@@ -22,7 +22,7 @@ from weaveipam.controller.services.groups import GROUPS, SETTINGS
 from weaveipam.controller.services.outputs import CONDITION
 from weaveipam.controller.services.serving import serve_services
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import SERVICES, announced_by
+from weaveipam.kube.announced import LABEL, SERVICES, announced_by
 from weaveipam.kube.client import (
     CONFIG_MAPS,
     EVENTS,
@@ -88,7 +88,9 @@ class ServiceCluster(ClaimCluster):
         """Waits until a Service has exactly these addresses, and says so."""
 
         def has(item: Object) -> bool:
-            return addresses_of(item) == [entry.address for entry in announced_by(item)] == list(expected)
+            announced = [entry.address for entry in announced_by(item)]
+            has_label = LABEL in item.get("metadata", {}).get("labels", {})
+            return addresses_of(item) == announced == list(expected) and has_label is bool(expected)
 
         return await self.until(SERVICES, name, has)
 

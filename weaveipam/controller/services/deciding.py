@@ -72,8 +72,10 @@ class Plan:
 
 def homes(service: Service, catalog: Catalog) -> dict[Place, Source | None]:
     """The addresses in the status of a Service, each with its source."""
-    managed = {place: catalog.groups.get(name) for name, had in service.managed.items() for place in had}
+    managed = {place: catalog.groups.get(name) for place, name in service.managers.items()}
     earlier = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))  # PureLB has asked a manager
+    if earlier and service.has_home_record:
+        earlier = None  # users can write the annotation
     found: dict[Place, Source | None] = {}
     for place in service.addresses:
         group = managed.get(place)

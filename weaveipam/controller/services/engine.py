@@ -18,7 +18,7 @@ from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.deciding import Plan, World, decide, homes, in_order
 from weaveipam.controller.services.holdings import Holdings
 from weaveipam.controller.services.links import BusyError, Link
-from weaveipam.controller.services.service import ALLOW_LOCAL, CLASSES, Service, reduced
+from weaveipam.controller.services.service import CLASSES, Service, reduced
 from weaveipam.controller.services.waiting import CATALOG, RETRY, Waiting
 from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import Client, NotFoundError, Object
@@ -114,10 +114,12 @@ class Engine:
         return None
 
     async def _restored(self, key: Key) -> Service | None:
-        """A Service with our annotations, also after `kubectl replace` has removed them."""
+        """A Service with our annotations and finalizer, also after `kubectl replace` has removed them."""
         before, service = self._complete.get(key), self.find(key)
         if before and service and (notes := outputs.erased(before, service)):
             service = await self._write(service, {"metadata": {"annotations": notes}})
+        if service and service.has_lost_managed:  # also while no controller ran
+            service = await self._mark(service, service.managed)
         if self._complete.get(key) is before:
             self._complete.pop(key, None)
         return service
@@ -288,15 +290,7 @@ class Engine:
         # Few Services must look again when others come and go, so that many can share one address.
         if findings or sharing.wants_local(service):
             plan.topics += [("address", place) for place in service.addresses]
-        if sharing.needs_cluster_policy(service, self._ledger):
-            await self._write(
-                service, {"spec": {"externalTrafficPolicy": "Cluster", "healthCheckNodePort": None}}
-            )
-            message = (
-                "externalTrafficPolicy is now Cluster, because Services with other pods share the address. "
-                f"To keep Local, add the annotation {ALLOW_LOCAL}"
-            )
-            findings.append(Finding("LocalOverride", message))
+        findings += sharing.local_rivals(service, self._ledger)
         for finding in findings:
             await self._parts.announcer.tell_about(SERVICES, service.item, finding)
 

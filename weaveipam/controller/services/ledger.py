@@ -166,4 +166,4 @@ class Ledger:
 
 def _sharing(service: Service) -> object:
     """What decides whether others can share an address with a Service, and how."""
-    return service.sharing_key, service.ports, service.spec.get("selector")
+    return service.sharing_key, service.ports, *map(service.spec.get, ("selector", "externalTrafficPolicy"))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 from weaveipam.controller.book import Place
 from weaveipam.controller.deletion import Finding
@@ -15,16 +14,18 @@ from weaveipam.controller.services.service import (
     ALLOCATED_FROM,
     FINALIZER,
     MANAGED,
+    MANAGED_RECORD,
     POOL_TYPE,
     RE_EVALUATE,
     SKIP_DAD,
     Service,
 )
-from weaveipam.kube.announced import ANNOTATION, LABEL, Announced, announced_by, text_of
+from weaveipam.kube.announced import ANNOTATION, ASSIGNED, LABEL, RECORD, Announced, announced_by, text_of
 from weaveipam.kube.client import Object
 from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
 
-CONDITION = "weaveipam.io/AddressAssigned"
+CONDITION = ASSIGNED
+_CONDITIONS = (CONDITION, RECORD, MANAGED_RECORD)
 BRAND = "PureLB"
 """PureLB only recognises addresses with this value, so users can switch back."""
 _OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
@@ -59,10 +60,7 @@ def erased(before: Service, now: Service) -> dict[str, str]:
 
 def _annotations(service: Service, plan: Plan) -> dict[str, str]:
     before = service.annotations
-    entries = [
-        source.announced(place) if source else _as_before(service, place)
-        for place, source in plan.addresses.items()
-    ]
+    entries = _announced(service, plan)
     names = ", ".join(dict.fromkeys(source.name for source in plan.addresses.values() if source))
     notes = {
         ALLOCATED_BY: BRAND,
@@ -75,44 +73,67 @@ def _annotations(service: Service, plan: Plan) -> dict[str, str]:
     return {key: text for key, text in notes.items() if text}
 
 
-def _as_before(service: Service, place: Place) -> Announced:
-    """How an address is announced whose group is gone."""
-    for entry in announced_by(service.item):
-        if entry.address == place.address:
-            return entry
-    kind = service.annotations.get(POOL_TYPE)
-    mode: Any = kind if kind in {"local", "remote"} else "auto"
-    return Announced(place.address, mode, skips_dad=bool(service.switch(SKIP_DAD)))
+def _announced(service: Service, plan: Plan) -> list[Announced]:
+    """An address whose group is gone is announced as before."""
+    before = (
+        {entry.address: entry for entry in announced_by(service.item)}
+        if not all(plan.addresses.values())
+        else {}
+    )
+    return [
+        source.announced(place) if source else before.get(place.address, Announced(place.address, "auto"))
+        for place, source in plan.addresses.items()
+    ]
 
 
 def status_change(service: Service, plan: Plan, *, is_served: bool) -> Object:
     """
     The merge patch for the status. It is empty if that is right.
 
-    A Service that is no longer served loses the condition.
+    A Service that is no longer served loses our conditions.
     """
     change: Object = {}
     texts = [place.address for place in plan.addresses]
     if texts != [entry.get("ip") for entry in service.ingress]:
         change["loadBalancer"] = {"ingress": [{"ip": text, "ipMode": "VIP"} for text in texts] or None}
-    before = condition_of(service.item, CONDITION)
-    if not is_served:
-        if before:
-            left = [each for each in service.item["status"]["conditions"] if each is not before]
-            change["conditions"] = left or None
-        return change
-    reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {', '.join(texts)}")
-    if (before.get("reason"), before.get("message")) != (reason, message):
-        condition = Condition(CONDITION, plan.wait is None, reason, message)
-        change["conditions"] = with_conditions(service.item, condition)
+    wanted = {condition.type: condition for condition in _conditions(service, plan)} if is_served else {}
+    before = {
+        name: (found["reason"], found["message"])
+        for name in _CONDITIONS
+        if (found := condition_of(service.item, name))
+    }
+    if before != {name: (condition.reason, condition.message) for name, condition in wanted.items()}:
+        written = with_conditions(service.item, *wanted.values())
+        unwanted = before.keys() - wanted.keys()
+        change["conditions"] = [each for each in written if each["type"] not in unwanted] or None
     return change
+
+
+def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
+    """What users must see, and what they must not change."""
+    texts = ", ".join(place.address for place in plan.addresses)
+    reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {texts}")
+    yield Condition(CONDITION, plan.wait is None, reason, message)
+    if plan.addresses:
+        yield Condition(RECORD, True, "Assigned", text_of(_announced(service, plan)))
+    managers = service.managers
+    managed: dict[str, list[Place]] = {}
+    for place, source in plan.addresses.items():
+        if name := source.name if source and source.manager else managers.get(place):
+            managed.setdefault(name, []).append(place)
+    if text := _managed_text(managed):
+        yield Condition(MANAGED_RECORD, True, "Assigned", text)
+
+
+def _managed_text(managed: Mapping[str, Sequence[Place]]) -> str | None:
+    groups = {name: [place.address for place in sorted(places)] for name, places in sorted(managed.items())}
+    return json.dumps(groups, separators=(",", ":")) if groups else None
 
 
 def managed_change(service: Service, managed: Mapping[str, Sequence[Place]], *, finalizer: bool) -> Object:
     """The merge patch for the metadata that says which managers have addresses for a Service."""
     change: Object = {}
-    groups = {name: [it.address for it in sorted(places)] for name, places in sorted(managed.items())}
-    text = json.dumps(groups, separators=(",", ":")) if groups else None
+    text = _managed_text(managed)
     if text != service.annotations.get(MANAGED):
         change["annotations"] = {MANAGED: text}
     # The API server refuses new finalizers for an object that is being deleted.

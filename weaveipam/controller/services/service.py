@@ -13,6 +13,7 @@ from weaveipam.controller.book import Place
 from weaveipam.controller.reconciling import Key, key_of
 from weaveipam.kube import announced
 from weaveipam.kube.client import Object
+from weaveipam.kube.objects import condition_of
 
 CLASSES = ("weaveipam.io/weaveipam", "purelb.io/purelb", "purelb.io/purelbv2")
 """The values of `spec.loadBalancerClass` that are served."""
@@ -35,6 +36,8 @@ ALLOCATED_FOR = "weaveipam.io/allocated-for"
 """`Service.request` at the time when the addresses were chosen."""
 MANAGED = "weaveipam.io/managed"
 """JSON: the groups whose managers may have addresses for the Service, each with those that are known."""
+MANAGED_RECORD = "weaveipam.io/Managed"
+"""A condition with the same JSON, for the addresses in the status. Users cannot change or remove it."""
 FINALIZER = "weaveipam.io/release-addresses"
 
 _PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB)
@@ -54,10 +57,9 @@ def reduced(item: Object) -> Object:
     traces = notes or (item.get("status") or {}).get("conditions") or FINALIZER in about.get("finalizers", ())
     if spec.get("type") != "LoadBalancer" and not traces:
         return {"metadata": _only(about, _ABOUT)}
-    ports = tuple(f"{port['port']}/{port.get('protocol', 'TCP')}" for port in spec.get("ports") or ())
     return {
         "metadata": {**_only(about, (*_ABOUT, *_MORE_ABOUT)), "annotations": notes, "generation": 0},
-        "spec": {**_only(spec, _SPEC), "ports": ports},
+        "spec": {**_only(spec, _SPEC), "ports": announced.ports_of(item)},
         "status": item.get("status") or {},
     }
 
@@ -166,12 +168,38 @@ class Service:
 
     @property
     def managed(self) -> dict[str, tuple[Place, ...]]:
-        """What `MANAGED` says."""
-        try:
-            groups = json.loads(self.annotations.get(MANAGED, "{}"))
-            return {group: places_in(texts) for group, texts in groups.items()}
-        except (ValueError, TypeError, AttributeError):
-            return {}  # somebody has changed it
+        """The managers that may have addresses for it, by `MANAGED` and by its record in the status."""
+        groups = _groups_in(self.annotations.get(MANAGED, "{}"))
+        for name, places in self._recorded_managers.items():
+            groups[name] = tuple(dict.fromkeys((*groups.get(name, ()), *places)))
+        return groups
+
+    @property
+    def has_lost_managed(self) -> bool:
+        """Whether `MANAGED` lacks something that the status has, as after `kubectl replace`."""
+        return self.managed != _groups_in(self.annotations.get(MANAGED, "{}"))
+
+    @property
+    def managers(self) -> dict[Place, str]:
+        """
+        For the addresses in the status that come from a manager, the name of its group.
+
+        `MANAGED` only counts for addresses that an earlier release has given, because users can write it.
+        """
+        found = {place: name for name, places in self._recorded_managers.items() for place in places}
+        if marks := _groups_in(self.annotations.get(MANAGED, "{}")):
+            recorded = places_in(entry.address for entry in announced.recorded(self.item))
+            found |= {place: name for name in marks for place in marks[name] if place not in recorded}
+        return {place: name for place, name in found.items() if place in self.addresses}
+
+    @property
+    def has_home_record(self) -> bool:
+        """Whether the status says that a group or pool has given its addresses."""
+        return any(entry.subnet or entry.mode != "auto" for entry in announced.recorded(self.item))
+
+    @property
+    def _recorded_managers(self) -> dict[str, tuple[Place, ...]]:
+        return _groups_in(condition_of(self.item, MANAGED_RECORD).get("message", "{}"))
 
     def _first(self, keys: Iterable[str]) -> str:
         return next((text for key in keys if (text := self.annotations.get(key, "").strip())), "")
@@ -184,6 +212,13 @@ def places_in(texts: Iterable[str]) -> tuple[Place, ...]:
         with suppress(ValueError):
             found[Place.of(text)] = None
     return tuple(found)
+
+
+def _groups_in(text: str) -> dict[str, tuple[Place, ...]]:
+    try:
+        return {group: places_in(texts) for group, texts in json.loads(text).items()}
+    except (ValueError, TypeError, AttributeError, RecursionError):
+        return {}  # somebody has changed it
 
 
 def _separated(text: str) -> list[str]:

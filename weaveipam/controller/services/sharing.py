@@ -89,15 +89,26 @@ def conflicts(service: Service, ledger: Ledger) -> Iterator[Finding]:
 
 
 def wants_local(service: Service) -> bool:
-    """Whether a Service has `externalTrafficPolicy: Local`, and may lose it by sharing an address."""
-    is_local = service.spec.get("externalTrafficPolicy") == "Local"
-    return is_local and bool(service.sharing_key) and ALLOW_LOCAL not in service.annotations
+    """Whether a Service has `externalTrafficPolicy: Local`, and is warned if sharing endangers it."""
+    return _is_local(service) and bool(service.sharing_key) and ALLOW_LOCAL not in service.annotations
 
 
-def needs_cluster_policy(service: Service, ledger: Ledger) -> bool:
-    """Whether the node that answers for a shared address may have no pod of a Service that needs one."""
-    return wants_local(service) and any(
-        other.spec.get("selector") != service.spec.get("selector")
-        for place in service.addresses
+def local_rivals(service: Service, ledger: Ledger) -> Iterator[Finding]:
+    """A warning if the node that answers for a shared address may have no pod of a Service that needs one."""
+    rivals = (
+        other
+        for place in (service.addresses if wants_local(service) else ())
         for other in others(service, place, ledger)
+        if _is_local(other) and other.spec.get("selector") != service.spec.get("selector")
     )
+    if rival := next(rivals, None):
+        message = (
+            f"Service {rival.name} shares the address, and also has externalTrafficPolicy Local. The newer "
+            "Service is reached only while both have pods on one node. Set its policy to Cluster, or add the "
+            f"annotation {ALLOW_LOCAL} to end this warning"
+        )
+        yield Finding("LocalConflict", message)
+
+
+def _is_local(service: Service) -> bool:
+    return service.spec.get("externalTrafficPolicy") == "Local"

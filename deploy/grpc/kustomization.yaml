@@ -1,5 +1,5 @@
 # Serves the clients of Nokia's k8s-ipam at weaveipam-grpc.kube-system:9999, without TLS.
-# Name the namespace of the clients in the NetworkPolicy of server.yaml first:
+# Name the namespace of the clients with --nephio-namespace in server.yaml first:
 #
 #   kubectl apply -k deploy/grpc
 #

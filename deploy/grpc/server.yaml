@@ -40,6 +40,8 @@ spec:
           args:
             - grpc
             - --insecure-nephio=[::]:9999  # IPv4 too
+            # The port has no other protection. Repeat the line for more namespaces.
+            - --nephio-namespace=nephio-system
           ports:
             - name: nephio
               containerPort: 9999
@@ -84,20 +86,3 @@ spec:
     - name: nephio
       port: 9999
       appProtocol: grpc
----
-# The port has no authentication, so this is its only protection. The pod network must enforce policies.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: weaveipam-grpc
-spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: weaveipam-grpc
-  ingress:
-    - from:
-        - namespaceSelector:
-            matchLabels:
-              kubernetes.io/metadata.name: nephio-system
-      ports:
-        - port: 9999

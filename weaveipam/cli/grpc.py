@@ -75,6 +75,13 @@ def _endpoint(_context: click.Context, _option: click.Parameter, value: str | No
     help="A port without TLS for clients of k8s-ipam. Anybody who reaches it can change network instances.",
 )
 @click.option(
+    "--nephio-namespace",
+    "nephio_namespaces",
+    metavar="NAME",
+    multiple=True,
+    help="Only pods of this namespace may call at that port; repeatable.",
+)
+@click.option(
     "--expire-claims",
     is_flag=True,
     help="Delete claims of k8s-ipam's API at their expiry time. Only for clients that refresh them.",
@@ -136,12 +143,17 @@ def _settings(options: Mapping[str, Any]) -> Settings:
         listen = PURELB_SOCKET
     if listen is None and options["group"] is not None:
         raise click.UsageError("--group is for a unix socket. Set --listen PATH")
+    if plain is None and options["nephio_namespaces"]:
+        raise click.UsageError(
+            "--nephio-namespace is for the port without TLS. Set --insecure-nephio HOST:PORT"
+        )
     return Settings(
         daemon=Client.of(socket_flag(), os.environ).path,
         listen=listen,
         group=options["group"],
         tcp=tcp,
         insecure_nephio=plain,
+        nephio_namespaces=options["nephio_namespaces"],
         expire_claims=options["expire_claims"],
         calls_max=options["max_calls"],
     )

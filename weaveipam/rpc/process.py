@@ -6,7 +6,7 @@ import asyncio
 import signal
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import grpc
@@ -16,9 +16,10 @@ from weaveipam.planning.planner import Planner
 from weaveipam.protocol.effects import Report
 from weaveipam.protocol.values import Endpoint
 from weaveipam.rpc import ipam, nephio, purelb
+from weaveipam.rpc.callers import Callers
 from weaveipam.rpc.listening import listen_tcp, listen_unix
 from weaveipam.rpc.lost_claims import LostClaims
-from weaveipam.rpc.serving import CALLS_MAX, REQUEST_BYTES_MAX, Authenticate, Handlers, Load, Served
+from weaveipam.rpc.serving import CALLS_MAX, REQUEST_BYTES_MAX, Admit, Authenticate, Handlers, Load, Served
 from weaveipam.rpc.standard import Readiness, with_standard
 from weaveipam.rpc.tls import Credentials, TlsPort
 from weaveipam.rpc.watching import Watchers
@@ -51,6 +52,8 @@ class Settings:
     tcp: TlsPort | None = None
     insecure_nephio: Endpoint | None = None
     """A port without TLS and authentication, for Nokia's service only."""
+    nephio_namespaces: Sequence[str] = ()
+    """Only pods of these namespaces may call at that port. Empty: anybody may."""
     expire_claims: bool = False
     """Whether claims of Nokia's service end at their `expiryTime`."""
     calls_max: int = CALLS_MAX
@@ -70,10 +73,15 @@ class _Servers:
         services: Sequence[Served],
         listen: Callable[[grpc.aio.Server], None],
         authenticate: Authenticate | None = None,
+        admit: Admit | None = None,
     ) -> None:
         handlers = Handlers(self._load, self._report, authenticate)
-        served = with_standard(services, self._readiness)
-        server = grpc.aio.server(handlers=[*map(handlers.of, served)], options=OPTIONS)
+        guarded = replace(handlers, admit=admit)  # not the health checks, because kubelet is no pod
+        made = [
+            (guarded if served in services else handlers).of(served)
+            for served in with_standard(services, self._readiness)
+        ]
+        server = grpc.aio.server(handlers=made, options=OPTIONS)
         listen(server)
         await server.start()
         self._started.append(server)
@@ -112,8 +120,11 @@ async def running(settings: Settings, report: Callable[[Report], None]) -> Async
             _beside(stack, credentials.follow(report))
             places.append(str(port.endpoint))
         if (plain := settings.insecure_nephio) is not None:
-            await servers.start([nokia], lambda to: listen_tcp(to, plain, None))
-            report(Report.warning("grpc-insecure", endpoint=str(plain)))
+            namespaces = settings.nephio_namespaces
+            admit = Callers(daemon, namespaces).admit if namespaces else None
+            await servers.start([nokia], lambda to: listen_tcp(to, plain, None), admit=admit)
+            if admit is None:
+                report(Report.warning("grpc-insecure", endpoint=str(plain)))
             places.append(str(plain))
         if (path := settings.listen) is not None:
             await servers.start(services, lambda to: listen_unix(to, path, settings.group))

@@ -37,6 +37,8 @@ Stream: TypeAlias = Callable[[Message], AsyncGenerator[Fields, None]]
 """The same with many responses. If the client streams too, it is called for each request."""
 Authenticate: TypeAlias = Callable[[str], None]
 """Takes the header `authorization`, which may be empty. Raises `RefusedError` if the client may not call."""
+Admit: TypeAlias = Callable[[str], Awaitable[None]]
+"""The same for the address and port of the client, as gRPC writes them."""
 
 _CONTEXT: ContextVar[Context] = ContextVar("context")
 
@@ -106,6 +108,7 @@ class Handlers:
     load: Load
     report: Callable[[Report], None]
     authenticate: Authenticate | None = None
+    admit: Admit | None = None
 
     def of(self, served: Served) -> grpc.GenericRpcHandler:
         """For `grpc.aio.server`."""
@@ -157,6 +160,8 @@ class Handlers:
             if self.authenticate is not None:
                 headers = context.invocation_metadata() or ()
                 self.authenticate(next((str(text) for name, text in headers if name == "authorization"), ""))
+            if self.admit is not None:
+                await self.admit(context.peer())
             yield
         except (RefusedError, PlanError) as error:
             reason = str(TYPES[error.reason] if isinstance(error, PlanError) else error.reason)

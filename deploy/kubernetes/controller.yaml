@@ -41,6 +41,13 @@ rules:
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims]
     verbs: [get, list, watch]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list, watch]
+  # The event of a policy is in its namespace.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

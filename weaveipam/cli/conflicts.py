@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
@@ -14,6 +15,7 @@ from weaveipam.cli.common import Failure, ask, ask_entries, common
 from weaveipam.cli.completing import complete_member
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.repeating import repeat_until, waiting, watchable
+from weaveipam.errors import ConfigError
 
 EXIT_PROBLEMS = 4
 """A check found problems."""
@@ -103,6 +105,7 @@ def check(*, everywhere: bool, wait: bool, timeout: float) -> None:
 
     def look() -> str:
         document[:] = _check_all() if everywhere else ask("GET", "/v1/check")
+        document.extend({"nodes": [], **problem} if everywhere else problem for problem in _of_kubernetes())
         return "there are problems" if document else ""
 
     repeat_until(look, timeout if wait else 0)
@@ -111,6 +114,22 @@ def check(*, everywhere: bool, wait: bool, timeout: float) -> None:
     emit(document, *tables, facts={} if document else {"problems": "none"})
     if document:
         raise click.exceptions.Exit(EXIT_PROBLEMS)
+
+
+def _of_kubernetes() -> list[dict[str, Any]]:
+    """The problems at the API server, if the command runs in the pod of a daemon."""
+    if (
+        "KUBERNETES_SERVICE_HOST" not in os.environ
+        or not ask("GET", "/v1/config")["options"]["kubernetes"]["value"]
+    ):
+        return []
+    from weaveipam.cli.policies import policy_problems  # noqa: PLC0415 - slow to import
+    from weaveipam.kube.access import from_pod  # noqa: PLC0415 - as above
+
+    try:
+        return policy_problems(from_pod(os.environ))
+    except ConfigError:  # another pod on the node, without an account
+        return []
 
 
 def _one_or_number(nodes: Sequence[str] | None) -> str | None:

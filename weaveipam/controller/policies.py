@@ -1,0 +1,28 @@
+"""Gives each NetworkPolicy a warning event, until the operator says that another program enforces it."""
+
+from __future__ import annotations
+
+from weaveipam.controller.announcing import REPEAT_S, Announcer
+from weaveipam.controller.deletion import Finding
+from weaveipam.controller.diary import Diary
+from weaveipam.controller.installed import LOOK_S, run_while
+from weaveipam.controller.reconciling import Key, Reconciler
+from weaveipam.kube.client import Client
+from weaveipam.kube.policies import POLICIES, advice, are_ignored, named
+
+
+async def warn_of_policies(client: Client, namespace: str, announcer: Announcer, diary: Diary) -> None:
+    """Works until cancelled. `namespace` is that of the DaemonSet."""
+    message = f"this policy has no effect, because weaveipam does not enforce policies. {advice(namespace)}"
+
+    async def warn_of_all(_ignored: bool) -> None:
+        async def warn(key: Key) -> float | None:
+            if (policy := policies.objects.get(key)) is None:
+                return None
+            await announcer.tell_about(POLICIES, policy, Finding("NotEnforced", message))
+            return REPEAT_S / 2  # the announcer repeats it before the API server deletes the event
+
+        policies = Reconciler(client, POLICIES, warn, diary, keep=named)
+        await policies.run()
+
+    await run_while(lambda: are_ignored(client, namespace), warn_of_all, diary, LOOK_S)

@@ -262,6 +262,60 @@ def test_packages_with_the_same_names_share_no_address(site: Site) -> None:
     assert status_of("clone/c.yaml") == status_of("one/c.yaml")
 
 
+def test_a_look_up_changes_nothing(site: Site) -> None:
+    """It shows the address of another package, under the same name or another one, and cannot release it."""
+    put("core/plan.yaml", site.plan())
+    put("core/n2.yaml", site.claim("n2"))
+    for name, wanted in (("n2", "n2"), ("peer", "n2"), ("lost", "nobody")):
+        query = yaml.safe_load(site.claim(name, selector={"matchLabels": {"nephio.org/nsn-name": wanted}}))
+        query["metadata"]["annotations"] = {"nephio.org/action": "get"}
+        put(f"a/{name}.yaml", yaml.safe_dump(query))
+
+    tried, rows = site.rows("--dry-run", ".", status=1), site.rows(".", status=1)
+
+    assert tried == rows
+    assert (rows["peer"]["outcome"], rows["lost"]["outcome"]) == ("found", "failed")
+    assert status_of("a/n2.yaml") == status_of("a/peer.yaml") == status_of("core/n2.yaml") is not None
+    before = site.state()
+    site.run("--release", "a")
+    assert status_of("a/n2.yaml") is None
+    site.run("--adopt", "a/n2.yaml")
+    assert (site.state(), status_of("a/n2.yaml")) == (before, status_of("core/n2.yaml"))
+
+
+def test_a_misspelled_key_is_an_error(site: Site) -> None:
+    """The claim gets no address, and the message names the key that was probably meant."""
+    put("plan.yaml", site.plan())
+    put("a.yaml", site.claim("a", selector={"net": "b"}))
+    put("b.yaml", site.claim("b", Prefix="10.0.1.99/24"))
+    put("c.yaml", site.claim("c").replace("apiVersion", "apiversion"))
+
+    said = site.run(".", status=1).stderr
+
+    assert re.findall(r"(\w).yaml:1: .*field (\S+) is unknown. (?:Did you mean|Use one of) (\w+)", said) == [
+        ("a", "spec.selector.net", "matchLabels"),
+        ("b", "spec.Prefix", "prefix"),
+        ("c", "apiversion", "apiVersion"),
+    ]
+    assert [status_of(f"{name}.yaml") for name in "abc"] == [None] * 3
+
+
+@pytest.mark.parametrize(
+    ("table", "said"),
+    [
+        ("", "contain no ConfigMap ipam-INSTANCE"),
+        ("nonsense: {a: ipam.resource.nephio.org}", "is not as k8s-ipam writes it: 'nonsense'"),
+        ("10.0.0.0/8: ipam.resource.nephio.org", "is not as k8s-ipam writes it"),
+        ("[ipam.resource.nephio.org", "is not as k8s-ipam writes it"),
+        ("10.0.0.0/8: {a: ipam.resource.nephio.org}", "metadata.name is missing"),
+    ],
+)
+def test_a_wrong_config_map_is_an_error(site: Site, table: str, said: str) -> None:
+    """A switch from k8s-ipam never succeeds without its addresses."""
+    config_map = {"kind": "ConfigMap", "metadata": {"name": "ipam-vpc"}, "data": {"data": table}}
+    assert said in site.run("--from-k8s-ipam", "-", typed=json.dumps(config_map).encode(), status=1).stderr
+
+
 def test_a_pipe_gets_the_filled_text(site: Site) -> None:
     """The same input gives the same output. A retired IPAllocation gets its own field too."""
     old = site.claim("old").replace("IPClaim", "IPAllocation").replace(".resource.", ".")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
 from ipaddress import ip_interface
 from typing import Any
 
 import pytest
 
-from weaveipam.planning.documents import kind_of, read_claim, read_instance
+from support.network_plans import instance
+from weaveipam.planning.documents import kind_of, read_claim, read_instance, read_query
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.values import Owner
 
@@ -40,6 +43,12 @@ def document(spec: dict[str, Any], kind: str = "IPClaim") -> dict[str, Any]:
         ({"labels": {"weaveipam.io/services": "local"}}, "does not begin with"),
         ({"selector": {"matchExpressions": [{"key": "a", "operator": "In"}]}}, "matchExpressions[0].values"),
         ({"selector": []}, "spec.selector is []"),
+        ({"Prefix": "10.0.0.9/24"}, "spec.Prefix is unknown. Did you mean prefix?"),
+        ({"selector": {"site": "paris"}}, "spec.selector.site is unknown. Use one of matchLabels, matchExp"),
+        ({"selector": {"matchExpressions": [{"value": "a"}]}}, "[0].value is unknown. Did you mean values?"),
+        ({"networkInstance": {"name": "a", "namespce": "b"}}, "Did you mean namespace?"),
+        ({"network": "retired"}, "spec.network is unknown"),
+        ({"labels": {"a": "b " * 250}}, "Shorten them"),
         ({"networkInstance": {}}, "networkInstance.name is missing"),
     ],
 )
@@ -51,13 +60,38 @@ def test_wrong_claims(spec: dict[str, Any], said: str) -> None:
     assert said in str(refused.value)
 
 
+@pytest.mark.parametrize(
+    ("read", "change", "said"),
+    [
+        (read_claim, {"Status": {}}, "Status is unknown. Did you mean status?"),
+        (read_claim, {"status": {"Prefix": "10.0.0.9/24"}}, "status.Prefix is unknown. Did you mean prefix?"),
+        (read_query, {"metadata": {"name": "a", "anotations": {}}}, "Did you mean annotations?"),
+        (read_instance, {"spec": {"prefix": "10.0.0.0/8"}}, "Did you mean prefixes?"),
+        (read_instance, {"spec": {"prefixes": [{"prefix": "10.0.0.0/8", "label": {}}]}}, "mean labels?"),
+    ],
+)
+def test_unknown_fields(read: Callable[[object], object], change: dict[str, Any], said: str) -> None:
+    """An unknown field is refused in every part of a document."""
+    with pytest.raises(PlanError, match=re.escape(said)):
+        read(document({}) | change)
+
+
+def test_family_in_the_selector() -> None:
+    """A /32 of IPv6 is a prefix, also if only the selector names the family."""
+    selector = {"matchLabels": {"nephio.org/address-family": "ipv6"}}
+    claim = read_claim(
+        document({"kind": "pool", "createPrefix": True, "prefixLength": 32, "selector": selector})
+    )
+    assert (claim.is_prefix, claim.family) == (True, 6)
+
+
 def test_all_fronts_name_an_owner_alike() -> None:
     """The claims that Nokia's client makes of prefixes and instances have the owners of these documents."""
     spec = {"prefix": "10.0.1.1/24", "labels": {"site": "a"}}
     labels = {"site": "a", "nephio.org/owner-gvk": "IPPrefix.v1alpha1.ipam.resource.nephio.org"}
     sent = document({**spec, "createPrefix": True, "prefixLength": 24, "labels": labels})
     assert read_claim(sent) == read_claim(document(spec, "IPPrefix"))
-    (aggregate,) = read_instance(document({"prefixes": [{"prefix": "fd00::/32"}]})).aggregates
+    (aggregate,) = read_instance(instance("a", "fd00::/32")).aggregates
     kind = "NetworkInstance.v1alpha1.ipam.resource.nephio.org"
     assert aggregate.owner == Owner.of(kind, "", "fd00---32-a-aggregate", "default", "a")
 

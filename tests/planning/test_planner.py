@@ -117,6 +117,55 @@ async def test_changes_of_a_parent(vpc: Vpc) -> None:
     assert await refusal(vpc.claim("second", NET)) is Reason.EXHAUSTED
 
 
+async def test_a_refused_change_keeps_everything(vpc: Vpc) -> None:
+    """An address, a reference, and a prefix with its content stay. A change can use its own space."""
+    full = {"net": "full"}
+    pool: dict[str, Any] = {"kind": "pool", "createPrefix": True}
+    await vpc.prefix("net", "10.0.1.1/24", labels=NET)
+    await vpc.prefix("full", "10.0.2.1/30", labels=full)
+    await vpc.prefix("space", "10.8.0.0/15", kind="aggregate", labels={"for": "pools"})
+    before = [
+        await vpc.claim("static", prefix="10.0.2.2/30", labels={"port": "n3"}),
+        await vpc.claim("user", {"port": "n3"}),
+        await vpc.claim("host", NET),
+        await vpc.claim("pool", {"for": "pools"}, prefixLength=16, **pool),
+        await vpc.claim("inside", kind="pool", prefix="10.8.0.1/32"),
+    ]
+    for name in ("user", "host", "pool"):
+        assert await refusal(vpc.claim(name, {"net": "typo"})) is Reason.NO_PARENT
+        assert await refusal(vpc.claim(name, full)) is Reason.EXHAUSTED
+        assert await refusal(vpc.claim(name, prefix="10.0.2.2/30")) is Reason.TAKEN
+        assert await refusal(vpc.claim(name, NET, index=1)) is Reason.TAKEN
+        assert await refusal(vpc.claim(name, prefixLength=9, index=0, **pool)) is Reason.NESTING
+        assert await vpc.a.stale(before) == []
+    await vpc.prefix("other", "10.9.0.0/17", kind="pool")
+    assert (
+        await vpc.claim("pool", {"for": "pools"}, prefixLength=17, index=0, **pool)
+    ).prefix == "10.8.0.0/17"
+
+
+async def test_changes_at_once(vpc: Vpc) -> None:
+    """If two claims change to one address, the loser keeps its old one."""
+    await vpc.prefix("net", "10.0.1.1/24", labels=NET)
+    before = [await vpc.claim(name, NET) for name in "xy"]
+    changed = [read_claim(claim(vpc.name.name, name, prefix="10.0.1.9/24")) for name in "xy"]
+    await asyncio.gather(*map(vpc.a.claim, changed), return_exceptions=True)
+    after = [await vpc.a.lookup(vpc.name, holding.owner) for holding in before]
+    assert [holding and holding.prefix for holding in after] in (
+        ["10.0.1.9/24", before[1].prefix],
+        [before[0].prefix, "10.0.1.9/24"],
+    )
+
+
+async def test_a_reference_to_a_lost_address_goes(vpc: Vpc) -> None:
+    """A refused claim does not keep an address that others can get."""
+    await vpc.prefix("net", "10.0.1.1/24", labels=NET | GATEWAY)
+    router = await vpc.claim("router", NET | GATEWAY)
+    await vpc.prefix("net", "10.0.1.0/24", labels=NET)
+    assert await refusal(vpc.claim("router", NET | GATEWAY)) is Reason.NO_PARENT
+    assert await vpc.a.lookup(vpc.name, router.owner) is None
+
+
 async def test_aggregate_around_addresses(vpc: Vpc) -> None:
     """An aggregate can be created around an address, which stays. A pool cannot."""
     lone = await vpc.claim("lone", kind="loopback", prefix="10.9.0.1/32")

@@ -39,6 +39,11 @@ COLUMNS = "where kind namespace+ name prefix gateway? outcome"
 )
 @click.option("--adopt", is_flag=True, help="A claim gets the address that its name has already.")
 @click.option(
+    "--from-k8s-ipam",
+    is_flag=True,
+    help="Take over the addresses in the ConfigMaps of k8s-ipam. Change no file.",
+)
+@click.option(
     "-n",
     "--namespace",
     default="default",
@@ -61,25 +66,32 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
     from weaveipam.api.client import Client  # noqa: PLC0415 - see above
     from weaveipam.filling.process import Settings, run  # noqa: PLC0415 - see above
     from weaveipam.filling.resources import PIPE, Checkout  # noqa: PLC0415 - see above
+    from weaveipam.filling.takeover import read_config_maps  # noqa: PLC0415 - see above
 
     settings = Settings(**options)
-    if PIPE in files and format_flag() is not None:
+    if settings.from_k8s_ipam and sum(options.values()) > 1:
+        raise click.UsageError(
+            "--from-k8s-ipam cannot be used with --dry-run, --release, --release-all or --adopt"
+        )
+    if PIPE in files and format_flag() is not None and not settings.from_k8s_ipam:
         raise click.UsageError("--output cannot be used with -, which prints the filled text")
     checkout = Checkout(namespace)
     checkout.read(files, lambda: sys.stdin.buffer.read())  # noqa: PLW0108 - standard input can be closed
+    if settings.from_k8s_ipam:
+        read_config_maps(checkout)
     if checkout.resources:
         ask("GET", "/v1/status")  # ends with the usual status if there is no daemon
         asyncio.run(run(checkout, Client.of(socket_flag(), os.environ).path, settings))
     elif not checkout.problems:
         checkout.notes.append("the files contain no NetworkInstance, IPPrefix or IPClaim")
-    _print(checkout, dry_run=settings.dry_run)
+    _print(checkout, dry_run=settings.dry_run, fills=not settings.from_k8s_ipam)
     _complain(checkout)
 
 
-def _print(checkout: Checkout, *, dry_run: bool) -> None:
+def _print(checkout: Checkout, *, dry_run: bool, fills: bool) -> None:
     if dry_run and format_flag() is None:
         click.echo(b"".join(file.diff() for file in checkout.documents), nl=False)
-    elif checkout.piped is not None:
+    elif fills and checkout.piped is not None:
         click.echo(checkout.piped.encoded(), nl=False)
     else:
         rows = [_row(resource) for resource in checkout.resources]

@@ -10,10 +10,10 @@ from typing import TypeVar
 
 from weaveipam.filling.rehearsal import Rehearsal, UnknownError
 from weaveipam.filling.resources import Checkout, Resource
-from weaveipam.planning.documents import read_claim, read_instance
+from weaveipam.planning.documents import is_query, read_claim, read_instance, read_query
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.planner import Planner
-from weaveipam.planning.values import INSTANCE, Claim, Holding, Instance
+from weaveipam.planning.values import INSTANCE, Claim, Holding, Instance, Query
 
 T = TypeVar("T", Claim, Instance)
 
@@ -30,12 +30,15 @@ class Claiming:
         self._notes = checkout.notes
         self._adopt = adopt
         self._before: dict[Resource, Holding | None] = {}
+        self._queries: dict[Resource, Query] = {}
         instances: dict[Resource, Instance] = {}
         claims: dict[Resource, Claim] = {}
         for resource in checkout.resources:
             with _refusals(resource):
                 if resource.kind == INSTANCE:
                     instances[resource] = read_instance(resource.document)
+                elif is_query(resource.document):
+                    self._queries[resource] = read_query(resource.document)
                 else:
                     claims[resource] = read_claim(resource.document)
         self._instances = _without_duplicates(instances)
@@ -52,9 +55,14 @@ class Claiming:
             # A static claim can be inside a dynamic prefix, which comes later.
             again = [resource for resource in waiting if await self._claim(resource)]
             waiting = again if len(again) < len(waiting) else []
+        for resource, query in self._queries.items():
+            with _refusals(resource):
+                resource.outcome, resource.fields = "found", (await self._planner.query(query)).status
 
     async def release(self, *, everything: bool) -> None:
         """Releases the claims. With `everything`, it also deletes prefixes and instances."""
+        for resource in self._queries:  # the address belongs to another claim
+            resource.outcome, resource.fields = "released", {}
         chosen = [resource for resource in self._claims if everything or resource.is_claim]
         for resource in reversed(await self._own(chosen)):
             claim = self._claims[resource]

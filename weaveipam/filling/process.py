@@ -11,6 +11,7 @@ from weaveipam.api.async_client import Daemon
 from weaveipam.filling.claiming import Claiming
 from weaveipam.filling.rehearsal import Rehearsal
 from weaveipam.filling.resources import Checkout
+from weaveipam.filling.takeover import take_over
 from weaveipam.filling.writing import write
 from weaveipam.planning.errors import PlanError
 from weaveipam.planning.planner import Planner
@@ -24,6 +25,7 @@ class Settings:
     adopt: bool
     release: bool
     release_all: bool
+    from_k8s_ipam: bool
 
 
 async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
@@ -36,7 +38,8 @@ async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
     assert work is not None
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, work.cancel)
-    again = "Repeat the command" + ("" if settings.dry_run else ", and add --adopt if it asks for that")
+    saves = not (settings.dry_run or settings.from_k8s_ipam)
+    again = "Repeat the command" + (", and add --adopt if it asks for that" if saves else "")
     try:
         await _work(checkout, socket, settings)
     except PlanError as error:
@@ -44,12 +47,16 @@ async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
     except asyncio.CancelledError:
         checkout.problems.append(f"stopped by a signal. {again}")
     finally:
-        write(checkout, save=not settings.dry_run)
+        if not settings.from_k8s_ipam:
+            write(checkout, save=saves)
 
 
 async def _work(checkout: Checkout, socket: str, settings: Settings) -> None:
     async with AsyncExitStack() as stack:
         planner = Planner(await stack.enter_async_context(aclosing(Daemon(socket))))
+        if settings.from_k8s_ipam:
+            await take_over(checkout, planner)
+            return
         chosen = Rehearsal(planner, stack) if settings.dry_run else planner
         claiming = Claiming(checkout, chosen, adopt=settings.adopt)
         if settings.release or settings.release_all:

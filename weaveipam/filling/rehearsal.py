@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.planner import Planner
-from weaveipam.planning.values import Claim, Holding, Instance, InstanceName, Owner
+from weaveipam.planning.values import Claim, Holding, Instance, InstanceName, Owner, Query
 
 
 class UnknownError(Exception):
@@ -32,6 +32,8 @@ class Rehearsal:
         self._trials: dict[InstanceName, InstanceName] = {}
         self._uncertain: set[InstanceName] = set()
         """Instances in which something could not be tried. New claims can depend on it."""
+        self._tried: set[InstanceName] = set()
+        """Instances in which an address was tried under another name. A query can mean that address."""
 
     async def lookup(self, instance: InstanceName, owner: Owner) -> Holding | None:
         """As `Planner.lookup`."""
@@ -61,9 +63,19 @@ class Rehearsal:
             self._uncertain.add(claim.instance)
         if claim.instance in self._uncertain:
             raise UnknownError
+        self._tried.add(claim.instance)
         owner = claim.owner._replace(namespace=f"{self._mark}-{claim.owner.namespace}")
         self._undo.push_async_callback(self._planner.delete_claim, claim.instance, owner)
         return await self._planner.claim(replace(claim, owner=owner, labels={}))
+
+    async def query(self, query: Query) -> Holding:
+        """As `Planner.query`. Raises UnknownError too."""
+        if query.instance in self._trials:
+            with self._named(query.instance):
+                return await self._planner.query(replace(query, instance=self._trials[query.instance]))
+        if query.instance in self._uncertain | self._tried:
+            raise UnknownError
+        return await self._planner.query(query)
 
     async def delete_claim(self, instance: InstanceName, owner: Owner) -> None:
         """Does nothing."""

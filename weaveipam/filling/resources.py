@@ -14,11 +14,12 @@ from weaveipam.filling.files import KPTFILE, File, files_below
 from weaveipam.filling.tree import Node, TextError, parse
 from weaveipam.planning.documents import kind_of
 from weaveipam.planning.values import CLAIM, DEFAULT_NAMESPACE, GROUP, RETIRED_GROUPS
+from weaveipam.protocol.suggesting import did_you_mean
 
 PIPE = "-"
 _TEMPLATE = re.compile(r"^[^#\n]*\{\{", re.MULTILINE)
 
-Outcome = Literal["allocated", "kept", "changed", "released", "unknown", "failed", "skipped"]
+Outcome = Literal["allocated", "kept", "changed", "found", "released", "unknown", "failed", "skipped"]
 
 
 @dataclass(eq=False, slots=True)
@@ -60,7 +61,7 @@ class Checkout:
 
     def __init__(self, namespace: str = DEFAULT_NAMESPACE) -> None:
         """`namespace` is for resources that name none."""
-        self._namespace = namespace
+        self.namespace = namespace
         self._seen: set[Path | None] = set()
         self.documents: dict[File, list[Node]] = {}
         """Of the files with resources, and of Kptfiles."""
@@ -113,7 +114,7 @@ class Checkout:
                 self.problems.append(f"{file.name}:{error.line}: {error}")
             return
         self.documents[file] = documents
-        for node in (node for document in documents for node in _listed(document)):
+        for node in (node for document in documents for node in listed(document)):
             if (kind := kind_of(node.value)) is None:
                 self._check_other(file, node)
             elif _is_template(file.text, node):
@@ -122,8 +123,11 @@ class Checkout:
                 self.resources.append(Resource(file, node, kind, self._in_namespace(node.value)))
 
     def _check_other(self, file: File, node: Node) -> None:
-        """A typing error in the kind must not hide a claim."""
-        if node.entries and str(node.value.get("apiVersion")).strip().lower().startswith(GROUP):
+        """A typing error in the kind or in the key `apiVersion` must not hide a claim."""
+        naming = [key for key in node.entries if str(node.value.get(key)).strip().lower().startswith(GROUP)]
+        if naming and "apiVersion" not in node.value and (meant := did_you_mean(naming[0], ["apiVersion"])):
+            self.problems.append(f"{file.name}:{node.line}: The field {naming[0]} is unknown.{meant}")
+        elif node.entries and str(node.value.get("apiVersion")).strip().lower().startswith(GROUP):
             self.problems.append(
                 f"{file.name}:{node.line}: there is no kind {node.value.get('kind')!r} in "
                 f"{node.value['apiVersion']!r}. Use NetworkInstance, IPPrefix or IPClaim of {GROUP}"
@@ -136,7 +140,7 @@ class Checkout:
     def _in_namespace(self, document: dict[str, Any]) -> dict[str, Any]:
         about = document.get("metadata")
         if isinstance(about, dict) and not about.get("namespace"):
-            return document | {"metadata": about | {"namespace": self._namespace}}
+            return document | {"metadata": about | {"namespace": self.namespace}}
         return document
 
 
@@ -149,14 +153,14 @@ def _decoded(file: File) -> str:
     return file.text
 
 
-def _listed(node: Node) -> Iterator[Node]:
+def listed(node: Node) -> Iterator[Node]:
     """A document, or the items of a list: a `List`, a `ResourceList` of kpt, or a plain one."""
     items = node.get("items")
     if items is not None and str(node.value.get("kind")).endswith("List"):
         node = items
     if node.form == "sequence":
         for item in node.items:
-            yield from _listed(item)
+            yield from listed(item)
     else:
         yield node
 

@@ -27,6 +27,14 @@ async def fits(store: Store, plan: Plan, claim: Claim, held: Address) -> bool:
     return held.ip in deciding.selected_addresses(plan, claim, [target] if target else [])
 
 
+async def is_dangling(store: Store, plan: Plan, held: Address) -> bool:
+    """Whether it refers to an address that its owner no longer has, and that others can get."""
+    if not held.is_reference or any(held.ip == prefix.own_gateway for prefix in plan.around(held.ip)):
+        return False
+    target = await store.find(plan.instance, str(held.ip))
+    return target is None or naming.STATIC not in target.labels
+
+
 def _stored(claim: Claim, labels: Mapping[str, str], refers_to: Ip | None = None) -> dict[str, str]:
     stored = {**labels, naming.KIND: claim.kind.value}
     if claim.static is not None:
@@ -122,6 +130,15 @@ async def delete(store: Store, plan: Plan, held: Address) -> None:
     await _check_unreferred(store, plan, held)
     await note_gateway(store, plan, held, goes=True)
     await store.release(plan.instance, [held])
+
+
+async def restore(store: Store, plan: Plan, held: Address) -> None:
+    """Undoes `delete`. The cooldown has kept the address free, unless its prefix is full."""
+    if held.is_reference:
+        await store.allocate(plan.instance, held.key, held.labels, ())
+    else:
+        await store.allocate(plan.instance, held.key, held.labels, plan.around(held.ip)[:1], held.ip)
+        await note_gateway(store, await store.plan(plan.instance), held)
 
 
 async def _check_unreferred(store: Store, plan: Plan, held: Address) -> None:

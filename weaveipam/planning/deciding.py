@@ -9,10 +9,12 @@ from ring.address import Range, blocks, subtract
 from weaveipam.planning import naming
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.plan import Address, Ip, Plan, Prefix, order
-from weaveipam.planning.values import GATEWAY_LABEL, Block, Claim, Owner
+from weaveipam.planning.values import GATEWAY_LABEL, NAME_LABEL, Block, Claim, Holding, Query
 from weaveipam.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PARENTS, Kind
+from weaveipam.protocol.selectors import Operator, Selector
 
 KIND_LABEL = "nephio.org/prefix-kind"
+_GATEWAY = {GATEWAY_LABEL: "true", naming.KIND: Kind.NETWORK.value}
 
 
 def check_prefix(plan: Plan, claim: Claim, block: Block) -> None:
@@ -103,9 +105,15 @@ def source_kinds(claim: Claim) -> Sequence[Kind]:
     """The kinds of prefixes that serve a dynamic claim, the preferred one first."""
     if claim.is_prefix:
         return PARENTS[claim.kind][::-1]
-    selects_kind = any(requirement.key == KIND_LABEL for requirement in claim.selector.requirements)
+    may_name_aggregate = any(
+        requirement.key == KIND_LABEL
+        or (requirement.key == NAME_LABEL and requirement.operator is Operator.IN)
+        for requirement in claim.selector.requirements
+    )
     # An address of an aggregate has no gateway, and can be in the way of the network that the claim awaits.
-    return (Kind.NETWORK,) if claim.kind is Kind.NETWORK and not selects_kind else ADDRESS_SOURCES[claim.kind]
+    if claim.kind is Kind.NETWORK and not may_name_aggregate:
+        return (Kind.NETWORK,)
+    return ADDRESS_SOURCES[claim.kind]
 
 
 def hint_kinds(plan: Plan, claim: Claim) -> Sequence[Kind]:
@@ -180,27 +188,60 @@ def selected_addresses(plan: Plan, claim: Claim, statics: Iterable[Address]) -> 
     """
     The addresses of others that a claim selects by their labels, in order.
 
-    These are static addresses, and the addresses that networks keep for themselves. An address also has the
-    labels of its parent, but the selector must name one of its own.
+    These are static addresses, and the addresses that networks keep for themselves.
     """
-    entries: list[tuple[Ip, Owner, str, dict[str, str]]] = [
-        (address.ip, address.owner, address.labels[naming.KIND], naming.users_labels(address.labels))
-        for address in statics
-        if naming.STATIC in address.labels and address.owner and address.owner != claim.owner
+    others = (
+        address for address in statics if naming.STATIC in address.labels and address.owner != claim.owner
+    )
+    return [
+        address.ip
+        for address in _selected(plan, claim, others)
+        if address.labels.get(naming.KIND) == claim.kind
     ]
+
+
+def _selected(plan: Plan, claim: Claim | Query, addresses: Iterable[Address]) -> list[Address]:
+    """An address also has the labels of its parent, but the selector must name one of its own."""
     named = {requirement.key for requirement in claim.selector.requirements}
-    if GATEWAY_LABEL in named:
-        entries += [
-            (prefix.own_gateway, prefix.owner, prefix.kind, {GATEWAY_LABEL: "true"})
-            for prefix in plan.prefixes
-            if prefix.own_gateway
-        ]
-    found = []
-    for address, owner, kind, labels in entries:
-        around = plan.around(address)
-        if around and kind == claim.kind and claim.family in {None, address.version}:
-            system = naming.system_labels(plan.instance, owner, claim.kind, around[0].block)
-            is_named = not named.isdisjoint([*labels, "nephio.org/nsn-name"])
-            if is_named and claim.selector.matches(plan.labels_of(around[0]) | labels | system):
-                found.append(address)
-    return sorted(found, key=lambda address: order(ip_network(address)))
+    gateways = [
+        Address("", "", ip_network(prefix.own_gateway), _GATEWAY | naming.owner_labels(prefix.owner))
+        for prefix in (plan.prefixes if GATEWAY_LABEL in named else ())
+        if prefix.own_gateway
+    ]
+    found = [
+        address
+        for address in (*addresses, *gateways)
+        if claim.family in {None, address.ip.version}
+        and not named.isdisjoint([*naming.users_labels(address.labels), NAME_LABEL])
+        and (labels := plan.labels_of_address(address))
+        and claim.selector.matches(labels)
+    ]
+    return sorted(found, key=lambda address: order(ip_network(address.ip)))
+
+
+def is_selected(plan: Plan, selector: Selector, held: Prefix | Address) -> bool:
+    """Whether a selector matches a prefix or an address, or a prefix around it."""
+    own = plan.labels_of(held) if isinstance(held, Prefix) else plan.labels_of_address(held)
+    around = plan.around(held.block if isinstance(held, Prefix) else held.ip)
+    return any(selector.matches(labels) for labels in (own, *map(plan.labels_of, around)))
+
+
+def answer(plan: Plan, query: Query, addresses: Iterable[Address]) -> Holding | None:
+    """The lowest prefix or address that a query selects. An empty selector selects nothing."""
+    found: Sequence[Prefix | Address]
+    if query.is_prefix:
+        matching = plan.matching(query.selector) if query.selector.requirements else []
+        found = [prefix for prefix in matching if query.family in {None, prefix.block.version}]
+    else:
+        found = _selected(plan, query, addresses)
+    return next((plan.holding(held.owner, held) for held in found if held.owner), None)
+
+
+def no_answer(query: Query) -> PlanError:
+    """The refusal of a query that finds nothing."""
+    detail = f"{query.owner} has nothing in the network instance {query.instance}"
+    if query.selector.requirements:
+        detail += (
+            f", and no claimed {'prefix' if query.is_prefix else 'address'} has the labels {query.selector}"
+        )
+    return PlanError(Reason.NO_ANSWER, f"{detail}. Claim it first.")

@@ -1,8 +1,8 @@
 """
 Reads NetworkInstance, IPPrefix and IPClaim documents, and checks them.
 
-Source: nokia/k8s-ipam, apis/resource/ipam/v1alpha1 and pkg/backend/ipam/validator_functions.go. Unknown
-fields are ignored, as they are there.
+Source: nokia/k8s-ipam, apis/resource/ipam/v1alpha1 and pkg/backend/ipam/validator_functions.go. That
+program ignores unknown fields. Here they are refused, because a typing error would choose another address.
 """
 
 from __future__ import annotations
@@ -28,13 +28,30 @@ from weaveipam.planning.values import (
     InstanceName,
     Interface,
     Owner,
+    Query,
 )
 from weaveipam.protocol.nesting import Kind
+from weaveipam.protocol.selectors import Operator, Requirement
+from weaveipam.protocol.suggesting import did_you_mean
 
 FIRST_GROUP = RETIRED_GROUPS[0]
 """Its documents have their labels in `metadata`, and claims name their instance in the selector."""
 INSTANCE_LABEL = "nephio.org/network-instance"
 OWNER_LABELS = ("nephio.org/owner-gvk", "nephio.org/owner-nsn-namespace", "nephio.org/owner-nsn-name")
+ACTION = "nephio.org/action"
+"""The annotation of an IPClaim that only looks up. Nephio does not read its value."""
+_METADATA = (
+    *("name", "namespace", "labels", "annotations", "generateName", "uid", "resourceVersion", "generation"),
+    *("creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "finalizers"),
+    *("ownerReferences", "managedFields", "selfLink", "clusterName"),
+)
+_REFERENCE = ("name", "namespace", "apiVersion", "kind", "uid", "resourceVersion", "fieldPath")
+_SPEC = (
+    *("kind", "networkInstance", "prefix", "createPrefix", "prefixLength", "addressFamily", "index"),
+    *("labels", "selector"),
+)
+_RETIRED_SPEC = ("networkInstanceRef", "network")
+_HINTS = ("prefix", "allocatedPrefix")
 _FAMILIES = {"ipv4": 4, "ipv6": 6}
 _BITS = {4: 32, 6: 128}
 
@@ -49,11 +66,11 @@ def kind_of(document: object) -> str | None:
 
 def read_instance(document: object) -> Instance:
     """Reads a NetworkInstance. Raises PlanError, which names the wrong field."""
-    top = Fields(document)
+    top = _top(document)
     name = InstanceName(*_name(top))
     aggregates: dict[Interface, Claim] = {}
-    for entry in top.part("spec").parts("prefixes"):
-        prefix = entry.prefix("prefix")
+    for entry in top.part("spec").only("prefixes").parts("prefixes"):
+        prefix = entry.only("prefix", "labels").prefix("prefix")
         if prefix is None:
             raise entry.wrong("prefix", "is missing. Write a prefix such as 10.0.0.0/8")
         if prefix in aggregates:
@@ -90,7 +107,7 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
     if isinstance(spec.get(field), str):
         namespace, name = "", spec.text(field)
     else:
-        namespace, name = (spec.part(field).text(key) for key in ("namespace", "name"))
+        namespace, name = (spec.part(field).only(*_REFERENCE).text(key) for key in ("namespace", "name"))
     name = name or spec.part("selector").part("matchLabels").text(INSTANCE_LABEL)
     if not name:
         raise spec.wrong("networkInstance.name", "is missing. Name a NetworkInstance")
@@ -108,9 +125,10 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
     Raises:
         PlanError: names the wrong field.
     """
+    top = _top(document)
+    spec, is_first = _spec(top), _group(top.values) == FIRST_GROUP
     instance, named = read_names(document)
-    top, owner = Fields(document), owner or named
-    spec, is_first = top.part("spec"), _group(top.values) == FIRST_GROUP
+    owner = owner or named
     kind, static = Kind(spec.choice("kind", list(Kind)) or Kind.NETWORK), spec.prefix("prefix")
     length = spec.number("prefixLength", _BITS[6])
     creates = top.get("kind") == PREFIX or spec.switch("createPrefix") or (is_first and length is not None)
@@ -130,6 +148,36 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
         return _static(claim, static, length)
     claim = replace(claim, index=spec.number("index", 1 << _BITS[6]), selector=spec.selector("selector"))
     return _dynamic(claim, length)
+
+
+def is_query(document: object) -> bool:
+    """Whether an IPClaim in a package only looks up. Raises PlanError."""
+    top = Fields(document)
+    return kind_of(document) == CLAIM and ACTION in top.part("metadata").part("annotations").values
+
+
+def read_query(document: object) -> Query:
+    """Reads an IPClaim that only looks up. It needs no length. Raises as `read_claim`."""
+    spec = _spec(_top(document))
+    instance, owner = read_names(document)
+    is_block = spec.choice("kind", list(Kind)) in {Kind.POOL, Kind.AGGREGATE}
+    return Query(
+        instance=instance,
+        owner=owner,
+        is_prefix=is_block or spec.switch("createPrefix"),
+        family=_FAMILIES.get(spec.choice("addressFamily", list(_FAMILIES))),
+        selector=spec.selector("selector"),
+    )
+
+
+def _top(document: object) -> Fields:
+    top = Fields(document).only("apiVersion", "kind", "metadata", "spec", "status")
+    top.part("metadata").only(*_METADATA)
+    return top
+
+
+def _spec(top: Fields) -> Fields:
+    return top.part("spec").only(*_SPEC, *(_RETIRED_SPEC if _group(top.values) in RETIRED_GROUPS else ()))
 
 
 def _static(claim: Claim, prefix: Interface, length: int | None) -> Claim:
@@ -175,6 +223,8 @@ def _dynamic(claim: Claim, length: int | None) -> Claim:
         raise invalid(
             "A claim with prefixLength creates a prefix. Set spec.createPrefix, or remove the length."
         )
+    if Requirement("nephio.org/address-family", Operator.IN, ("ipv6",)) in claim.selector.requirements:
+        claim = replace(claim, family=claim.family or 6)  # Nephio names the family only in the selector
     family = claim.family or (4 if length <= _BITS[4] else 6)
     if length > _BITS[family]:
         raise invalid(f"An IPv4 prefix cannot have the length {length}. Set spec.prefixLength to 32 or less.")
@@ -202,6 +252,10 @@ def _first_labels(top: Fields) -> dict[str, str]:
 
 def _hint(top: Fields) -> Interface | None:
     """The prefix in the status. A wrong one is ignored: the next status replaces it."""
+    written = top.get("status")
+    for key in written if isinstance(written, Mapping) else ():  # other programs can add their own fields
+        if key not in _HINTS and did_you_mean(str(key), _HINTS):
+            Fields({key: None}, "status").only(*_HINTS)
     with suppress(PlanError, ValueError):
         status = top.part("status")
         return ip_interface(status.text("prefix") or status.text("allocatedPrefix"))

@@ -16,6 +16,8 @@ class Reason(StrEnum):
     """The network instance does not exist."""
     NO_PARENT = "NoParent"
     """No prefix contains the requested one, or none matches the selector."""
+    NO_ANSWER = "NoAnswer"
+    """A query finds nothing."""
     NESTING = "Nesting"
     """The kind does not fit the prefix around it, or what is inside it."""
     TAKEN = "Taken"

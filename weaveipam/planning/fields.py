@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_interface
@@ -9,7 +10,15 @@ from typing import Any
 
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.values import Interface
-from weaveipam.protocol.selectors import Operator, Requirement, Selector, key_problem, labels_problems
+from weaveipam.protocol.selectors import (
+    Operator,
+    Requirement,
+    Selector,
+    key_problem,
+    labels_problems,
+    value_problem,
+)
+from weaveipam.protocol.suggesting import did_you_mean
 
 OWN_LABELS = "weaveipam.io/"
 """The beginning of the labels in which the planner stores what it needs."""
@@ -24,6 +33,8 @@ SYSTEM_LABELS = frozenset(
 LABELS_MAX = 32
 """An allocation can have twice as many. The others are for its owner."""
 TEXT_CHARACTERS_MAX = 253
+FREE_TEXTS_CHARACTERS_MAX = 500
+"""Of `free_texts`. They are stored in up to 13 labels."""
 _OPERATORS = {
     "In": Operator.IN,
     "NotIn": Operator.NOT_IN,
@@ -35,6 +46,12 @@ _OPERATORS = {
 def invalid(detail: str) -> PlanError:
     """The refusal of a wrong document."""
     return PlanError(Reason.INVALID, detail)
+
+
+def free_texts(labels: Mapping[str, str]) -> str:
+    """The labels whose values Kubernetes would refuse in `metadata`, as JSON. Empty if there are none."""
+    texts = {name: value for name, value in labels.items() if value_problem(value)}
+    return json.dumps(texts, sort_keys=True, separators=(",", ":")) if texts else ""
 
 
 class Fields:
@@ -50,6 +67,15 @@ class Fields:
     def wrong(self, key: str, problem: str) -> PlanError:
         """The refusal of a field. `problem` continues a sentence that begins with the field's name."""
         return invalid(f"The field {self._path}{key} {problem}.")
+
+    def only(self, *known: str) -> Fields:
+        """Refuses other keys than these, and returns the mapping."""
+        for key in self.values:
+            if key not in known:
+                shown = str(key)[:60]
+                advice = did_you_mean(shown, known) or f" Use one of {', '.join(known)}."
+                raise invalid(f"The field {self._path}{shown} is unknown.{advice}")
+        return self
 
     def get(self, key: str) -> Any:
         """The value, unchecked."""
@@ -115,11 +141,17 @@ class Fields:
             raise self.wrong(key, f"has the label {own}. Use a name that does not begin with {OWN_LABELS}")
         if len(labels) > LABELS_MAX:
             raise self.wrong(key, f"has {len(labels)} labels. Use at most {LABELS_MAX}")
+        if len(free_texts(labels)) > FREE_TEXTS_CHARACTERS_MAX:
+            raise self.wrong(
+                key,
+                f"has over {FREE_TEXTS_CHARACTERS_MAX} characters in labels whose values are long, or have "
+                "spaces or other signs. Shorten them",
+            )
         return labels
 
     def selector(self, key: str) -> Selector:
         """A label selector of Kubernetes."""
-        selector = self.part(key)
+        selector = self.part(key).only("matchLabels", "matchExpressions")
         pairs = selector.pairs("matchLabels")
         found = {Requirement(name, Operator.IN, (value,)) for name, value in pairs.items()}
         found.update(entry.requirement() for entry in selector.parts("matchExpressions"))
@@ -127,6 +159,7 @@ class Fields:
 
     def requirement(self) -> Requirement:
         """This mapping as an entry of `matchExpressions`."""
+        self.only("key", "operator", "values")
         operator, values = _OPERATORS.get(self.text("operator")), self._list("values")
         if operator is None:
             raise self.wrong(
@@ -141,11 +174,10 @@ class Fields:
         return Requirement(self.text("key"), operator, tuple(sorted(set(values))))
 
     def pairs(self, key: str, dropped: frozenset[str] = frozenset()) -> dict[str, str]:
-        """Valid labels, without those in `dropped`."""
+        """Labels, without those in `dropped`. A value can be any text: Nephio writes `link prefix`."""
         pairs = {name: value for name, value in self.part(key).values.items() if name not in dropped}
-        # The values of system labels can be longer than Kubernetes allows.
         checked = {
-            name: "" if name in SYSTEM_LABELS and isinstance(value, str) else value
+            name: "" if isinstance(value, str) and value.isprintable() else value
             for name, value in pairs.items()
         }
         if problems := labels_problems(checked):

@@ -7,10 +7,11 @@ import hashlib
 import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from ipaddress import IPv6Network
 from itertools import count, takewhile
 
-from weaveipam.planning.fields import OWN_LABELS
+from weaveipam.planning.fields import OWN_LABELS, free_texts
 from weaveipam.planning.values import CLAIM, GROUP, INSTANCE, PREFIX, VERSION, Block, InstanceName, Owner
 from weaveipam.protocol.nesting import Kind
 from weaveipam.protocol.selectors import NAME_CHARACTERS_MAX, value_problem
@@ -33,6 +34,8 @@ RECORDS = IPv6Network("100:0:0:1::/64")
 
 _OWNER_LABELS = tuple(f"{OWN_LABELS}owner-{field}" for field in ("kind", "namespace", "name", "for"))
 _INSTANCE_LABELS = (f"{OWN_LABELS}instance-namespace", f"{OWN_LABELS}instance-name")
+_TEXTS = f"{OWN_LABELS}texts"
+"""The labels of a document whose values the daemons refuse, such as `link prefix`, as JSON."""
 _PLAIN_KEY = re.compile(r"plan/\w+/[^/]{1,63}/[^/]{1,253}")
 
 
@@ -90,9 +93,19 @@ def instance_in(labels: Mapping[str, str]) -> InstanceName | None:
     return instance if instance.name else None
 
 
+def stored_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Valid labels from which `users_labels` reads those of a document."""
+    valid = {name: value for name, value in labels.items() if not value_problem(value)}
+    return valid | _packed({_TEXTS: free_texts(labels)})
+
+
 def users_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """The stored labels that came from a document."""
-    return {name: value for name, value in labels.items() if not name.startswith(OWN_LABELS)}
+    found = {name: value for name, value in labels.items() if not name.startswith(OWN_LABELS)}
+    if texts := _unpacked(labels, _TEXTS):
+        with suppress(ValueError, TypeError):  # somebody has changed the labels by hand
+            found.update(json.loads(texts))
+    return found
 
 
 def system_labels(instance: InstanceName, owner: Owner, kind: Kind, subnet: Block) -> dict[str, str]:
@@ -109,9 +122,14 @@ def system_labels(instance: InstanceName, owner: Owner, kind: Kind, subnet: Bloc
         "network-instance": instance.name,
         "prefix-kind": kind.value,
         "address-family": f"ipv{subnet.version}",
-        "subnet": str(subnet).replace("/", "-").replace(":", "-"),
+        "subnet": subnet_name(subnet),
     } | ({"pool": "true"} if kind is Kind.POOL else {})
     return {f"nephio.org/{key}": value for key, value in labels.items()}
+
+
+def subnet_name(subnet: Block) -> str:
+    """The value of the label `nephio.org/subnet`."""
+    return str(subnet).replace("/", "-").replace(":", "-")
 
 
 def _named(text: str, *identity: object) -> str:

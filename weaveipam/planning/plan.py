@@ -163,6 +163,14 @@ class Plan:
         labels.pop(GATEWAY_LABEL, None)
         return labels | naming.system_labels(self.instance, prefix.owner, prefix.kind, prefix.block)
 
+    def labels_of_address(self, address: Address) -> dict[str, str]:
+        """The labels that selectors see, with those of its parent. Empty if no planner has made it."""
+        around, owner, kind = self.around(address.ip), address.owner, address.labels.get(naming.KIND, "")
+        if not around or owner is None or kind not in list(Kind):
+            return {}
+        system = naming.system_labels(self.instance, owner, Kind(kind), around[0].block)
+        return self.labels_of(around[0]) | naming.users_labels(address.labels) | system
+
     def matching(self, selector: Selector) -> list[Prefix]:
         """The prefixes with some labels, in the order of their addresses."""
         if selector not in self._matching:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 from weakref import WeakValueDictionary
@@ -13,8 +14,9 @@ from weaveipam.api.async_client import Daemon, RefusedError
 from weaveipam.planning import addresses, deciding, naming, prefixes
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.plan import Address, Plan, Prefix
+from weaveipam.planning.preview import Preview
 from weaveipam.planning.store import Store
-from weaveipam.planning.values import INSTANCE, Claim, Holding, Instance, InstanceName, Owner
+from weaveipam.planning.values import INSTANCE, Claim, Holding, Instance, InstanceName, Owner, Query
 from weaveipam.protocol.requests import Reason as Refusal
 
 T = TypeVar("T")
@@ -36,6 +38,7 @@ class Planner:
     """
 
     def __init__(self, daemon: Daemon) -> None:
+        self._daemon = daemon
         self._store = Store(daemon)
         self._locks: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
 
@@ -67,6 +70,8 @@ class Planner:
         """
         Returns what the owner has if that fits the claim. Otherwise gives it up, and claims anew.
 
+        After a refusal, the owner has what it had before.
+
         Args:
             claim: From `documents.read_claim`.
             ttl_s: Seconds after which `expire` deletes the claim, unless it is repeated. None: never. A claim
@@ -85,6 +90,10 @@ class Planner:
     async def lookup(self, instance: InstanceName, owner: Owner) -> Holding | None:
         """What an owner has. None: nothing. A missing instance is refused."""
         return await _repeated(partial(self._lookup, instance, owner))
+
+    async def query(self, query: Query) -> Holding:
+        """What the owner has, or else what the selector names. Changes nothing."""
+        return await _repeated(partial(self._query, query))
 
     async def delete_claim(self, instance: InstanceName, owner: Owner) -> None:
         """
@@ -152,21 +161,56 @@ class Planner:
             return None
         return plan.holding(owner, held)
 
+    async def _query(self, query: Query) -> Holding:
+        plan = await self._store.plan(query.instance)
+        own = await self._held(plan, query.owner)
+        if own is None or not deciding.is_selected(plan, query.selector, own):
+            found = await self._store.addresses(plan.instance) if query.selector.requirements else []
+            if answer := deciding.answer(plan, query, found):
+                return answer
+        if own is None:
+            raise deciding.no_answer(query)
+        return plan.holding(query.owner, own)
+
     async def _claim(self, claim: Claim, ttl_s: int | None, *, is_known: bool) -> Holding:
         store = self._store
         plan = await store.plan(claim.instance)
         # If a silent daemon has the key, this daemon refuses to allocate it.
         held = await self._held(plan, claim.owner, is_sure=is_known)
-        labels = {**claim.labels, **naming.owner_labels(claim.owner)}
+        labels = naming.stored_labels(claim.labels) | naming.owner_labels(claim.owner)
         if ttl_s is not None and (held is None or naming.EXPIRES in held.labels):
             await store.start_timer(claim.instance, claim.owner, ttl_s)
             labels[naming.EXPIRES] = "true"
         if held is not None and not await self._fits(plan, claim, held):
-            if isinstance(held, Prefix) and claim.is_prefix and claim.static is not None:
-                # A typing error must not cost all that the prefix contains.
-                deciding.check_prefix(plan.without(held), claim, claim.static.network)
+            if isinstance(held, Prefix) or not await addresses.is_dangling(store, plan, held):
+                return await self._replace(plan, claim, labels, held)
             await self._give_up(plan, held)
-            plan, held = await store.plan(claim.instance), None
+            held = None
+        return await self._store_claim(plan, claim, labels, held)
+
+    async def _replace(
+        self, plan: Plan, claim: Claim, labels: Mapping[str, str], held: Prefix | Address
+    ) -> Holding:
+        """An owner can have only one prefix or address. So the new one is tried before the old one goes."""
+        preview = Preview(self._daemon, plan, held)
+        create = prefixes.create if claim.is_prefix else addresses.create
+        await create(preview, preview.remaining, claim, labels)
+        await self._give_up(plan, held)
+        try:
+            return await self._store_claim(await self._store.plan(claim.instance), claim, labels, None)
+        except (PlanError, RefusedError):  # another client was faster, or a daemon is away
+            with suppress(PlanError, RefusedError):
+                if isinstance(held, Prefix):
+                    await prefixes.restore(self._store, plan, held)
+                else:
+                    await addresses.restore(self._store, plan, held)
+            raise
+
+    async def _store_claim(
+        self, plan: Plan, claim: Claim, labels: Mapping[str, str], held: Prefix | Address | None
+    ) -> Holding:
+        """Updates what the owner has and keeps, or creates what it asks for."""
+        store = self._store
         if isinstance(held, Prefix):
             prefix = prefixes.wanted(claim, held.block, labels, held)
             await prefixes.update(store, plan, held, prefix)

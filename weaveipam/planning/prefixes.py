@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from weaveipam.planning import deciding, naming
 from weaveipam.planning.errors import PlanError, Reason
@@ -80,6 +81,12 @@ async def _create_at(store: Store, plan: Plan, claim: Claim, new: Prefix) -> Pre
         for address in moved:
             await store.allocate(plan.instance, address.key, address.labels, parents, address.ip)
     return new
+
+
+async def restore(store: Store, plan: Plan, held: Prefix) -> None:
+    """Creates a deleted prefix again, without what it contained."""
+    labels = {name: value for name, value in held.labels.items() if name != naming.GATEWAY}
+    await store.put(plan.instance, replace(held, labels=labels))
 
 
 async def delete(store: Store, plan: Plan, held: Prefix) -> None:

@@ -18,6 +18,7 @@ INSTANCE, PREFIX, CLAIM = "NetworkInstance", "IPPrefix", "IPClaim"
 RETIRED_CLAIM = "IPAllocation"
 DEFAULT_NAMESPACE = "default"
 GATEWAY_LABEL = "nephio.org/gateway"
+NAME_LABEL = "nephio.org/nsn-name"
 
 Interface: TypeAlias = IPv4Interface | IPv6Interface
 """An address with a prefix length, such as 10.0.1.1/24."""
@@ -94,6 +95,18 @@ class Claim:
     """What the claim had before. It gets this again if it fits and is free."""
     may_be_outermost: bool = False
     """Whether it is an aggregate that needs no prefix around it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Query:
+    """An IPClaim that only asks what its owner or another one has."""
+
+    instance: InstanceName
+    owner: Owner
+    is_prefix: bool
+    """Whether the selector names a prefix. Otherwise it names an address."""
+    family: int | None
+    selector: Selector
 
 
 @dataclass(frozen=True, slots=True)

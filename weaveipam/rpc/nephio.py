@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 
 from weaveipam.api.async_client import RefusedError
 from weaveipam.api.schema import InvalidError, parse_body
-from weaveipam.planning.documents import read_claim, read_instance, read_names
+from weaveipam.planning.documents import read_claim, read_instance, read_names, read_query
 from weaveipam.planning.planner import Planner
 from weaveipam.planning.values import GROUP, VERSION, Holding, Instance
 from weaveipam.protocol.requests import Reason
@@ -72,12 +72,10 @@ class _Calls:
 
     async def get_claim(self, request: Message) -> Fields:
         document = _object(request)
-        instance, owner = read_names(document)
-        holding = await self._planner.lookup(instance, owner)
-        if holding is None:
-            detail = f"{owner} has nothing in the network instance {instance}. Call Claim first."
-            raise RefusedError(Reason.NOT_FOUND, detail)
-        self._lost.note(holding, request.header)
+        query = read_query(document)
+        holding = await self._planner.query(query)
+        if holding.owner == query.owner:  # otherwise this header would replace that of the owner
+            self._lost.note(holding, request.header)
         return _response(request, document, holding)
 
     async def delete_claim(self, request: Message) -> Fields:

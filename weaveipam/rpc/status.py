@@ -30,6 +30,7 @@ TYPES: Mapping[PlanReason, Reason] = {
     PlanReason.INVALID: Reason.INVALID,
     PlanReason.NO_INSTANCE: Reason.NOT_FOUND,
     PlanReason.NO_PARENT: Reason.NO_SUCH_POOL,
+    PlanReason.NO_ANSWER: Reason.NOT_FOUND,
     PlanReason.NESTING: Reason.CONFLICT,
     PlanReason.TAKEN: Reason.IN_USE,
     PlanReason.EXHAUSTED: Reason.EXHAUSTED,

@@ -212,6 +212,24 @@ async def test_address_that_another_client_releases(plans: Plans) -> None:
     await plans.has("older", "10.0.1.2/30")
 
 
+async def test_a_refused_change(plans: Plans) -> None:
+    """The claim keeps its address, and waits behind older claims."""
+    other = {"net": "other"}
+    await plans.add(instance("keep", "10.0.0.0/8"), prefix("keep", "net", "10.0.1.1/30", labels=NET))
+    await plans.add(prefix("keep", "other", "10.0.2.1/30", labels=other), claim("keep", "holder", NET))
+    await plans.has("holder", "10.0.1.2/30")
+    await plans.add(claim("keep", "older", NET), claim("keep", "changed", other))
+    await plans.has("changed", "10.0.2.2/30")
+    await plans.change(CLAIMS, "changed", spec={"selector": {"matchLabels": NET}})
+    assert shown_prefix(await plans.waits("changed", "no free address")) == "10.0.2.2/30"
+    assert plans.addresses() == {"holder": "10.0.1.2", "changed": "10.0.2.2"}
+    await plans.delete(CLAIMS, "holder")
+    await plans.has("older", "10.0.1.2/30")
+    await plans.delete(CLAIMS, "older")
+    await plans.has("changed", "10.0.1.2/30")
+    assert plans.addresses() == {"changed": "10.0.1.2"}
+
+
 async def test_restart_and_lost_store(plans: Plans) -> None:
     """A new leader finishes deletions, keeps what others own, and rebuilds what is lost."""
     await plans.add(instance("kept", "10.0.0.0/8"), prefix("kept", "lan", "10.0.1.1/24", labels=NET))

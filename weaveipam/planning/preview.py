@@ -1,0 +1,76 @@
+"""Tries a changed claim before its owner gives anything up."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_network
+
+from weaveipam.api.async_client import Daemon, RefusedError
+from weaveipam.planning import deciding, naming
+from weaveipam.planning.errors import PlanError
+from weaveipam.planning.plan import Address, Ip, Plan, Prefix, covers
+from weaveipam.planning.store import Store
+from weaveipam.planning.values import InstanceName
+from weaveipam.protocol.requests import Reason as Refusal
+
+
+class Preview(Store):
+    """
+    The store as it would be without one prefix or address, for `addresses.create` and `prefixes.create`.
+
+    It changes nothing, and refuses what the daemons would refuse. It takes the addresses of a silent daemon
+    as free, so that this daemon stops no change.
+    """
+
+    def __init__(self, daemon: Daemon, plan: Plan, gone: Prefix | Address) -> None:
+        super().__init__(daemon)
+        self.remaining = plan.without(gone) if isinstance(gone, Prefix) else plan
+        self._gone = gone.block
+
+    async def find(self, instance: InstanceName, subject: str, *, is_sure: bool = True) -> Address | None:
+        """As in `Store`."""
+        found = await super().find(instance, subject, is_sure=is_sure)
+        return None if found is None or covers(self._gone, found.block) else found
+
+    async def addresses(self, instance: InstanceName, **filters: str) -> list[Address]:
+        """As in `Store`."""
+        found = await super().addresses(instance, **filters)
+        return [address for address in found if not covers(self._gone, address.block)]
+
+    async def allocate(
+        self,
+        instance: InstanceName,
+        key: str,
+        labels: Mapping[str, str],
+        parents: Sequence[Prefix],
+        address: Ip | None = None,
+    ) -> Address:
+        """Only checks that the address is free, or that a parent has room. The result has no real address."""
+        if address is not None:
+            user = await self.find(instance, str(address), is_sure=False)
+            if user is not None and user.key != key:
+                raise RefusedError(Refusal.IN_USE, f"The {user} is in use.")
+        elif parents and not await self._has_room(parents):
+            raise RefusedError(Refusal.EXHAUSTED, f"The {parents[0]} is full.")
+        return Address(key, "", naming.RECORDS, labels)
+
+    async def put(self, instance: InstanceName, prefix: Prefix, *, exists: bool = False) -> None:
+        """Does nothing."""
+
+    async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
+        """Does nothing."""
+
+    async def _has_room(self, parents: Sequence[Prefix]) -> bool:
+        for parent in parents:
+            block = parent.block
+            special = (block[0], block[-1], parent.own_address or block[0])
+            used = [ip_network(address) for address in special if parent.sets_aside(address)]
+            used += [inner.block for inner in self.remaining.inside(block)]
+            with suppress(PlanError):
+                used += [
+                    held.block for held in await self.addresses(self.remaining.instance, pool=parent.pool)
+                ]
+            if deciding.best_fit(block, used, block.max_prefixlen):
+                return True
+        return False

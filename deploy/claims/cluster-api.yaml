@@ -750,6 +750,10 @@ rules:
   - apiGroups: [cluster.x-k8s.io]
     resources: [clusters]
     verbs: [list, watch]
+  # An annotation of a namespace gives its pools another address space.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [list, watch]
   # `kubectl describe` shows why a claim has no address.
   - apiGroups: [""]
     resources: [events]

@@ -97,6 +97,7 @@ spec:
           args:
             - controller
             - --only-claims
+            # For sites with the same private network, add --address-spaces=namespace or =pool.
             - --http=[$(POD_IP)]:6786
             - --log-format=json
           env:

@@ -48,6 +48,13 @@ def _place(_context: click.Context, _option: click.Parameter, value: str | None)
     help="Only serve machines of Cluster API and Metal3, and network instances, with a daemon of its own.",
 )
 @click.option(
+    "--address-spaces",
+    type=click.Choice(["shared", "namespace", "pool"]),
+    default="shared",
+    show_default=True,
+    help="Pools of machines have one address space together, one for each namespace, or one each.",
+)
+@click.option(
     "--namespace", metavar="NAME", help="Namespace of the controller's objects. Default: the pod's own."
 )
 @click.option("--http", metavar="HOST:PORT", callback=_place, help="Answer GET /healthz there. Default: off.")
@@ -64,11 +71,12 @@ def _place(_context: click.Context, _option: click.Parameter, value: str | None)
     type=click.Choice(["json", "console"]),
     help="Default: console on a terminal, else json.",
 )
-def controller(
+def controller(  # noqa: PLR0913 - one for each option
     *,
     grace: int,
     outside: tuple[str, ...],
     only_claims: bool,
+    address_spaces: Literal["shared", "namespace", "pool"],
     namespace: str | None,
     http: tuple[str, int] | None,
     webhook_port: int,
@@ -105,6 +113,7 @@ def controller(
             grace_s=grace,
             outside=outside,
             only_claims=only_claims,
+            address_spaces=address_spaces,
             http=http,
             webhook_port=webhook_port,
         )

@@ -5,7 +5,8 @@ Each user has a key that is the same one at every daemon. So nobody else gets it
 machine, and no object that another controller serves at the same time.
 
 While the daemon that may have a key is away, the key is allocated at the daemon on this host only. So a key
-can have several allocations for a while, until `keep` or `release` is called for it.
+can have several allocations for a while, until `keep` or `release` is called for it. These can also be in
+different networks.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -63,13 +64,24 @@ class Held(NamedTuple):
     place: Place
     node: str
     """The daemon that has it; empty for the one on this host."""
+    network: str = DEFAULT_NETWORK
+
+    def is_at(self, place: Place, network: str) -> bool:
+        """Whether it has this address in this network."""
+        return (self.place, self.network) == (place, network)
 
 
 class Allocations:
     """The allocations of one part of the controller, as they were last seen."""
 
     def __init__(
-        self, daemon: Daemon, part: str, wanted: Callable[[], Places], *, keys_name_addresses: bool = False
+        self,
+        daemon: Daemon,
+        part: str,
+        wanted: Callable[[], Places],
+        *,
+        apart: Callable[[], Mapping[str, Places]] = dict,
+        keys_name_addresses: bool = False,
     ) -> None:
         """
         Does not ask anything yet.
@@ -77,7 +89,8 @@ class Allocations:
         Args:
             daemon: On this host.
             part: Such as `claims`. It is also the name of the pool for addresses that no other pool has.
-            wanted: Returns the addresses of all pool objects.
+            wanted: Returns the addresses of all pool objects in the default network.
+            apart: Returns those in other networks, by network. `cover` creates and deletes these networks.
             keys_name_addresses: Whether each key is only ever used for one address. Then no other daemon is
                 asked whether it has the key.
         """
@@ -90,43 +103,80 @@ class Allocations:
         """Whether `held` has all that earlier controllers have allocated."""
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `look` began."""
-        self._away = Away({})
+        self._away: dict[str, Away] = {}
         self._daemon = daemon
         self._part = part
         self._wanted = wanted
+        self._apart = apart
         self._pools = ClusterPools(daemon)
         self._covering = asyncio.Lock()
 
     @property
     def away(self) -> Away:
-        """The addresses that are not worth trying now."""
-        return self._away if time.monotonic() < self._away.until else Away({})
+        """The addresses of the default network that are not worth trying now."""
+        return self.away_in(DEFAULT_NETWORK)
+
+    def away_in(self, network: str) -> Away:
+        """The addresses of a network that are not worth trying now."""
+        away = self._away.get(network)
+        return away if away and time.monotonic() < away.until else Away({})
 
     async def cover(self) -> None:
         """
-        Creates or changes this part's pool, so that the addresses of all pool objects can be allocated.
+        Creates or changes this part's pools, so that the addresses of all pool objects can be allocated.
 
         Addresses that another pool has stay there. Raises RefusedError if the members do not agree.
         """
         async with self._covering:
             await self._read_pools()
-            tables, left = self._pools.tables, self._wanted()
-            if left and not self._keys_name_addresses and not self._has_names():
-                name = next(name for name in _names(NAMES_POOL) if name not in tables)
-                await self._pools.put(name, {"name": name, "ranges": [NAMES_RANGE], **_DEFAULTS})
-            own = next(
-                name for name in _names(self._part) if name not in tables or self._is_own(tables[name])
-            )
-            for name, table in tables.items():
-                if name != own and table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK:
-                    left = without(left, _places(table))
-            await self._set(own, left)
+            wanted = {DEFAULT_NETWORK: self._wanted(), **self._apart()}
+            networks: dict[str, dict[str, Table]] = {network: {} for network in wanted}
+            for name, table in self._pools.tables.items():
+                networks.setdefault(_network(table), {})[name] = table
+            refusals = []
+            for network, tables in networks.items():
+                try:
+                    await self._cover(network, tables, wanted.get(network, {}))
+                except RefusedError as error:  # the other networks must not wait for this one
+                    refusals.append(error)
+            if refusals:
+                raise refusals[0]
+
+    async def _cover(self, network: str, tables: Mapping[str, Table], left: Places) -> None:
+        """As `cover`, for one network with these pools."""
+        is_default = network == DEFAULT_NETWORK
+        for_names = f"{self._part}-{NAMES_POOL}"
+        if left and not self._keys_name_addresses and not _has_names(tables.values()):
+            name = self._unused(NAMES_POOL if is_default else f"{network}-{NAMES_POOL}")
+            table: Table = {"name": name, "ranges": [NAMES_RANGE], "network": network}
+            await self._pools.put(name, table if is_default else {**table, "labels": {MANAGED_BY: for_names}})
+        own = next((name for name, table in tables.items() if _manager(table) == self._part), None)
+        own = own or self._unused(self._part if is_default else network)
+        others = {name: table for name, table in tables.items() if name != own}
+        is_needed = bool(left)
+        for table in others.values():
+            left = without(left, _places(table))
+        await self._set(own, network, left)
+        if (
+            not is_needed
+            and own not in self._pools.tables
+            and {*map(_manager, others.values())} == {for_names}
+        ):
+            with suppress(RefusedError):  # a key is left. The next call tries again
+                for name in others:
+                    await self._pools.delete(name)
+                await self._ask("DELETE", path_of("v1", "networks", network))
+
+    def _unused(self, wanted: str) -> str:
+        """A name for a new pool: the wanted one, or another one if somebody else uses it."""
+        names = itertools.chain([wanted], (f"{wanted}-{number}" for number in itertools.count(2)))
+        return next(name for name in names if name not in self._pools.tables)
 
     def uncovered(self) -> Places:
-        """The addresses of pool objects that were in no pool at the last `look` or `cover`."""
+        """The wanted addresses of the default network that were in no pool at the last `look` or `cover`."""
         left = self._wanted()
         for table in self._pools.tables.values():
-            if left and table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK:
+            if left and _network(table) == DEFAULT_NETWORK:
                 left = without(left, _places(table))
         return left
 
@@ -135,26 +185,17 @@ class Allocations:
         if not self._pools.cluster:
             raise RefusedError({"type": Reason.NOT_READY, "detail": "the daemon is starting"})
 
-    def _is_own(self, table: Table) -> bool:
-        """Whether a controller has created this pool for this part."""
-        return bool((table.get("labels") or {}).get(MANAGED_BY) == self._part)
-
-    def _has_names(self) -> bool:
-        """Whether the cluster has a pool for names."""
-        places = [_places(table).get(Family.V6, ()) for table in self._pools.tables.values()]
-        return any(NAMES.meet(addresses) for ranges in places for addresses in ranges)
-
-    async def _set(self, name: str, places: Places) -> None:
+    async def _set(self, name: str, network: str, places: Places) -> None:
         """Gives this part's pool these addresses. It keeps others that are in use."""
         before = self._pools.tables.get(name)
         old = _places(before) if before else {}
         if without(places, old):
             both = places_of([*texts_of(places), *texts_of(old)])
-            await self._pools.put(name, _table(name, both, self._part))
+            await self._pools.put(name, _table(name, network, both, self._part))
         if without(old, places):
             with suppress(RefusedError):  # an address is in use. The next call tries again
                 if places:
-                    await self._pools.put(name, _table(name, places, self._part))
+                    await self._pools.put(name, _table(name, network, places, self._part))
                 else:
                     await self._pools.delete(name)
 
@@ -162,7 +203,7 @@ class Allocations:
         """Reads all allocations of this part. Returns whether all members have answered."""
         await self._read_pools()
         self._changed.clear()
-        query = query_of(network=DEFAULT_NETWORK, label=f"{MANAGED_BY}={self._part}", wait=f"{ANSWER_S:g}")
+        query = query_of(label=f"{MANAGED_BY}={self._part}", wait=f"{ANSWER_S:g}")
         answer = await self._ask("GET", "/v1/cluster/allocations" + query)
         silent = {member["name"] for member in answer["unanswered"]}
         self._is_complete |= not silent
@@ -179,21 +220,25 @@ class Allocations:
             self._note(key, allocations)
         return not silent
 
-    def has_only(self, key: str, place: Place) -> bool:
+    def has_only(self, key: str, place: Place, network: str = DEFAULT_NETWORK) -> bool:
         """Whether a key has this address, and no other one."""
-        return [held.place for held in self._all(key)] == [place]
+        return [held.is_at(place, network) for held in self._all(key)] == [True]
 
-    async def keep(self, key: str, place: Place) -> None:
+    async def keep(self, key: str, place: Place, network: str = DEFAULT_NETWORK) -> None:
         """Makes this the only address of a key. Raises as `allocate` and `release`."""
-        others = [held for held in self._all(key) if held.place != place]
+        others = [held for held in self._all(key) if not held.is_at(place, network)]
         if len(others) < len(self._all(key)):
             with suppress(RefusedError):  # the key has this address. `has_only` shows that more is left
                 await self._release(key, others)
         else:
-            await self._release(key, others)
-            await self.allocate(key, place)
+            with suppress(RefusedError):  # an allocation in another network is no obstacle
+                await self._release(key, [held for held in others if held.network != network])
+            await self._release(key, [held for held in others if held.network == network])
+            await self.allocate(key, place, network=network)
 
-    async def allocate(self, key: str, place: Place, labels: Mapping[str, str] | None = None) -> None:
+    async def allocate(
+        self, key: str, place: Place, labels: Mapping[str, str] | None = None, network: str = DEFAULT_NETWORK
+    ) -> None:
         """
         Allocates exactly this address, with some more labels. If the key has it already, nothing changes.
 
@@ -202,9 +247,9 @@ class Allocations:
             AwayError: its owner cannot be reached.
             RefusedError: the daemon cannot allocate any address for this key now.
         """
-        if any(held.place == place for held in self._all(key)):
+        if any(held.is_at(place, network) for held in self._all(key)):
             return
-        body: dict[str, Any] = {"key": key, "address": place.address, "durable": True}
+        body: dict[str, Any] = {"key": key, "network": network, "address": place.address, "durable": True}
         body["labels"] = {**(labels or {}), MANAGED_BY: self._part}
         if place.addresses.size > 1:
             body["prefix_length"] = place.family.bits - place.addresses.size.bit_length() + 1
@@ -216,7 +261,7 @@ class Allocations:
                 await self.find(key)  # the key has another address, which the caller did not know
             elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
                 # In the second case the owner is silent, and gossip has not noticed it yet.
-                await self._avoid(place, detail)
+                await self._avoid(place, network, detail)
                 raise AwayError({"type": reason, "detail": detail}) from None
             elif reason in _TAKEN or (reason == Reason.INVALID and detail.startswith(place.address)):
                 raise TakenError(detail) from None
@@ -244,14 +289,15 @@ class Allocations:
                 raise
         return await self._ask("POST", "/v1/allocations", body)  # the daemon that may have the key is away
 
-    async def _avoid(self, place: Place, why: str) -> None:
+    async def _avoid(self, place: Place, network: str, why: str) -> None:
         """Adds all addresses of the member that owns this one to `away`."""
-        owner = (await self._ask("GET", path_of("v1", "lookup", place.address)))["owner"]
-        runs = await self._ask("GET", "/v1/ring" + query_of(network=DEFAULT_NETWORK))
+        query = query_of(network=network)
+        owner = (await self._ask("GET", path_of("v1", "lookup", place.address) + query))["owner"]
+        runs = await self._ask("GET", "/v1/ring" + query)
         owned = (run["range"] for run in runs if run["owner"] == owner)
-        before = self.away
+        before = self.away_in(network)
         places = places_of([str(place), *owned, *texts_of(before.places)])
-        self._away = Away(places, why, before.until or time.monotonic() + AWAY_S)
+        self._away[network] = Away(places, why, before.until or time.monotonic() + AWAY_S)
 
     async def release(self, key: str) -> None:
         """Releases the address of a key, if it has one. Raises RefusedError if its daemon does not answer."""
@@ -262,13 +308,13 @@ class Allocations:
     async def _release(self, key: str, allocations: Iterable[Held]) -> None:
         for held in allocations:
             if held.node:
-                query = query_of(node=held.node, wait=f"{ANSWER_S:g}")
+                query = query_of(node=held.node, network=held.network, wait=f"{ANSWER_S:g}")
                 answer = await self._ask("DELETE", path_of("v1", "cluster", "allocations", key) + query)
                 if answer["unanswered"]:
                     raise RefusedError({"type": Reason.NOT_READY, "detail": f"{held.node} does not answer"})
             else:
-                await self._ask("DELETE", path_of("v1", "allocations", key))
-            self._note(key, [other for other in self._all(key) if other.place != held.place])
+                await self._ask("DELETE", path_of("v1", "allocations", key) + query_of(network=held.network))
+            self._note(key, [other for other in self._all(key) if not other.is_at(held.place, held.network)])
             self._changed.add(key)
 
     async def find(self, key: str) -> None:
@@ -295,27 +341,33 @@ class Allocations:
 
 
 _TAKEN = (Reason.IN_USE, Reason.EXHAUSTED)
-_DEFAULTS = {"network": DEFAULT_NETWORK}
 
 
 def _held(allocation: Mapping[str, Any]) -> Held:
     address = allocation["addresses"][0]
     ((family, ranges),) = places_of([address["range"]]).items()
-    return Held(Place(family, ranges[0]), allocation.get("node") or "")
+    return Held(Place(family, ranges[0]), allocation.get("node") or "", allocation["network"])
 
 
 def _places(table: Table) -> Places:
     return places_of(entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"])
 
 
-def _names(wanted: str) -> Iterator[str]:
-    """Names for a pool: the wanted one, and others in case that somebody else uses it."""
-    yield wanted
-    for number in itertools.count(2):
-        yield f"{wanted}-{number}"
+def _network(table: Table) -> str:
+    return str(table.get("network", DEFAULT_NETWORK))
 
 
-def _table(name: str, places: Places, part: str) -> Table:
+def _manager(table: Table) -> str:
+    """The part of the controller that has created a pool; empty if none has."""
+    return str((table.get("labels") or {}).get(MANAGED_BY, ""))
+
+
+def _has_names(tables: Iterable[Table]) -> bool:
+    """Whether one of some pools is for names."""
+    return any(NAMES.meet(addresses) for table in tables for addresses in _places(table).get(Family.V6, ()))
+
+
+def _table(name: str, network: str, places: Places, part: str) -> Table:
     """The pool of a part: only requests for exactly one address get it, and none is set aside."""
     return {
         "name": name,
@@ -325,5 +377,5 @@ def _table(name: str, places: Places, part: str) -> Table:
         "gateway": "none",
         "set_aside": False,
         "cooldown": 0,
-        **_DEFAULTS,
+        "network": network,
     }

@@ -152,6 +152,10 @@ class Book:
                     return span
         return None
 
+    def meets(self, family: Family, addresses: Range) -> bool:
+        """Whether the pool has any of some addresses."""
+        return any(span.family is family and meeting(span.ranges, addresses) for span, _ in self._spans)
+
     def is_held(self, place: Place) -> bool:
         """Whether somebody holds exactly this address."""
         return self._holders[place] > 0

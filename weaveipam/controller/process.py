@@ -39,6 +39,7 @@ from weaveipam.api.client import Client as Daemon
 from weaveipam.controller.announcing import Announcer
 from weaveipam.controller.claims.machines import MachineClaims
 from weaveipam.controller.claims.reviews import Reviews
+from weaveipam.controller.claims.spaces import Separation
 from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.deletion import GRACE_S, Deletions
 from weaveipam.controller.diary import Diary
@@ -75,6 +76,8 @@ class Settings:
     """Patterns for the names of daemons on hosts outside this Kubernetes cluster."""
     only_claims: bool = False
     """Whether it only serves machines and network instances, with a daemon that nobody else uses."""
+    address_spaces: Separation = "shared"
+    """For the pools of machines that have no annotation."""
     http: tuple[str, int] | None = None
     """Host and port for health checks; None for no port."""
     webhook_port: int = PORT
@@ -112,8 +115,9 @@ async def run(settings: Settings, report: Callable[[Report], None]) -> None:
                 await IpamClaims(client, settings.daemon, diary).run()
 
             async def serve_machines() -> None:
-                machines = MachineClaims(client, settings.daemon, announcer, diary, election.still_leads)
-                await machines.run()
+                await MachineClaims(
+                    client, settings.daemon, announcer, diary, election.still_leads, settings.address_spaces
+                ).run()
 
             async def serve_webhook() -> None:
                 certificate = SharedCertificate(client, settings.namespace)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import time
 from collections.abc import Iterable
@@ -73,6 +74,7 @@ async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path
         for scene in (
             machine_with_two_networks,
             full_pool,
+            oldest_first,
             certain_address,
             foreign_users,
             shared_addresses,
@@ -165,6 +167,28 @@ async def full_pool(cluster: ClaimCluster) -> None:
     await cluster.delete(POOLS, "small")
 
 
+async def oldest_first(cluster: ClaimCluster) -> None:
+    """Addresses that became free while no controller ran go to the claims that have waited longest."""
+    await pool(cluster, "small", addresses=["10.1.0.5"])
+    await claim(cluster, "first", "small")
+    await served(cluster, "first")
+    for name in "zyxw":
+        await claim(cluster, name, "small")
+        await refused(cluster, name, "PoolExhausted")
+    await cluster.stop()
+    await claim(cluster, "a", "small")
+    await cluster.change(POOLS, "small", spec={"addresses": ["10.1.0.5-10.1.0.6"]})
+    cluster.start()
+
+    assert "10.1.0.6" == await served(cluster, "z")
+    await refused(cluster, "a", "PoolExhausted")
+    for before, name in itertools.pairwise("zyxwa"):
+        await cluster.delete(CLAIMS, before)
+        assert "10.1.0.6" == await served(cluster, name)
+    await cluster.delete(CLAIMS, "first", "a")
+    await cluster.delete(POOLS, "small")
+
+
 async def certain_address(cluster: ClaimCluster) -> None:
     """A claim gets the address that its annotation names."""
     await pool(cluster, "any", addresses=["10.1.0.0/24"])
@@ -183,7 +207,7 @@ async def foreign_users(cluster: ClaimCluster) -> None:
     await claim(cluster, "a", "pods")
     assert "10.32.0.10" == await served(cluster, "a")
     await claim(cluster, "b", "pods")
-    await refused(cluster, "b", "PoolExhausted")
+    assert "10.32.0.9 is in use or excluded elsewhere" in await refused(cluster, "b", "PoolExhausted")
     cluster.daemon.ask("DELETE", "/v1/allocations/pod")
     assert "10.32.0.9" == await served(cluster, "b")
     await cluster.delete(CLAIMS, "a", "b")

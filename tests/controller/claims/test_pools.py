@@ -6,9 +6,11 @@ from collections.abc import Callable
 from typing import Any
 
 from weaveipam.controller.book import Place
-from weaveipam.controller.claims.cluster_api import GROUP, AddressPool
+from weaveipam.controller.claims.cluster_api import GROUP, AddressPool, ClusterApiClaims
 from weaveipam.controller.claims.contract import PoolKey
-from weaveipam.controller.claims.pools import Claimant, Pool, Pools, Use
+from weaveipam.controller.claims.line import Age, Claimant
+from weaveipam.controller.claims.metal3 import Metal3Claims
+from weaveipam.controller.claims.pools import Pool, Pools, Use
 
 FORM = AddressPool("InClusterIPPool")
 
@@ -40,6 +42,23 @@ class Books:
         """Deletes the address object of a claim."""
         self.pools.free(pool, ("c", ("default", name)))
 
+    def join(self, pool: Pool, *names: str) -> None:
+        """Puts claims into the line of a pool. Their age is in the order of the alphabet."""
+        for name in names:
+            self.pools.join(pool, Age("2026-01-01T00:00:00Z", ord(name), name, claim(name)))
+
+    def wait(self, pool: Pool, *names: str) -> None:
+        """Lets claims wait for a free address."""
+        self.join(pool, *names)
+        for name in names:
+            self.pools.sleep(pool, claim(name))
+
+    def turns(self, pool: Pool, *names: str) -> list[str]:
+        """Those of some claims that may take the next address."""
+        place = self.pools.next(pool)
+        assert place is not None
+        return [name for name in names if self.pools.has_turn(pool, claim(name), place)]
+
     def take_called(self) -> list[str]:
         """The claims that were called since the last time."""
         called, self.called = self.called, []
@@ -56,19 +75,65 @@ def test_as_many_claims_are_called_as_addresses_are_free() -> None:
     books = Books()
     pool = books.pool("p", "10.0.0.5-10.0.0.6")
     books.use(pool, "a", "b")
-    for name in "cdef":
-        books.pools.enqueue(pool, claim(name))
+    books.wait(pool, *"fdce")
 
     assert [] == books.take_called()
     books.free(pool, "a")
     assert ["c"] == books.take_called()
-    books.pools.handled(pool, claim("c"))
+    books.pools.leave(claim("c"))
     assert ["d"] == books.take_called()
     books.use(pool, "d")
-    books.pools.handled(pool, claim("d"))
+    books.pools.leave(claim("d"))
     assert [] == books.take_called()
     books.pool("p", "10.0.0.5-10.0.0.9", generation=2)
     assert ["e", "f"] == books.take_called()
+
+
+def test_no_claim_overtakes_an_older_one() -> None:
+    """The order in which they are tried does not matter, and claims with a free address do not wait."""
+    books = Books()
+    pool = books.pool("p", "10.0.0.5-10.0.0.6")
+    books.join(pool, *"dcba")
+
+    assert ["a", "b"] == books.turns(pool, *"abcd")
+    books.pools.take(pool, claim("a"), Place.of("10.0.0.5"))
+    assert ["b"] == books.turns(pool, *"bcd")
+    books.pools.leave(claim("b"))
+    assert ["c"] == books.turns(pool, *"cd")
+
+
+def test_age_counts_across_overlapping_pools() -> None:
+    """A claim of another pool comes first only if it can get the address."""
+    books = Books()
+    one, two = books.pool("one", "10.0.0.5-10.0.0.6"), books.pool("two", "10.0.0.6")
+    books.join(two, "a")
+    books.join(one, "b", "c")
+
+    assert ["b", "c"] == books.turns(one, "b", "c")
+    books.use(one, "b")
+    books.pools.leave(claim("b"))
+    assert ([], ["a"]) == (books.turns(one, "c"), books.turns(two, "a"))
+
+
+def test_pools_of_other_address_spaces_share_nothing() -> None:
+    """A pool can leave a space and return, with addresses in use."""
+    books = Books()
+    one, two = books.pool("one", "10.0.0.5"), books.pool("two", "10.0.0.5")
+    books.use(one, "a")
+    books.wait(two, "b")
+
+    assert (0, 1) == (two.counts().used, two.counts().shared)
+    books.pools.move(one, "site")
+    assert ["b"] == books.take_called()
+    assert Place.of("10.0.0.5") == books.pools.next(two)
+    assert {"default", "site"} == books.pools.places().keys()
+    books.use(two, "b")
+    books.pools.move(one, "default")
+    books.free(two, "b")
+    assert books.pools.next(two) is None
+    books.free(one, "a")
+    assert Place.of("10.0.0.5") == books.pools.next(two)
+    assert not one.shared + two.shared
 
 
 def test_overlapping_pools_share_addresses() -> None:
@@ -79,7 +144,7 @@ def test_overlapping_pools_share_addresses() -> None:
     books.use(two, "b")
 
     assert (None, None) == (books.pools.next(one), books.pools.next(two))
-    books.pools.enqueue(two, claim("c"))
+    books.wait(two, "c")
     books.free(one, "a")
     assert ["c"] == books.take_called()
     assert Place.of("10.0.0.5") == books.pools.next(two) == books.pools.next(one)
@@ -95,7 +160,7 @@ def test_blocked_addresses_are_tried_again() -> None:
     books.pools.settle(pool, claim("c"))
 
     assert books.pools.next(pool) is None
-    books.pools.enqueue(pool, claim("c"))
+    books.wait(pool, "c")
     books.pools.unblock()
     assert ["c"] == books.take_called()
     books.use(pool, "c")
@@ -127,7 +192,7 @@ def test_claims_wait_for_a_pool() -> None:
     assert [] == books.take_called()
     books.pool("p", "10.0.0.5", deletionTimestamp="now")
     assert ["a"] == books.take_called()
-    books.pools.enqueue(pool, claim("b"))
+    books.wait(pool, "b")
     assert [] == books.take_called()
     books.pools.note(pool, None)
     assert ["b"] == books.take_called()
@@ -167,3 +232,10 @@ def test_claims_are_called_when_settings_come_into_force_late() -> None:
     books.pool("p", "10.0.0.5-10.0.0.6", generation=2)
 
     assert ["a"] == books.take_called()
+
+
+def test_a_claim_without_a_spec_has_no_pool() -> None:
+    """It is read as soon as it is seen, where an error would stop all other claims."""
+    item = {"metadata": {"namespace": "default", "name": "empty"}}
+
+    assert ["", ""] == [form.pool_of(item).name for form in (ClusterApiClaims(), Metal3Claims())]

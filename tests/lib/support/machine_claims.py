@@ -16,6 +16,7 @@ from support.patience import PATIENCE_S
 from weaveipam.api.client import Client as HttpClient
 from weaveipam.controller.announcing import Announcer
 from weaveipam.controller.claims.machines import MachineClaims
+from weaveipam.controller.claims.spaces import Separation
 from weaveipam.controller.diary import Diary
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, Kind, NotFoundError, Object
@@ -35,11 +36,12 @@ class ClaimCluster:
         self._own = own
         self._running: asyncio.Future[None] | None = None
 
-    def start(self) -> None:
+    def start(self, separation: Separation = "shared") -> None:
         """Starts a controller that leads."""
         diary = Diary(self.reports.append)
         announcer = Announcer(self._own, "kube-system", "test", diary)
-        claims = MachineClaims(self._own, HttpClient(str(self.daemon.socket)), announcer, diary)
+        daemon = HttpClient(str(self.daemon.socket))
+        claims = MachineClaims(self._own, daemon, announcer, diary, separation=separation)
         self._running = asyncio.ensure_future(claims.run())
 
     async def stop(self) -> None:

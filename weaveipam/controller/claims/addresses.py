@@ -10,7 +10,8 @@ from weaveipam.api.client import RefusedError
 from weaveipam.controller.allocations import TakenError
 from weaveipam.controller.book import Place
 from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat, key_for
-from weaveipam.controller.claims.pools import Claimant, Pool, Use
+from weaveipam.controller.claims.line import Claimant
+from weaveipam.controller.claims.pools import Pool, Use
 from weaveipam.controller.claims.shared import Shared
 from weaveipam.controller.deletion import Finding
 from weaveipam.controller.reconciling import Key, Reconciler, RepeatError, key_of
@@ -21,6 +22,8 @@ AT_ONCE = 8
 """How many addresses a new leader allocates at the same time, if the store of its daemon was lost."""
 TAKEN_S = 60.0
 """Seconds until the controller tries again to allocate an address that somebody else has."""
+CREATED_FOR = "weaveipam.io/created-for"
+"""An annotation of the objects that a controller has created: the UID of their claim at that time."""
 
 
 class _Noted(NamedTuple):
@@ -74,6 +77,10 @@ class Addresses:
         items = [self.objects.objects[key] for key in keys]
         return min(items, key=lambda item: item["metadata"]["creationTimestamp"], default=None)
 
+    def has_object(self, claim: Key) -> bool:
+        """Whether a claim had an object when that was last noted. Unlike `of`, it calls no claim."""
+        return claim in self._of_claims
+
     def note(self, key: Key) -> tuple[Key, ...]:
         """
         Notes the present state of an object. If an address is free now, claims that wait for it get it.
@@ -103,6 +110,11 @@ class Addresses:
         for key in self._missing():
             self.objects.again(key)
 
+    def check(self, item: Object) -> None:
+        """As `compare`, for one object."""
+        if (noted := self._noted.get(key_of(item))) and not self._is_allocated(noted):
+            self.objects.again(key_of(item))
+
     async def restore(self) -> None:
         """
         Allocates the addresses of all objects that no daemon has allocated.
@@ -113,19 +125,18 @@ class Addresses:
         missing = self._missing()
         for first in range(0, len(missing), AT_ONCE):
             keys = missing[first : first + AT_ONCE]
-            secured = (self.secure(self._noted[key].claim, self._noted[key].use.place) for key in keys)
+            secured = (self._secure(self._noted[key]) for key in keys if key in self._noted)
             for outcome in await asyncio.gather(*secured, return_exceptions=True):
                 if isinstance(outcome, BaseException) and not isinstance(outcome, TakenError | RefusedError):
                     raise outcome
 
     def _missing(self) -> list[Key]:
         """The objects whose address is not the one allocation of their claim."""
-        allocations = self._shared.allocations
-        return [
-            key
-            for key, noted in self._noted.items()
-            if not allocations.has_only(key_for(self.form.name, noted.claim), noted.use.place)
-        ]
+        return [key for key, noted in self._noted.items() if not self._is_allocated(noted)]
+
+    def _is_allocated(self, noted: _Noted) -> bool:
+        key = key_for(self.form.name, noted.claim)
+        return self._shared.allocations.has_only(key, noted.use.place, noted.pool.network)
 
     def _read(self, item: Object) -> _Noted | None:
         """What an object says. None: it is gone, or does not belong to a pool that this controller serves."""
@@ -159,21 +170,45 @@ class Addresses:
             return None
         if self.of(noted.claim) is not item:
             return None  # the claim has another one, and this one ends with it
+        if noted.pool.shared and not self._is_allocated(noted):
+            # If a claim of another pool has the address, this one takes over at once after its deletion.
+            self._shared.pools.wait(Claimant(self.form.name, noted.claim), (noted.pool.key, noted.use.place))
         try:
-            await self.secure(noted.claim, noted.use.place)
+            await self._secure(noted)
         except TakenError as error:
             finding = Finding("AddressInUse", f"somebody else has {noted.use.place}, too: {error}")
             await self._shared.announcer.tell_about(self.form.addresses, item, finding)
             return TAKEN_S
         return None
 
-    async def secure(self, claim: Key, place: Place) -> None:
+    async def _secure(self, noted: _Noted) -> None:
         """
         Allocates the address of an object that was moved here, restored, or created by somebody else.
 
         Raises TakenError if somebody else has the address.
         """
-        await self._shared.allocations.keep(key_for(self.form.name, claim), place)
+        key = key_for(self.form.name, noted.claim)
+        await self._shared.allocations.keep(key, noted.use.place, noted.pool.network)
+
+    async def confirm(self, item: Object, claim: Object) -> None:
+        """
+        Makes sure that the status of a claim may name its object.
+
+        A duplicate from before a switch or a move may be named, because a machine uses it already.
+
+        Raises:
+            TakenError: somebody else has the address, and the duplicate would be a new one.
+            RepeatError: the object is gone.
+        """
+        if (noted := self._noted.get(key_of(item))) is None:
+            raise RepeatError
+        try:
+            await self._secure(noted)
+        except TakenError:
+            is_new = (item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"]
+            # No other program gives an address twice from one pool.
+            if is_new or noted.pool.places().count(noted.use.place) > 1:
+                raise
 
     def place_of(self, item: Object) -> Place:
         """The address in an object. Raises RepeatError if the object is gone."""
@@ -197,6 +232,7 @@ class Addresses:
             "metadata": {
                 "name": pool.form.address_name(pool.item, claim, place),
                 "namespace": about["namespace"],
+                "annotations": {CREATED_FOR: about["uid"]},
                 **self._metadata(claim, pool, {}),
             },
             "spec": self.form.spec(claim, pool.key, place, span),

@@ -59,9 +59,9 @@ class ClusterApiClaims(ClaimFormat):
         self.addresses = Kind(ADDRESSES.plural, GROUP, version, ADDRESSES.name)
 
     def pool_of(self, item: Object) -> PoolKey:  # noqa: D102 - as in the base class
-        reference = item["spec"]["poolRef"]
-        group = reference.get("apiGroup") or ""  # v1beta1 allows to leave it out
-        return PoolKey(group, reference["kind"], item["metadata"]["namespace"], reference["name"])
+        reference = (item.get("spec") or {}).get("poolRef") or {}  # v1beta1 allows to leave out `spec`
+        group, kind, name = (reference.get(key) or "" for key in ("apiGroup", "kind", "name"))
+        return PoolKey(group, kind, item["metadata"]["namespace"], name)
 
     def claim_of(self, address: Object) -> Key:  # noqa: D102 - as in the base class
         return address["metadata"]["namespace"], address["spec"]["claimRef"]["name"]
@@ -124,7 +124,7 @@ class _ClusterApiPool(PoolFormat):
         return {**(item.get("status") or {}), "ipAddresses": capped}
 
     def _free(self, counts: Counts) -> int:
-        return counts.total - counts.used
+        return counts.total - counts.used - counts.shared
 
 
 class AddressPool(_ClusterApiPool):
@@ -194,7 +194,7 @@ class PrefixPool(_ClusterApiPool):
         return Offer(spans=(span,), block=1 << (Family.V6.bits - length), notes=tuple(notes))
 
     def _free(self, counts: Counts) -> int:
-        return max(0, counts.total - counts.used + counts.outside)
+        return max(0, counts.total - counts.used - counts.shared + counts.outside)
 
 
 POOLS = (

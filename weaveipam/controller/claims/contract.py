@@ -103,6 +103,8 @@ class Counts(NamedTuple):
     """How many of these have an address that is not in the pool."""
     holders: Callable[[], Mapping[str, str]]
     """All addresses in use by the name of their claim, sorted. The cost grows with their number."""
+    shared: int = 0
+    """How many more addresses of the pool are in use through other pools."""
 
 
 class ClaimFormat(ABC):

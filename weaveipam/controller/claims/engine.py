@@ -26,7 +26,8 @@ from weaveipam.controller.claims.contract import (
     key_for,
     label_of,
 )
-from weaveipam.controller.claims.pools import Claimant, Pool
+from weaveipam.controller.claims.line import Age, Claimant
+from weaveipam.controller.claims.pools import Pool
 from weaveipam.controller.claims.shared import Shared
 from weaveipam.controller.deletion import Finding
 from weaveipam.controller.reconciling import Key, Reconciler, RepeatError, key_of
@@ -41,8 +42,12 @@ SOON_S, LATER_S = 5.0, 60.0
 """Seconds until a claim is tried again that the daemon refused, or whose obstacle nobody watches."""
 POOL_S = 2.0
 """Seconds until a claim says that its pool is missing or not ready. People often create both together."""
+TURN_S = 1.0
+"""Seconds until a claim looks again whether older claims have taken the free addresses."""
 _AGAIN_S = {Problem.FAILED: SOON_S, Problem.NAME_TAKEN: LATER_S, Problem.OBJECT_REFUSED: LATER_S}
 _NO_POOL = (Problem.POOL_MISSING, Problem.POOL_NOT_READY)
+_IN_LINE = (Problem.EXHAUSTED, Problem.FAILED)
+"""A claim keeps its turn while it has one of these problems."""
 _OF_KUBERNETES = ("foregroundDeletion", "orphan")
 """Finalizers that wait for the address object itself."""
 _NEW_KIND = "cannot find RESTMapping"
@@ -72,6 +77,27 @@ class Engine:
         self.claims = Reconciler(
             shared.client, self._form.claims, self._handle, shared.diary, at_once=AT_ONCE, deleted=self._gone
         )
+        self.claims.seen = self.again
+
+    def again(self, key: Key) -> None:
+        """Tries to serve a claim again."""
+        self._line_up(key)
+        self.claims.again(key)
+
+    def _line_up(self, key: Key) -> bool:
+        """
+        Puts a claim without an address into the line of its pool, and returns whether it is there.
+
+        This happens before any handler runs. So the order of the handlers does not decide who is served.
+        """
+        claim = self.claims.objects.get(key)
+        if claim is None or "deletionTimestamp" in claim["metadata"] or self._addresses.has_object(key):
+            return False
+        pool = self._shared.pools.find(self._form.pool_of(claim))
+        if pool is None or self._form.name not in pool.form.claim_finalizers:
+            return False
+        self._shared.pools.join(pool, Age.of(Claimant(self._form.name, key), claim))
+        return True
 
     def _gone(self, claim: Object) -> None:
         if is_moved(claim):
@@ -81,7 +107,8 @@ class Engine:
         await self._shared.ready.wait()
         claimant, claim = Claimant(self._form.name, key), self.claims.objects.get(key)
         pool = self._shared.pools.find(self._form.pool_of(claim)) if claim else None
-        self._shared.pools.leave(claimant, pool)
+        if not self._line_up(key):
+            self._shared.pools.leave(claimant)
         if claim is None:
             self._poolless.pop(claimant, None)
             if key in self._moved:  # its machine still uses the address
@@ -92,12 +119,14 @@ class Engine:
             return None  # another program serves it
         try:
             if is_moved(claim) or await self._is_stopped(claimant, claim, pool):
+                self._shared.pools.leave(claimant)
                 return None
             if "deletionTimestamp" in claim["metadata"]:
                 return await self._end(claim, pool)
             return await self._serve(claimant, claim, pool)
-        finally:
-            self._shared.pools.handled(pool, claimant)
+        except (InvalidError, ForbiddenError):  # other errors pass, so the claim keeps its turn
+            self._shared.pools.leave(claimant)
+            raise
 
     async def _is_stopped(self, claimant: Claimant, claim: Object, pool: Pool) -> bool:
         """Whether a claim must be left alone for now. It is called again when that may have changed."""
@@ -127,10 +156,15 @@ class Engine:
         finalizer = pool.form.claim_finalizers[self._form.name]
         claim = self.claims.wrote(await write_finalizer(client, kind, claim, finalizer, is_there=True))
         if await self._is_stopped(claimant, claim, pool):  # the pool may have appeared, with its Cluster
+            self._shared.pools.leave(claimant)
             return None
         address = self._addresses.of(claimant.key)
         if address is None:
             outcome = await self._allocate(claimant, claim, pool)
+            if outcome is None:
+                return TURN_S
+            if not isinstance(outcome, Failure) or outcome.problem not in _IN_LINE:
+                self._shared.pools.leave(claimant)
             if isinstance(outcome, Failure):
                 if outcome.problem in _NO_POOL:
                     now = time.monotonic()
@@ -139,9 +173,11 @@ class Engine:
                         return since + POOL_S - now
                 await self._tell(claim, outcome)
                 return _AGAIN_S.get(outcome.problem)
-            address = outcome
             self._poolless.pop(claimant, None)
-        elif pool.item is not None:
+            return await self._publish(claim, outcome)
+        self._shared.pools.leave(claimant)
+        self._addresses.check(address)
+        if pool.item is not None:
             address = await self._addresses.complete(address, claim, pool)
         else:
             self._shared.pools.wait(claimant, pool.key)  # the address object needs the pool as an owner
@@ -157,7 +193,7 @@ class Engine:
         if any(before.get(key) != value for key, value in status.items() if key != "conditions"):
             place = self._addresses.place_of(address)
             try:
-                await self._addresses.secure(key_of(claim), place)
+                await self._addresses.confirm(address, claim)
             except TakenError as error:
                 message = f"the claim's {self._form.addresses.name} has {place}, but {error}. "
                 await self._tell(claim, Failure(Problem.IN_USE, message + "Create the claim anew"))
@@ -174,41 +210,50 @@ class Engine:
         reason = "".join(part.capitalize() for part in failure.problem.name.split("_"))
         await self._shared.announcer.tell_about(kind, claim, Finding(reason, failure.message))
 
-    async def _allocate(self, claimant: Claimant, claim: Object, pool: Pool) -> Object | Failure:
-        """Allocates an address and creates its object. After a failure, the claim waits for a change."""
+    async def _allocate(self, claimant: Claimant, claim: Object, pool: Pool) -> Object | Failure | None:
+        """
+        Allocates an address and creates its object. After a failure, the claim waits for a change.
+
+        Returns None while older claims are about to get the free addresses.
+        """
         pools = self._shared.pools
         wanted = refusals.wanted(self._form, claim, pool)
         if isinstance(wanted, Failure):
             pools.wait(claimant, pool.key)
             return wanted
-        key = key_for(self._form.name, claimant.key)
-        if held := self._shared.allocations.held.get(key):  # an earlier try did not create the object
-            place = held.place
-            if wanted in (None, place) and pool.book.span_of(place) and not pool.book.is_held(place):
-                wanted = place
-            else:
-                await self._shared.allocations.release(key)
+        if wanted:
+            pools.leave(claimant)
+        else:
+            self._line_up(claimant.key)  # its address object may have been deleted just now
+        wanted = await self._left_over(claimant, pool, wanted) or wanted
         began = time.monotonic()
         while time.monotonic() < began + TRIES_S:
-            away = self._shared.allocations.away
+            away = self._shared.allocations.away_in(pool.network)
             next_place = wanted or pools.next(pool, away.places)
             if next_place is None and pool.book.free:
                 return Failure(Problem.FAILED, f"no free address of {pool.key.name} can be had: {away.why}")
             if next_place is None:
-                pools.enqueue(pool, claimant)
-                total = pool.book.total
-                return Failure(
-                    Problem.EXHAUSTED,
-                    f"pool {pool.key.name} is full ({total} of {total} in use). "
-                    "The claim gets an address as soon as one is free",
-                )
+                pools.sleep(pool, claimant)
+                return refusals.exhausted(pool)
             if wanted and pool.book.is_held(wanted):
                 pools.wait(claimant, (pool.key, wanted))
                 pools.wait(claimant, pool.key)  # it may keep another address for the claim later
-                return Failure(Problem.IN_USE, f"{wanted} is in use. The claim gets it as soon as it is free")
+                return refusals.in_use(pool, wanted)
+            if not wanted and not pools.has_turn(pool, claimant, next_place):
+                return None
             if address := await self._take(claimant, claim, pool, next_place, is_choice=not wanted):
                 return address
         raise RepeatError
+
+    async def _left_over(self, claimant: Claimant, pool: Pool, wanted: Place | None) -> Place | None:
+        """The address of an earlier try that did not create the object. It is released if it does not fit."""
+        key = key_for(*claimant)
+        if held := self._shared.allocations.held.get(key):
+            is_free = pool.book.span_of(held.place) and not pool.book.is_held(held.place)
+            if is_free and held.is_at(wanted or held.place, pool.network):
+                return held.place
+            await self._shared.allocations.release(key)
+        return None
 
     async def _take(
         self, claimant: Claimant, claim: Object, pool: Pool, place: Place, *, is_choice: bool
@@ -217,7 +262,8 @@ class Engine:
         pools = self._shared.pools
         pools.take(pool, claimant, place)
         try:
-            await self._shared.allocations.allocate(key_for(self._form.name, claimant.key), place)
+            key = key_for(self._form.name, claimant.key)
+            await self._shared.allocations.allocate(key, place, network=pool.network)
             address = await self._addresses.create(claim, pool, place)
         except TakenError:
             pools.block(pool, place)

@@ -9,23 +9,27 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, UnreachableError
 from weaveipam.controller.allocations import Allocations
 from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.claims import cluster_api, metal3
+from weaveipam.controller.claims import cluster_api, metal3, spaces
 from weaveipam.controller.claims.addresses import Addresses
 from weaveipam.controller.claims.contract import ClaimFormat, PoolFormat, claim_for, owner
 from weaveipam.controller.claims.engine import Engine, topic_of
+from weaveipam.controller.claims.line import Claimant
 from weaveipam.controller.claims.pool_objects import PoolObjects
-from weaveipam.controller.claims.pools import Claimant, Pool, Pools
+from weaveipam.controller.claims.pools import Pool, Pools
 from weaveipam.controller.claims.shared import Shared, always
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.installed import Found, Installed
+from weaveipam.controller.pool_spec import Places
 from weaveipam.controller.reconciling import Key, Reconciler
-from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.client import NAMESPACES, Client, ForbiddenError, Kind, Object
+from weaveipam.protocol.values import DEFAULT_NETWORK
 
 COMPARE_S = 300.0
 """Seconds between two comparisons of all objects with all allocations."""
@@ -55,6 +59,7 @@ class MachineClaims:
         announcer: Announcer,
         diary: Diary,
         still_leads: Callable[[], Awaitable[bool]] = always,
+        separation: spaces.Separation = "shared",
     ) -> None:
         """
         Does not do anything yet.
@@ -65,7 +70,9 @@ class MachineClaims:
             announcer: Writes events.
             diary: Writes the log.
             still_leads: As in `Shared`.
+            separation: The address spaces of pools without an annotation.
         """
+        self._separation = separation
         self._still_leads = still_leads
         self._client = client
         self._daemon = daemon
@@ -82,7 +89,13 @@ class MachineClaims:
         contracts = _contracts(found)
         if contracts.pools:
             await Serving(
-                self._client, self._daemon, self._announcer, self._diary, contracts, self._still_leads
+                self._client,
+                self._daemon,
+                self._announcer,
+                self._diary,
+                contracts,
+                self._still_leads,
+                self._separation,
             ).run()
 
 
@@ -107,6 +120,7 @@ class Serving:
         diary: Diary,
         found: Contracts,
         still_leads: Callable[[], Awaitable[bool]],
+        separation: spaces.Separation,
     ) -> None:
         """
         Does not do anything yet.
@@ -118,15 +132,22 @@ class Serving:
             diary: Writes the log.
             found: What is installed.
             still_leads: As in `Shared`.
+            separation: The address spaces of pools without an annotation.
         """
         claims, pools, clusters = found
         self._diary = diary
+        self._separation = separation
+        self._namespaces = Reconciler(client, NAMESPACES, self._note_namespace, diary, keep=_reduced)
         self._clusters = Reconciler(client, clusters or CLUSTERS, self._note_cluster, diary, keep=_reduced)
         self._cluster_kind = clusters
         books = Pools(pools, self._again, self._count)
-        allocations = Allocations(daemon, "claims", books.places)
+        allocations = Allocations(
+            daemon, "claims", lambda: books.places().get(DEFAULT_NETWORK, {}), apart=self._apart
+        )
         self._shared = Shared(client, announcer, diary, allocations, books, self._again, still_leads)
-        self._pools = {form.kind.name: PoolObjects(self._shared, form, self._owner) for form in pools}
+        self._pools = {
+            form.kind.name: PoolObjects(self._shared, form, self._owner, self._locate) for form in pools
+        }
         self._addresses = {form.name: Addresses(self._shared, form) for form in claims}
         self._engines = {
             name: Engine(self._shared, addresses, self._clusters.objects)
@@ -144,8 +165,12 @@ class Serving:
         async with asyncio.TaskGroup() as group:
             for reconciler in reconcilers:
                 group.create_task(reconciler.run())
+            group.create_task(self._namespaces.run())
             for reconciler in reconcilers:
                 await reconciler.listed.wait()
+            with suppress(ForbiddenError):  # the role is that of an older release. The log says so
+                await self._shared.client.listing(NAMESPACES, keep=_reduced)
+                await self._namespaces.listed.wait()
             await self._prepare()
             self._shared.ready.set()
             while True:
@@ -162,6 +187,9 @@ class Serving:
         for addresses in self._addresses.values():
             for key in addresses.objects.objects:
                 addresses.note(key)
+        for pool in tuple(self._shared.pools.all.values()):
+            if pool.item is None:  # a backup can restore addresses before their pool
+                self._locate(pool, None)
         await self._insist(self._shared.allocations.look)  # the daemon may be starting
         # If the members refuse the addresses of one pool, the claims of other pools must not wait for it.
         await self._try(self._shared.allocations.cover)
@@ -205,7 +233,7 @@ class Serving:
             addresses.compare()
 
     def _again(self, claimant: Claimant) -> None:
-        self._engines[claimant.contract].claims.again(claimant.key)
+        self._engines[claimant.contract].again(claimant.key)
 
     def _count(self, pool: Pool) -> None:
         self._pools[pool.key.kind].count((pool.key.namespace, pool.key.name))
@@ -215,13 +243,30 @@ class Serving:
         for objects in self._pools.values():
             objects.note_cluster(key)
 
+    async def _note_namespace(self, key: Key) -> None:
+        for objects in self._pools.values():
+            objects.note_namespace(key[1])
+
+    def _locate(self, pool: Pool, item: Object | None) -> None:
+        """Puts a pool into its address space. The daemons then allocate its addresses there."""
+        namespace = self._namespaces.objects.get(("", pool.key.namespace))
+        network = spaces.network_of(pool.key, item, namespace, self._separation)
+        if network != pool.network:
+            self._shared.pools.move(pool, network)
+            for contract, key in pool.addresses:
+                self._addresses[contract].objects.again(key)
+
+    def _apart(self) -> dict[str, Places]:
+        places = self._shared.pools.places()
+        return {network: places[network] for network in places if network != DEFAULT_NETWORK}
+
     def _owner(self, cluster: Key) -> dict[str, Any] | None:
         item = self._clusters.objects.get(cluster)
         return owner(self._cluster_kind, item) if self._cluster_kind and item else None
 
 
 def _reduced(item: Object) -> Object:
-    """A Cluster without everything that this module does not use."""
+    """A Cluster or a namespace without everything that this module does not use."""
     about = item["metadata"]
     kept = ("namespace", "name", "uid", "resourceVersion", "annotations")
     metadata: Mapping[str, object] = {key: about[key] for key in kept if key in about}

@@ -206,7 +206,7 @@ def _accepts(entry: Mapping[str, Any], place: Place) -> bool:
 
 def _name(item: Object, key: str) -> str:
     """The name in a reference. Older objects may have none."""
-    return str((item["spec"].get(key) or {}).get("name") or "")
+    return str(((item.get("spec") or {}).get(key) or {}).get("name") or "")
 
 
 def _kept(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, Place]]:

@@ -36,7 +36,11 @@ class PoolObjects:
     """The pool objects of one kind."""
 
     def __init__(
-        self, shared: Shared, form: PoolFormat, cluster: Callable[[Key], dict[str, Any] | None]
+        self,
+        shared: Shared,
+        form: PoolFormat,
+        cluster: Callable[[Key], dict[str, Any] | None],
+        locate: Callable[[Pool, Object], None],
     ) -> None:
         """
         Does not do anything yet.
@@ -45,13 +49,17 @@ class PoolObjects:
             shared: Pools and daemon.
             form: How the objects are written.
             cluster: Returns an owner reference to a Cluster; None if it does not exist.
+            locate: Puts a pool with this object into its address space.
         """
         self.form = form
         self.objects = Reconciler(shared.client, form.kind, self._handle, shared.diary, at_once=4)
         self._shared = shared
         self._cluster = cluster
+        self._locate = locate
         self._counting: set[Key] = set()
         """Objects whose counts are written soon."""
+        self._moved: set[Key] = set()
+        """Objects in another address space, until the daemons have their addresses there."""
 
     def count(self, key: Key) -> None:
         """Writes the status of an object soon."""
@@ -64,6 +72,7 @@ class PoolObjects:
         """Notes an object when a controller begins to lead. The daemons may not have its addresses yet."""
         item = self.objects.objects[key]
         offer, error = refusals.read(self.form, item)
+        self._locate(self._pool(key), item)
         self._shared.pools.note(self._pool(key), item, offer, error)
 
     def note_cluster(self, cluster: Key) -> None:
@@ -73,6 +82,12 @@ class PoolObjects:
             if (key[0], self.form.cluster_of(item)) == cluster and difference(
                 about, {**about, **self._metadata(item)}
             ):
+                self.objects.again(key)
+
+    def note_namespace(self, name: str) -> None:
+        """Looks again at the pools of a changed namespace, which may name another address space."""
+        for key in self.objects.objects:
+            if key[0] == name:
                 self.objects.again(key)
 
     def _metadata(self, item: Object) -> dict[str, Any]:
@@ -93,6 +108,10 @@ class PoolObjects:
             self._shared.pools.note(pool, None)
             await self._shared.allocations.cover()
             return None
+        network = pool.network
+        self._locate(pool, item)
+        if network != pool.network:
+            self._moved.add(key)
         if "deletionTimestamp" in item["metadata"]:
             return await self._end(pool, item)
         if is_paused(item):
@@ -109,10 +128,11 @@ class PoolObjects:
             )
         offer, error = refusals.read(self.form, item)
         refusal = ""
-        if offer != pool.offer:
+        if offer != pool.offer or key in self._moved:
             pool.coming = offer
             try:
                 await self._shared.allocations.cover()
+                self._moved.discard(key)
             except RefusedError as refused:
                 refusal = f"the cluster does not take the addresses yet: {refusal_of(refused).message}"
                 offer = pool.offer
@@ -136,8 +156,7 @@ class PoolObjects:
     async def _end(self, pool: Pool, item: Object) -> float | None:
         """Lets a deleted pool go when no address refers to it."""
         self._shared.pools.note(pool, item, error=pool.error)
-        places = [*(use.place for use in pool.addresses.values()), *pool.taking.values()]
-        if places:
+        if places := pool.places():
             await self._write(pool, item, refusals.needed(self.form, item, places))
             # Nobody says when a daemon has released the last address.
             return None if pool.addresses else COUNT_S
@@ -158,6 +177,8 @@ def _readiness(pool: Pool, item: Object, error: str) -> Condition:
     message = "claims get addresses of this pool"
     if pool.offer.notes:
         message += f". Note: {'; '.join(pool.offer.notes)}"
+    if pool.shared:
+        message += f". {refusals.sharing(pool)}"
     if pool.outside:
         places = [use.place for use in pool.addresses.values() if pool.book.span_of(use.place) is None]
         message += f". {refusals.missing(pool.form, item, places)}"

@@ -15,18 +15,11 @@ from typing import NamedTuple, TypeAlias
 from ring.address import Family, Range, union
 from weaveipam.controller.book import Book, Place
 from weaveipam.controller.claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
+from weaveipam.controller.claims.line import Age, Claimant, Line
 from weaveipam.controller.pool_spec import Places
 from weaveipam.controller.reconciling import Key
 from weaveipam.kube.client import Object
-
-
-class Claimant(NamedTuple):
-    """A claim, which may be deleted already."""
-
-    contract: str
-    """The name of the `ClaimFormat`."""
-    key: Key
-
+from weaveipam.protocol.values import DEFAULT_NETWORK
 
 Holder: TypeAlias = tuple[str, Key]
 """An address object: the name of the `ClaimFormat`, and the object's namespace and name."""
@@ -48,6 +41,8 @@ class Pool:
         self.form = form
         self.key = key
         self.item: Object | None = None
+        self.network = DEFAULT_NETWORK
+        """Its address space."""
         self.offer = Offer(spans=())
         self.coming: Offer | None = None
         """The next settings, while the daemons are told their addresses."""
@@ -61,10 +56,11 @@ class Pool:
         """Addresses that claims are about to get."""
         self.blocked: dict[Place, None] = {}
         """Addresses that nobody can get from this pool now, although no object of the pool has them."""
-        self.queue: dict[Claimant, None] = {}
-        """Claims that wait for any address, the oldest first."""
-        self.called: set[Claimant] = set()
-        """Claims that were in the queue, and are being tried again."""
+        self.neighbours: dict[Pool, None] = {}
+        """The other pools of its address space that have some of its addresses."""
+        self.shared: Counter[Pool] = Counter()
+        """How many addresses of this pool each of them uses. The book holds these, too."""
+        self.line = Line()
 
     @property
     def is_open(self) -> bool:
@@ -78,7 +74,21 @@ class Pool:
             uses = sorted(self.addresses.values(), key=lambda use: use.claim)
             return {use.claim: use.place.address for use in uses}
 
-        return Counts(self.book.total, len(self.addresses), self.outside, holders)
+        elsewhere = {place for other in self.shared for place in other.places()}
+        if elsewhere:
+            elsewhere -= {use.place for use in self.addresses.values()}
+        shared = sum(self.book.span_of(place) is not None for place in elsewhere)
+        return Counts(self.book.total, len(self.addresses), self.outside, holders, shared)
+
+    def places(self) -> list[Place]:
+        """The addresses that its objects have, and those that its claims are about to get."""
+        return [*(use.place for use in self.addresses.values()), *self.taking.values()]
+
+    def offers(self, place: Place) -> bool:
+        """Whether any claim of this pool could get an address now."""
+        return (
+            bool(self.book.span_of(place)) and not self.book.is_held(place) and not self.book.is_kept(place)
+        )
 
 
 class Pools:
@@ -106,13 +116,11 @@ class Pools:
         self._again = again
         self._counted = counted
         self._chance = chance or random.Random()
-        self._used: Counter[Place] = Counter()
-        """Addresses of all objects. Several pools can contain the same address."""
-        self._blocked: dict[Place, dict[PoolKey, None]] = {}
-        """The pools in which each address is blocked."""
+        self._used: Counter[tuple[str, Place]] = Counter()
+        """The addresses of all objects, each with its network."""
         self._waiting: dict[Hashable, dict[Claimant, None]] = {}
-        self._queued: dict[Claimant, Pool] = {}
-        """The pool in whose queue each claim was last."""
+        self._lines: dict[Claimant, Pool] = {}
+        """The pool in whose line each claim is."""
 
     def find(self, reference: PoolKey) -> Pool | None:
         """The pool that a claim or an address refers to. None: another program serves pools of this kind."""
@@ -138,9 +146,8 @@ class Pools:
         pool.item, pool.error = item, error
         if item is None:
             offer = Offer(spans=())
-            for claimant in pool.queue:
+            for claimant in tuple(pool.line.ages):
                 self._again(claimant)
-            pool.queue.clear()
         if offer is not None and offer != pool.offer:
             self._open(pool, offer)
             self.wake(pool.key)
@@ -148,38 +155,64 @@ class Pools:
             self.wake(pool.key)
         self.call(pool)
 
+    def move(self, pool: Pool, network: str) -> None:
+        """Puts a pool with all its addresses into another address space."""
+        for use in pool.addresses.values():
+            self._unuse(pool.network, use.place)
+            self._used[network, use.place] += 1
+        pool.network = network
+        self._open(pool, pool.offer)
+        self.wake(pool.key)
+        self.call(pool)
+
     def _open(self, pool: Pool, offer: Offer) -> None:
         """Begins a new book for the settings of a pool."""
-        for place in tuple(pool.blocked):
-            self._unblock(pool, place)
+        places, before = pool.places(), pool.neighbours
+        for other in before:
+            del other.neighbours[pool]
+            for place in places:
+                self._unshare(other, pool, place)
         chance = self._chance if offer.is_random else None
-        pool.offer = offer
+        pool.offer, pool.neighbours, pool.shared, pool.blocked = offer, {}, Counter(), {}
         pool.book = Book(offer.spans, block=offer.block, kept=offer.kept.values(), chance=chance)
-        places = [use.place for use in pool.addresses.values()]
-        for place in (*places, *pool.taking.values()):
+        for place in places:
             pool.book.hold(place)
-        pool.outside = sum(pool.book.span_of(place) is None for place in places)
-        for claimant in [claimant for claimant in pool.queue if claimant.key[1] in offer.kept]:
-            del pool.queue[claimant]  # it needs no free address
-            self._again(claimant)
+        pool.outside = sum(pool.book.span_of(use.place) is None for use in pool.addresses.values())
+        ranges = [(span.family, addresses) for span in offer.spans for addresses in span.ranges]
+        for other in self.all.values():
+            is_near = other is not pool and other.network == pool.network
+            if is_near and any(other.book.meets(*addresses) for addresses in ranges):
+                pool.neighbours[other] = other.neighbours[pool] = None
+                for place in places:
+                    self._share(other, pool, place)
+                for place in other.places():
+                    self._share(pool, other, place)
+        for other in before:
+            self.call(other)
+        for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
+            self._again(claimant)  # it needs no free address
 
-    def places(self) -> Places:
-        """All addresses of pools, and those of objects that are in no pool."""
-        found: dict[Family, list[Range]] = {}
+    def places(self) -> dict[str, Places]:
+        """By network: all addresses of pools, and those of objects that are in no pool."""
+        found: dict[str, dict[Family, list[Range]]] = {}
         for pool in self.all.values():
-            for span in (*pool.offer.spans, *(pool.coming.spans if pool.coming else ())):
-                found.setdefault(span.family, []).extend(span.ranges)
-            for use in pool.addresses.values() if pool.outside else ():
-                found.setdefault(use.place.family, []).append(use.place.addresses)
-        return {family: union(ranges) for family, ranges in found.items() if ranges}
+            spans = (*pool.offer.spans, *(pool.coming.spans if pool.coming else ()))
+            ranges = [(span.family, addresses) for span in spans for addresses in span.ranges]
+            ranges += [use.place for use in pool.addresses.values()] if pool.outside else ()
+            for family, addresses in ranges:
+                found.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
+        return {
+            network: {family: union(ranges) for family, ranges in families.items()}
+            for network, families in found.items()
+        }
 
     def use(self, pool: Pool, holder: Holder, use: Use) -> None:
         """Notes that an object has an address of a pool."""
         self.free(pool, holder)
         pool.addresses[holder] = use
         pool.outside += pool.book.span_of(use.place) is None
-        pool.book.hold(use.place)
-        self._used[use.place] += 1
+        self._hold(pool, use.place)
+        self._used[pool.network, use.place] += 1
         self._counted(pool)
 
     def free(self, pool: Pool, holder: Holder) -> None:
@@ -188,23 +221,25 @@ class Pools:
         if use is None:
             return
         pool.outside -= pool.book.span_of(use.place) is None
-        self._used[use.place] -= 1
+        self._unuse(pool.network, use.place)
         self._release(pool, use.place)
-        if not self._used[use.place]:
-            del self._used[use.place]
-            self._unblock_all(use.place)
         self._counted(pool)
+
+    def _unuse(self, network: str, place: Place) -> None:
+        self._used[network, place] -= 1
+        if not self._used[network, place]:
+            del self._used[network, place]
 
     def next(self, pool: Pool, avoid: Places | None = None) -> Place | None:
         """The next free address of a pool, which no object of another pool has, and not one of `avoid`."""
-        while (place := pool.book.next(avoid)) is not None and place in self._used:
-            self.block(pool, place)
+        while (place := pool.book.next(avoid)) is not None and (pool.network, place) in self._used:
+            self.block(pool, place)  # the other pool no longer contains it
         return place
 
     def take(self, pool: Pool, claimant: Claimant, place: Place) -> None:
         """Keeps an address for a claim until `settle`."""
         pool.taking[claimant] = place
-        pool.book.hold(place)
+        self._hold(pool, place)
 
     def settle(self, pool: Pool, claimant: Claimant) -> None:
         """Ends `take`. If no object has the address by now, others can get it."""
@@ -213,69 +248,83 @@ class Pools:
             self._release(pool, place)
 
     def block(self, pool: Pool, place: Place) -> None:
-        """Gives nobody an address that somebody else has, until this may have changed."""
+        """Marks an address as in use elsewhere. `next` skips it until `unblock`."""
         if place not in pool.blocked:
             pool.book.hold(place)
             pool.blocked[place] = None
-            self._blocked.setdefault(place, {})[pool.key] = None
 
     def unblock(self) -> None:
         """Tries the addresses again that somebody else than a claim had."""
-        for place in [place for place in self._blocked if place not in self._used]:
-            self._unblock_all(place)
+        for pool in tuple(self.all.values()):
+            for place in [place for place in pool.blocked if (pool.network, place) not in self._used]:
+                del pool.blocked[place]
+                pool.book.release(place)
+                self.wake((pool.key, place))
+                self.call(pool)
 
-    def _unblock_all(self, place: Place) -> None:
-        for pool in [self.all[key] for key in self._blocked.get(place, ())]:
-            self._unblock(pool, place)
-            self.wake((pool.key, place))
-            self.call(pool)
-
-    def _unblock(self, pool: Pool, place: Place) -> None:
-        del pool.blocked[place]
-        del self._blocked[place][pool.key]
-        if not self._blocked[place]:
-            del self._blocked[place]
-        pool.book.release(place)
+    def _hold(self, pool: Pool, place: Place) -> None:
+        """Holds an address in the book of a pool, and in those of its neighbours."""
+        pool.book.hold(place)
+        for other in pool.neighbours:
+            self._share(other, pool, place)
 
     def _release(self, pool: Pool, place: Place) -> None:
-        """Ends a hold in the book of a pool, and calls claims that can get the address."""
+        """Ends `_hold`, and calls claims that can get the address."""
         pool.book.release(place)
+        for other in pool.neighbours:
+            self._unshare(other, pool, place)
         self.wake((pool.key, place))
-        self.call(pool)
+        for changed in (pool, *pool.neighbours):
+            self.call(changed)
 
-    def enqueue(self, pool: Pool, claimant: Claimant) -> None:
-        """Tries a claim again as soon as the pool has a free address."""
-        pool.called.discard(claimant)
-        pool.queue[claimant] = None
-        self._queued[claimant] = pool
-        self.call(pool)
+    def _share(self, pool: Pool, user: Pool, place: Place) -> None:
+        """Notes in a pool that a neighbour uses an address."""
+        if pool.book.meets(*place):
+            pool.book.hold(place)
+            pool.shared[user] += 1
+            self._counted(pool)
 
-    def leave(self, claimant: Claimant, own: Pool | None) -> None:
-        """
-        Takes a claim out of the queue of a pool that it no longer refers to, so that the next one is called.
+    def _unshare(self, pool: Pool, user: Pool, place: Place) -> None:
+        if pool.book.meets(*place):
+            pool.book.release(place)
+            pool.shared[user] -= 1
+            if not pool.shared[user]:
+                del pool.shared[user]
+            self._counted(pool)
+            self.wake((pool.key, place))
 
-        Args:
-            claimant: The claim. It may have been deleted, or created anew for another pool.
-            own: The pool that it refers to now, if any.
-        """
-        pool = self._queued.get(claimant)
-        if pool is not None and pool is not own:
-            del self._queued[claimant]
-            pool.queue.pop(claimant, None)
-            self.handled(pool, claimant)
+    def join(self, pool: Pool, age: Age) -> None:
+        """Puts a claim into the line of a pool. The caller tries the claim soon."""
+        if self._lines.get(age.claimant, pool) is not pool:  # it was created anew for another pool
+            self.leave(age.claimant)
+        self._lines[age.claimant] = pool
+        pool.line.join(age)
 
-    def handled(self, pool: Pool, claimant: Claimant) -> None:
-        """Notes that a claim was tried. If it needed no address, the next one in the queue can get it."""
-        pool.called.discard(claimant)
-        if pool.queue:
+    def leave(self, claimant: Claimant) -> None:
+        """Takes a claim out of its line, if it is in one, so that the next one is called."""
+        if pool := self._lines.pop(claimant, None):
+            pool.line.leave(claimant)
             self.call(pool)
 
+    def has_turn(self, pool: Pool, claimant: Claimant, place: Place) -> bool:
+        """Whether older claims leave a free address to this one. Those of neighbours can need it, too."""
+        age = pool.line.ages.get(claimant)
+        if age is None:
+            return False  # it was deleted just now
+        rivals = (pool, *(other for other in pool.neighbours if other.offers(place)))
+        return (
+            sum(min(rival.line.before(age, rival.taking), rival.book.free) for rival in rivals)
+            < pool.book.free
+        )
+
+    def sleep(self, pool: Pool, claimant: Claimant) -> None:
+        """Tries a claim in the line again as soon as older ones leave it a free address."""
+        pool.line.sleep(claimant)
+        self.call(pool)
+
     def call(self, pool: Pool) -> None:
-        """Tries as many claims in the queue again as there are free addresses."""
-        while pool.is_open and pool.queue and len(pool.called) < pool.book.free:
-            claimant = next(iter(pool.queue))
-            del pool.queue[claimant]
-            pool.called.add(claimant)
+        """Tries those claims in the line again for which the pool has free addresses."""
+        while pool.is_open and (claimant := pool.line.wake(pool.book.free, pool.taking)):
             self._again(claimant)
 
     def wait(self, claimant: Claimant, topic: Hashable) -> None:

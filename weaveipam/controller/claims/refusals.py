@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from weaveipam.controller.book import Book, Place
 from weaveipam.controller.claims.contract import ClaimFormat, Failure, Offer, PoolFormat, Problem
 from weaveipam.controller.claims.pools import Pool
+from weaveipam.controller.claims.spaces import ANNOTATION
 from weaveipam.kube.client import Object
 
 
@@ -57,6 +58,43 @@ def wanted(form: ClaimFormat, claim: Object, pool: Pool) -> Place | Failure | No
     if place and not kept and pool.book.is_kept(place):
         return Failure(Problem.IN_USE, f"{name} keeps {place} for another claim")
     return place
+
+
+def exhausted(pool: Pool) -> Failure:
+    """Why a pool has no free address."""
+    name, total = f"pool {pool.key.name}", pool.book.total
+    reasons = [sharing(pool)] if pool.shared else []
+    if pool.blocked:
+        reasons.append(f"{_some(pool.blocked)} in use or excluded elsewhere, for example by pods")
+    if any(not pool.book.is_held(place) for place in pool.offer.kept.values()):
+        reasons.append("It keeps addresses for other claims")
+    state = (
+        f"{name} has no address for this claim" if reasons else f"{name} is full ({total} of {total} in use)"
+    )
+    sentences = (state, *reasons, "The claim gets an address as soon as one is free")
+    return Failure(Problem.EXHAUSTED, ". ".join(sentences))
+
+
+def in_use(pool: Pool, place: Place) -> Failure:
+    """Why a claim does not get the one address that it must get."""
+    users = [other for other in pool.shared if place in other.places()]
+    through = f" through {_pools(users)}" if users else ""
+    return Failure(Problem.IN_USE, f"{place} is in use{through}. The claim gets it as soon as it is free")
+
+
+def sharing(pool: Pool) -> str:
+    """The sentences for a pool whose addresses other pools use. At least one does."""
+    return (
+        f"Addresses of this pool are in use through {_pools(pool.shared)}. "
+        f"If that is another network, give one of the pools the annotation {ANNOTATION}=NAME"
+    )
+
+
+def _pools(pools: Iterable[Pool]) -> str:
+    """The first of some pools, and how many others there are."""
+    first, *others = sorted(pool.key for pool in pools)
+    name = f"{first.kind} {'/'.join(filter(None, (first.namespace, first.name)))}"
+    return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}" if others else name
 
 
 def outside(offer: Offer, places: Iterable[Place]) -> tuple[Place, ...]:

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 
 from weaveipam.controller.allocations import Allocations
 from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.claims.pools import Claimant, Pools
+from weaveipam.controller.claims.line import Claimant
+from weaveipam.controller.claims.pools import Pools
 from weaveipam.controller.diary import Diary
 from weaveipam.kube.client import Client
 

@@ -142,6 +142,26 @@ def test_a_name_waits_for_its_grant(three: Cluster) -> None:
     assert first == given(three, "b", sticky("pod-3"))
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_address_of_a_moving_name_goes_to_no_other_key(three: Cluster, restarts: bool) -> None:
+    """The receiver hears of the address from others, and the grant takes far longer than a cooldown."""
+    first = given(three, "a", sticky("pod-1"))
+    three.answer("a", Release("pod-1"))
+    three.lose(Grant, of="a")
+    three.ask("b", sticky("pod-2", wait_s=1.0))
+    three.run(15)
+    if restarts:
+        three.crash("b")
+        three.start("b")
+    three.run(30)
+    others = [given(three, "b", Allocate(f"k{number}", wants=(Want(Family.V4),))) for number in range(30)]
+    three.lose()
+    three.run(20)
+
+    assert first not in others
+    assert first == given(three, "b", sticky("pod-3"))
+
+
 def test_two_nodes_ask_for_one_name(three: Cluster) -> None:
     """One gets it, and the other refuses its client and names the first."""
     given(three, "a", sticky("pod-1"))

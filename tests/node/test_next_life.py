@@ -49,6 +49,20 @@ def world(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
     return formed(cluster, make_pool)
 
 
+def test_a_restored_key_keeps_its_address(world: Cluster) -> None:
+    """The earlier identity owns the address, and gives it to nobody."""
+    first = world.allocate("a", "vm")
+    before = saved(world, "a")
+    world.run(2)
+    world.allocate("a", "later")
+    world.run(3)
+    roll_back(world, "a", before)
+    world.run(0.1)
+
+    assert first == world.allocate("a", "vm")
+    assert "next-life" in world.events("a")
+
+
 def test_lost_statements_cause_a_new_identity(world: Cluster) -> None:
     """Other members know what the daemon has stated of its addresses, and its disk does not."""
     before, was = saved(world, "a"), world.hosts["a"].peer

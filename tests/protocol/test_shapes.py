@@ -9,13 +9,13 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from weaveipam.protocol.codec import SCHEMA, WIRE_VERSION
 
-SHAPES = {1: "0ae1a28d6cee9564", 2: "5885129859f31eed"}
+SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51"}
 """
 Digests of the messages' shapes, by version.
 
 When this test fails a message has changed. If the version has been in a release, raise `WIRE_VERSION`, write
 into `SINCE` what is new, and add a line here; otherwise put the new digest in place of the old one.
-Do the same for a last field that `==` ignores: earlier releases skip it.
+Do the same for a last field that earlier releases may skip; docs/design/compatibility.md says which.
 """
 
 

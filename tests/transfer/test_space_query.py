@@ -71,7 +71,7 @@ def test_an_address_in_use_ends_the_search() -> None:
     """If the requested address is in use, no owner is asked for cooling ones."""
     search = Search(QUERY, Need.FREE)
     search.begin((A,), 0)
-    search.refused(search.queue.pop(0), RefusalReason.TAKEN, TRIES_MAX)
+    search.taken = (search.queue.pop(0), 7)
     search.end_round(1, 0.0, PAUSE_S)
 
-    assert (True, True, math.inf) == (search.failed, search.taken, search.resume_at)
+    assert (True, math.inf) == (search.failed, search.resume_at)

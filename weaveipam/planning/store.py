@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Any
 
-from weaveipam.api.async_client import Daemon, RefusedError
+from weaveipam.api.async_client import Daemon
 from weaveipam.api.client import path_of, query_of
 from weaveipam.planning import naming
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.plan import Address, Ip, Plan, Prefix, order
 from weaveipam.planning.values import Block, InstanceName, Owner
 from weaveipam.protocol.nesting import Kind
-from weaveipam.protocol.requests import Reason as Refusal
 
 AT_ONCE = 16
 """Allocations that are released at the same time."""
-FIRST_WAITS_S = (0.3, 0.6, 1.2)
-"""How long the first tries of an allocation wait, at least. The last one has the daemon's default."""
 
 
 class Store:
@@ -167,15 +163,6 @@ class Store:
 
     async def _allocate(self, instance: InstanceName, key: str, request: Mapping[str, Any]) -> Any:
         request = {"key": key, "network": naming.network_of(instance), "durable": True, **request}
-        # Two daemons that want the same key at once can take it from each other until one of them pauses.
-        for wait_s in FIRST_WAITS_S:
-            try:
-                target = f"/v1/allocations?wait={wait_s * random.uniform(1, 2):.2f}"
-                return await self._ask("POST", target, request)
-            except RefusedError as error:
-                if error.reason != Refusal.NOT_READY:
-                    raise
-            await asyncio.sleep(wait_s * random.uniform(0.2, 1))
         return await self._ask("POST", "/v1/allocations", request)
 
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:

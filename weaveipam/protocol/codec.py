@@ -74,6 +74,7 @@ SINCE: Mapping[str, int] = {
     "PoolRange.written": 2,
     "Lent.request": 2,
     "SpaceRequest.key": 2,
+    "SpaceRequest.durable": 2,
     "SpaceRefusal.held": 2,
     "InquiryReply.vote": 2,
     "Allocation.since": 2,

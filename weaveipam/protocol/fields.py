@@ -128,7 +128,7 @@ _RULES: Mapping[type, Callable[..., bool]] = {
     anti_entropy.RingShare: lambda low, high, _asks, ring, runs: low < high and _inside(ring.family, runs),
     anti_entropy.MemberShare: lambda low, high, *_: low < high,
     transfer.Grant: lambda _grant, _request, ring, given, *_: _inside(ring.family, given),
-    transfer.SpaceRequest: lambda _request, _pool, ring, within, size, _need, key="": (
+    transfer.SpaceRequest: lambda _request, _pool, ring, within, size, _need, key="", *_: (
         _inside(ring.family, within)
         and size <= ring.family.size
         and size & (size - 1) == 0

@@ -38,14 +38,16 @@ from weaveipam.protocol.requests.allocation import Allocate, Release
 from weaveipam.protocol.requests.membership import Leave, Stay
 from weaveipam.protocol.values import Birth, Pool
 from weaveipam.requests.clients import ClientRequests
-from weaveipam.requests.cluster_keys import answer_from_elsewhere
+from weaveipam.requests.cluster_keys import ClusterKeys
 from weaveipam.requests.confirmation import Confirmation
 from weaveipam.requests.node_block_limits import NodeBlockLimits
 from weaveipam.requests.sharing import join
+from weaveipam.state.arriving_names import ArrivingNames
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.neighbours import Neighbours
 from weaveipam.state.rings import RingChange
 from weaveipam.state.settings import AllocationSettings
+from weaveipam.state.sticky_names import is_name_address
 from weaveipam.transfer.donor_choice import DonorChoice
 from weaveipam.transfer.give import Giver, persisted
 from weaveipam.transfer.grant_contents import accept_contents, is_accepted_whole, is_withheld, parts_of
@@ -84,13 +86,16 @@ class Allocator:
             Refiller(self.local, self.giver.home_ranges, self.leaver),
             self.waiting,
         )
+        confirmation = Confirmation(self.local, self.reclaimer, neighbours)
+        self._cluster_keys = ClusterKeys(self.local, self.waiting, self.giver, self.rollback, confirmation)
+        self._arriving = ArrivingNames(self.local)
         self.clients = ClientRequests(
             self.local,
             self.waiting,
             self._searches,
             self.giver,
             self.rollback,
-            Confirmation(self.local, self.reclaimer, neighbours),
+            confirmation,
             NodeBlockLimits(self.local, self._claims),
         )
 
@@ -107,7 +112,9 @@ class Allocator:
         self.giver.grants.restore((record for record in few if isinstance(record, PendingGrant)), now)
         self.leaver.restore(few, now)
         self.rollback.restore((record for record in few if isinstance(record, RollbackMark)), now)
-        return self.local.restore(birth, pools, records, now)
+        steps = self.local.restore(birth, pools, records, now)
+        self._arriving.restore(now)
+        return steps
 
     def serve(self, now: float) -> list[Step]:
         """Answer requests from now on."""
@@ -227,10 +234,11 @@ class Allocator:
                 )
             ]
         for addresses in change.gained:
-            # It may belong to a name: the grant that says so is on the way.
+            # It may belong to a name, whose own address is in another ring and not known here yet.
             if addresses.size == 1 and self.clients.may_bring_names(now):
                 self.local.start_cooldown(ownership.ring, addresses, now)
-        return [*persisted(change), *self._announce(change, now), *self._retry(now, [change])]
+        steps = [*persisted(change), *self._arriving.heard(change, now)]
+        return [*steps, *self._announce(change, now), *self._retry(now, [change])]
 
     def _announce(self, change: RingChange, now: float) -> list[Step]:
         if change.gained or change.lost:
@@ -268,6 +276,8 @@ class Allocator:
         """Grant addresses to a member that asks, or refuse."""
         if request.key:
             steps = self.reclaimer.answer(header, request, now)
+        elif is_name_address(request.within):
+            steps = self._cluster_keys.answer(header, request, now)
         else:
             steps = self.giver.give(header, request, now)
         if header.sender in self.local.departing:
@@ -294,6 +304,8 @@ class Allocator:
             self.local.merge(part.ring, ring) for part, ring in zip(parts, trusted, strict=True) if ring
         ]
         steps = [step for change in changes for step in persisted(change)]
+        for part in parts:
+            self._arriving.granted(header.sender, part.ring, part.runs)
         steps += accept_contents(self.local, grant, header.sender.name, changes, now)
         if grant.leases:
             self.rollback.note_allocation(now)
@@ -324,8 +336,9 @@ class Allocator:
         steps: list[Step] = []
         if refusal.held is not None:
             self.rollback.note_allocation(now)
-            steps += join(self.local, self.waiting, refusal.held)
-            steps += answer_from_elsewhere(self.waiting, refusal.held, header.sender, self.local.pools)
+            asking = self.waiting.of_answer(header.sender, refusal.request)
+            steps += join(self.local, self.waiting, asking, refusal.held)
+            steps += self._cluster_keys.answered(asking, refusal.held, header.sender)
         return [*steps, *self._peer_requests.receive(header.sender, refusal, now), *self._retry(now)]
 
     def hints(self) -> tuple[FreeHint, ...]:
@@ -361,6 +374,8 @@ class Allocator:
         steps += self._retry(now)
         steps += self.clients.wake(now)
         steps += self.giver.grants.wake(self._neighbours, now)
+        if self.local.cooldown_ends_at <= now:
+            steps += self._arriving.prolong(now)
         cooled = self.local.end_cooldowns(now)
         steps += cooled
         if cooled:

@@ -4,6 +4,9 @@ Whether a key that repeats its request may go on using its addresses.
 A daemon that was removed and comes back still has its allocations, but others own the addresses, and may have
 given them to other keys. The daemon repeats an allocation only if it owns the addresses, or their owner
 confirms them.
+
+After a disk went back in time, the owner is an earlier identity of this daemon, and never answers. It gives
+the addresses to nobody else either, and this daemon reclaims them when it is removed. So they are confirmed.
 """
 
 from __future__ import annotations
@@ -79,6 +82,10 @@ class Confirmation:
             return OwnerAnswer.CONFIRMED
         state = self._neighbours.state_of(owner)
         gone = state is not None and state > MemberState.SUSPECT
+        if gone and owner.name == self._local.me.name:
+            # Admission brings all decisions. Before, the addresses may have another owner already.
+            known = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
+            return OwnerAnswer.CONFIRMED if known else OwnerAnswer.AWAITED
         return OwnerAnswer.UNREACHABLE if gone else OwnerAnswer.AWAITED
 
     def _of_rest(

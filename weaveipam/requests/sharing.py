@@ -26,7 +26,7 @@ from weaveipam.state.leases import Leases
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.rings import combine
 from weaveipam.state.sticky_names import sticky_name_of
-from weaveipam.transfer.waiting_clients import WaitingClients
+from weaveipam.transfer.waiting_clients import WaitingClient, WaitingClients
 
 
 def key_for(request: Allocate) -> str:
@@ -90,16 +90,18 @@ def _record(leases: Leases, allocation: Allocation) -> Leased:
     return Leased(allocation, leases.boots.get(place, ""), leases.containers.get(place, ()))
 
 
-def join(local: LocalState, waiting: WaitingClients, allocation: Allocation) -> list[Step]:
+def join(
+    local: LocalState, waiting: WaitingClients, asking: Iterable[WaitingClient], allocation: Allocation
+) -> list[Step]:
     """
-    Let containers here use the addresses that their name has at another daemon.
+    Let containers here use the addresses that their name has at another daemon, as it has told `asking`.
 
     They get their answer once the owners of the addresses have confirmed them for the key here.
     """
     leases = local.leases
     joining = [
         client
-        for client in waiting
+        for client in asking
         if (client.request.network, key_for(client.request)) == (allocation.network, allocation.key)
     ]
     in_use = any(leases.within(ring, addresses) for ring, addresses in allocation.ranges)

@@ -12,8 +12,8 @@ other addresses of the name, or answers that the name is in use.
 
 Until that grant arrives, the name's address is *awaited* (see `LocalState.awaited`). Otherwise a daemon that
 learned the new owner by gossip would take the name for a new one.
-The other addresses of the name cool. They are allocated to other keys only if nothing is free, and the name
-then gets new ones.
+The other addresses of the name cool meanwhile (`arriving_names`). They are allocated to other keys only if
+nothing is free, and the name then gets new ones.
 """
 
 from __future__ import annotations
@@ -53,15 +53,18 @@ def is_name_address(within: Sequence[Range]) -> bool:
     return len(within) == 1 and NAMES.covers(within[0])
 
 
+def requested_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
+    """The allocation of the name that a member asks for. None: it has none here, or no name is asked for."""
+    return local.leases.at(request.ring, request.within[0].start) if is_name_address(request.within) else None
+
+
 def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
     """
     The allocation of a requested name, if nobody uses it and this daemon can transfer it.
 
     Addresses that a decision may remove from their pool stay here. The requesting daemon would refuse them.
     """
-    if not is_name_address(request.within):
-        return None
-    lease = local.leases.at(request.ring, request.within[0].start)
+    lease = requested_allocation(local, request)
     if lease is None or not lease.waits or not can_move(local, lease):
         return None
     return None if any(local.loans.meeting(ring, addresses) for ring, addresses in lease.ranges) else lease
@@ -79,16 +82,11 @@ def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | 
     """
     The allocation of a requested name, if the asking daemon can use it while it stays here.
 
-    These are the allocations of keys that are unique in the cluster, and those that containers share, under
-    their common key.
+    These are the allocations that containers share, under their common key.
     """
-    lease = (
-        local.leases.at(request.ring, request.within[0].start) if is_name_address(request.within) else None
-    )
+    lease = requested_allocation(local, request)
     if lease is None or not lease.name:
         return None
-    if lease.cluster_wide:
-        return lease
     key = shared_key(lease.name)
     lent = [
         lent.loan.key for ring, addresses in lease.ranges for lent in local.loans.meeting(ring, addresses)

@@ -61,6 +61,8 @@ class PeerRequests:
         self._rng = rng
         self._local = local
         self._open: dict[int, PeerRequest] = {}
+        self.last_number = 0
+        """The number of the request that `ask` has sent last."""
 
     @property
     def wake_at(self) -> float:
@@ -96,7 +98,7 @@ class PeerRequests:
         member = as_identity(owner, self._neighbours)
         if member is None or not member.present:
             return []
-        number = self._rng.getrandbits(63)
+        number = self.last_number = self._rng.getrandbits(63)
         message = replace(message, request=number)
         left = (self._local.settings.donor_tries if tries is None else tries) - 1
         late_at = now + self._local.settings.donor_timeout_s

@@ -16,7 +16,7 @@ from random import Random
 
 from ring.ring import Peer
 from weaveipam.protocol.effects import Step
-from weaveipam.protocol.messages.transfer import Grant, Need, SpaceRefusal, SpaceRequest
+from weaveipam.protocol.messages.transfer import Grant, Need, RefusalReason, SpaceRefusal, SpaceRequest
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.pools import PoolSlice
 from weaveipam.transfer.block_assembly import Assembly, Outcome
@@ -169,6 +169,8 @@ class Searches:
         if not isinstance(answer, Grant):
             reason = answer.reason if isinstance(answer, SpaceRefusal) else None
             search.refused(request.peer, reason, self._local.settings.donor_tries)
+            if reason is RefusalReason.TAKEN:
+                search.taken = (request.peer, request.message.request)
             return self._continue(search, now)
         if search.need is not Need.REFILL:
             # Clients may take cooling addresses, if the search asked for these.
@@ -198,10 +200,7 @@ class Searches:
         if search.moves < 0:
             search.begin(self._donors.donors(search), moves)
         while search.queue:
-            owner, pool_slice = search.queue.pop(0), query.pool_slice
-            size = self._donors.size(search)
-            request = SpaceRequest(0, pool_slice.pool, pool_slice.ring, query.within, size, search.need)
-            if requests := self._requests.ask(self, query, owner, request, now, tries=1):
+            if requests := self._ask(search, search.queue.pop(0), now):
                 return requests
         if search.need is not Need.REFILL and self._donors.size(search) > query.size:
             search.in_parts, search.moves = True, -1
@@ -218,6 +217,18 @@ class Searches:
             return self._continue_assembly(search, assembly, assembly.go_on(now), now)
         self._fail(search, now)
         return []
+
+    def _ask(self, search: Search, owner: Peer, now: float) -> list[Step]:
+        """Ask an owner for the clients that wait now. Returns nothing if it cannot be reached."""
+        query, size = search.query, self._donors.size(search)
+        clients = self._waiting.of_query(query) if query.within else []
+        durable = any(client.request.cluster_wide and client.request.durable for client in clients)
+        pool, ring = query.pool_slice.pool, query.pool_slice.ring
+        request = SpaceRequest(0, pool, ring, query.within, size, search.need, durable=durable)
+        sent = self._requests.ask(self, query, owner, request, now, tries=1)
+        for client in clients if sent else ():
+            client.asked.add((owner, self._requests.last_number))
+        return sent
 
     def _continue_assembly(
         self, search: Search, assembly: Assembly, steps: list[Step], now: float
@@ -263,8 +274,9 @@ class Searches:
         query = search.query
         del self._searches[query]
         if search.need is not Need.REFILL:
-            for waiting in self._waiting:
-                if waiting.query == query:
+            for waiting in self._waiting.of_query(query):
+                # A client that came later searches again, as the addresses may be free by now.
+                if search.taken is None or search.taken in waiting.asked:
                     waiting.failed[query] = search
             self._to_retry[query] = None
             search = Search(query, Need.REFILL, found_none=True)

@@ -63,8 +63,8 @@ class Search:
     """The ring's count of merges at the start of the round. -1: no round has begun."""
     resume_at: float = math.inf
     """Seconds on the monotonic clock: when to begin the next round."""
-    taken: bool = False
-    """Whether an owner said that all matching addresses are in use."""
+    taken: tuple[Peer, int] | None = None
+    """The owner that said that all matching addresses are in use, and the number of the request to it."""
     repeats: int = 0
     """The number of rounds that were repeated because the ring changed."""
     attempts: int = 0
@@ -104,7 +104,6 @@ class Search:
 
     def refused(self, owner: Peer, reason: RefusalReason | None, tries_max: int) -> None:
         """Note that an owner refused. None: it did not answer. It is asked up to `tries_max` times."""
-        self.taken = self.taken or reason is RefusalReason.TAKEN
         if reason is None:
             self.tries[owner] += 1
             if self.tries[owner] < tries_max:

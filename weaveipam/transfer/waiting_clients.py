@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from ring.ring import Peer
 from weaveipam.protocol.requests.allocation import Allocate
 from weaveipam.transfer.space_query import Search, SpaceQuery
 
@@ -24,6 +25,14 @@ class WaitingClient:
     """Searches that failed while the request waited."""
     lowest: dict[SpaceQuery, int] = field(default_factory=dict)
     """For sequential pools: by query, an address below which no reachable owner had a free one."""
+    asked: set[tuple[Peer, int]] = field(default_factory=set)
+    """
+    The requests that were sent to owners while it waited, by owner and number.
+
+    Only their answers say what is true for this client. An earlier one may be from before a release.
+    """
+    asked_again: bool = False
+    """Whether an owner has ignored once that its cluster-wide key is to be durable."""
     unconfirmed: bool = False
     """Whether it waits for the owner of an address that the key has already."""
     late: bool = False
@@ -63,6 +72,14 @@ class WaitingClients:
         return [
             waiting for waiting in self if waiting.request.network == network and waiting.request.key == key
         ]
+
+    def of_query(self, query: SpaceQuery) -> list[WaitingClient]:
+        """The requests that wait for a query."""
+        return [waiting for waiting in self._waiting.values() if waiting.query == query]
+
+    def of_answer(self, owner: Peer, request: int) -> list[WaitingClient]:
+        """The requests to which an answer of an owner applies, by the number of the request to it."""
+        return [waiting for waiting in self._waiting.values() if (owner, request) in waiting.asked]
 
     def awaits(self, query: SpaceQuery) -> bool:
         """Whether a request waits for a query."""

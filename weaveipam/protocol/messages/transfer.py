@@ -52,6 +52,12 @@ class SpaceRequest:
     it gives it to nobody else. That ends when the sender repeats the request without a range in `within`:
     the key has released the range.
     """
+    durable: bool = False
+    """
+    For the address of a name: whether to make the allocation of its cluster-wide key durable, if it has one.
+
+    Earlier releases ignore it. Their answer then shows that the allocation is not durable.
+    """
 
 
 @dataclass(frozen=True, slots=True)

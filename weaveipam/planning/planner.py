@@ -83,6 +83,10 @@ class Planner:
         turn = claim.instance if claim.is_prefix else (claim.instance, claim.owner)
         return await self._in_turn(turn, partial(self._claim, claim, ttl_s, is_known=is_known))
 
+    async def check(self, claim: Claim) -> None:
+        """Raises the refusal that `claim` would get now. Changes nothing."""
+        await _repeated(partial(self._check, claim))
+
     async def kept(self, claim: Claim) -> Holding | None:
         """What the owner has, if `claim` would keep it. None: it would claim anew. Changes nothing."""
         return await _repeated(partial(self._lookup, claim.instance, claim.owner, claim))
@@ -188,13 +192,22 @@ class Planner:
             held = None
         return await self._store_claim(plan, claim, labels, held)
 
+    async def _check(self, claim: Claim) -> None:
+        plan = await self._store.plan(claim.instance)
+        held = await self._held(plan, claim.owner, is_sure=False)
+        if held is None or not await self._fits(plan, claim, held):
+            await self._preview(plan, claim, held)
+
+    async def _preview(self, plan: Plan, claim: Claim, held: Prefix | Address | None) -> None:
+        preview = Preview(self._daemon, plan, held)
+        create = prefixes.create if claim.is_prefix else addresses.create
+        await create(preview, preview.remaining, claim, naming.owner_labels(claim.owner) | dict(claim.labels))
+
     async def _replace(
         self, plan: Plan, claim: Claim, labels: Mapping[str, str], held: Prefix | Address
     ) -> Holding:
         """An owner can have only one prefix or address. So the new one is tried before the old one goes."""
-        preview = Preview(self._daemon, plan, held)
-        create = prefixes.create if claim.is_prefix else addresses.create
-        await create(preview, preview.remaining, claim, labels)
+        await self._preview(plan, claim, held)
         await self._give_up(plan, held)
         try:
             return await self._store_claim(await self._store.plan(claim.instance), claim, labels, None)

@@ -17,26 +17,26 @@ from weaveipam.protocol.requests import Reason as Refusal
 
 class Preview(Store):
     """
-    The store as it would be without one prefix or address, for `addresses.create` and `prefixes.create`.
+    The store for a trial of `addresses.create` or `prefixes.create`, without what the owner would give up.
 
     It changes nothing, and refuses what the daemons would refuse. It takes the addresses of a silent daemon
     as free, so that this daemon stops no change.
     """
 
-    def __init__(self, daemon: Daemon, plan: Plan, gone: Prefix | Address) -> None:
+    def __init__(self, daemon: Daemon, plan: Plan, gone: Prefix | Address | None) -> None:
         super().__init__(daemon)
         self.remaining = plan.without(gone) if isinstance(gone, Prefix) else plan
-        self._gone = gone.block
+        self._gone = gone
 
     async def find(self, instance: InstanceName, subject: str, *, is_sure: bool = True) -> Address | None:
         """As in `Store`."""
         found = await super().find(instance, subject, is_sure=is_sure)
-        return None if found is None or covers(self._gone, found.block) else found
+        return None if found is None or self._is_gone(found) else found
 
     async def addresses(self, instance: InstanceName, **filters: str) -> list[Address]:
         """As in `Store`."""
         found = await super().addresses(instance, **filters)
-        return [address for address in found if not covers(self._gone, address.block)]
+        return [address for address in found if not self._is_gone(address)]
 
     async def allocate(
         self,
@@ -60,6 +60,9 @@ class Preview(Store):
 
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
         """Does nothing."""
+
+    def _is_gone(self, address: Address) -> bool:
+        return self._gone is not None and covers(self._gone.block, address.block)
 
     async def _has_room(self, parents: Sequence[Prefix]) -> bool:
         for parent in parents:

@@ -213,7 +213,7 @@ async def test_address_that_another_client_releases(plans: Plans) -> None:
 
 
 async def test_a_refused_change(plans: Plans) -> None:
-    """The claim keeps its address, and waits behind older claims."""
+    """The claim keeps its address, also if it names another instance, and waits behind older claims."""
     other = {"net": "other"}
     await plans.add(instance("keep", "10.0.0.0/8"), prefix("keep", "net", "10.0.1.1/30", labels=NET))
     await plans.add(prefix("keep", "other", "10.0.2.1/30", labels=other), claim("keep", "holder", NET))
@@ -227,7 +227,12 @@ async def test_a_refused_change(plans: Plans) -> None:
     await plans.has("older", "10.0.1.2/30")
     await plans.delete(CLAIMS, "older")
     await plans.has("changed", "10.0.1.2/30")
+    await plans.change(CLAIMS, "changed", spec={"networkInstance": {"name": "next"}})
+    assert shown_prefix(await plans.waits("changed", "default/next does not exist")) == "10.0.1.2/30"
     assert plans.addresses() == {"changed": "10.0.1.2"}
+    await plans.add(instance("next", "10.0.0.0/8"), prefix("next", "new", "10.0.3.1/30", labels=NET))
+    await plans.has("changed", "10.0.3.2/30")
+    assert plans.addresses() == {"changed": "10.0.3.2"}
 
 
 async def test_restart_and_lost_store(plans: Plans) -> None:

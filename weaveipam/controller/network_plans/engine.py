@@ -130,6 +130,8 @@ class Engine:
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
         self._places: dict[Member, Place] = {}
         """Where members may have a claim. It is still known if somebody removes the finalizer."""
+        self._moving: set[Member] = set()
+        """Members that keep their claim in one instance, because the instance that they name refuses them."""
         self._instances = Reconciler(client, INSTANCES, self._work, diary, at_once=AT_ONCE)
         self._followed = {INSTANCES: self._instances}
         for kind in (PREFIXES, CLAIMS):
@@ -162,6 +164,8 @@ class Engine:
                     agenda.revision = ""
             for name in self._agendas if revision != seen else ():
                 self._instances.again(name)
+            for member in self._moving if revision != seen else ():
+                self._enter(*member)
             seen = revision
 
     def _item(self, member: Member) -> Object | None:
@@ -294,12 +298,14 @@ class Engine:
         is_gone = item is None or objects.is_going(item)
         try:
             place = self._places.get(member)
+            self._moving.discard(member)
             if place is not None and place.instance == name and (is_gone or wanted not in {None, place}):
+                if item is not None and wanted is not None and wanted.instance != name:
+                    await self._check_move(member, item, place)
                 await self._planner.delete_claim(*place)
                 del self._places[member]
                 agenda.note(member, None)
                 agenda.wake(NEED_ROOM)
-                full.clear()
             if is_gone or item is None:
                 agenda.note(member, None)
                 if item is not None and member not in self._places:
@@ -316,11 +322,17 @@ class Engine:
         except PlanError as error:
             await self._refuse(name, agenda, member, item, error)
 
+    async def _check_move(self, member: Member, item: Object, place: Place) -> None:
+        """Raises the refusal of the new instance, if the member has something to lose in the old one."""
+        if await still_held(self._planner, place) is not None:
+            self._moving.add(member)
+            await self._planner.check(claim_of(item))
+            self._moving.discard(member)
+
     async def _claim(self, agenda: Agenda, member: Member, item: Object, claim: Claim, full: Full) -> None:
         before = agenda.held.get(member)
-        if (
-            before is None and shape(claim) in full
-        ):  # an address that is released just now is for the older claim
+        # An address that has become free since is for the older claim. Its next try wakes this one too.
+        if before is None and shape(claim) in full:
             if member in agenda.exhausted:  # its status says so already
                 agenda.note(member, None, Reason.EXHAUSTED)
                 return
@@ -333,8 +345,6 @@ class Engine:
                 full[shape(claim)] = str(error)
             raise
         agenda.note(member, holding)
-        if before is not None and before.prefix != holding.prefix:
-            full.clear()
         if claim.is_prefix and before != holding:
             agenda.is_unsorted = True  # `_compare` wakes the members that wait for a prefix
         if claim.static is not None and not claim.is_prefix:  # other claims may select it, or no longer

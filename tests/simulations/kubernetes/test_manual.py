@@ -16,11 +16,9 @@ import pytest
 from simulations.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.kubernetes.image import NAME
 from simulations.kubernetes.node import Node
-from simulations.kubernetes.programs import program
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = ROOT / "docs" / "kubernetes.md"
-PRESET = ROOT / "deploy" / "presets" / "own"
 ORDER = (
     *("Choose addresses and settings", "Check", "When something is stuck", "Upgrade"),
     *("Add and remove nodes", "Uninstall", "Install", "Move from another network"),
@@ -61,28 +59,13 @@ def sections() -> dict[str, list[str]]:
     return found
 
 
-def newer_kubectl() -> str:
-    """The machine's own kubectl. Skips the test if it is missing, or too old for the presets."""
-    found = shutil.which("kubectl")
-    if (
-        found is None
-        or subprocess.run([found, "kustomize", PRESET], capture_output=True, check=False).returncode
-    ):
-        pytest.skip("no kubectl of release 1.21 or newer is installed")
-    return found
-
-
 class User:
     """A user with a checkout, kubectl, and a cluster without a network."""
 
     def __init__(self, cluster: Cluster, checkout: Path) -> None:
         self.cluster = cluster
         self.checkout = checkout
-        self.environ = os.environ | {"PATH": f"{checkout}:{cluster.layout.directory}:{os.environ['PATH']}"}
-        # Presets need a newer kubectl than that of an old cluster.
-        script = (cluster.layout.directory / "kubectl").read_text()
-        (checkout / "kubectl").write_text(script.replace(program("kubectl"), newer_kubectl()))
-        (checkout / "kubectl").chmod(0o755)
+        self.environ = os.environ | {"PATH": f"{cluster.layout.directory}:{os.environ['PATH']}"}
 
     def run(self, commands: str) -> str:
         """The output of these commands, which must succeed."""
@@ -138,7 +121,6 @@ class User:
 @pytest.fixture
 def user(kubernetes_machine: None, tmp_path: Path) -> Iterator[User]:  # noqa: ARG001 - skips elsewhere
     """A user of a cluster with three nodes, which have the image of these sources."""
-    newer_kubectl()
     shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
     remove_leftovers()
     cluster = Cluster("test-manual")

@@ -1,5 +1,6 @@
 """Settings and fixtures for all tests, and a measure of cost that does not depend on the machine."""
 
+import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -7,8 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from simulations.apiserver import ApiServer
-from support.api_servers import new_api_server
+from simulations.apiserver import PROGRAMS, ApiServer, find_programs
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
 SEEDS_BY_DAY = 2
@@ -63,21 +63,29 @@ def _steps(work: Callable[[], object]) -> int:
     return count
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """An API server that many tests share. A test must not stop it, nor delete what others need."""
-    with new_api_server(tmp_path_factory) as server:
+    """An API server for the tests of one module. So the order of modules cannot change a result."""
+    with _new_api_server(tmp_path_factory) as server:
         yield server
 
 
 @pytest.fixture
 def own_api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
     """An empty API server for one test. It takes seconds to start."""
-    with new_api_server(tmp_path_factory) as server:
+    with _new_api_server(tmp_path_factory) as server:
         yield server
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def any_kubeconfig(api_server: ApiServer) -> Path:
-    """An administrator's kubeconfig for the shared API server."""
+    """An administrator's kubeconfig for the API server of the module."""
     return api_server.kubeconfig
+
+
+def _new_api_server(folders: pytest.TempPathFactory) -> ApiServer:
+    """An API server to use in `with`. The test is skipped if a program is missing."""
+    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
+    if missing:
+        pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}; see `make kubernetes`")
+    return ApiServer(folders.mktemp("kubernetes"))

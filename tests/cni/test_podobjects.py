@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -12,7 +12,6 @@ import pytest
 
 from cni.framing import Call
 from simulations.apiserver import ApiServer
-from support.api_servers import new_api_server
 from support.traces import Host
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import PODS, Client
@@ -50,13 +49,6 @@ class Cluster:
         async with asyncio.timeout(30):
             while not holds():  # noqa: ASYNC110  # another program makes it true
                 await asyncio.sleep(0.01)
-
-
-@pytest.fixture(scope="module")
-def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """An API server for these tests alone, because one of them stops it."""
-    with new_api_server(tmp_path_factory) as server:
-        yield server
 
 
 @pytest.fixture

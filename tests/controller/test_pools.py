@@ -116,7 +116,7 @@ async def controlled(kubeconfig: Path, daemon: Daemon, own: Path) -> AsyncIterat
     reports: list[Report] = []
     diary = Diary(reports.append)
     # A kubeconfig in another directory needs the whole path.
-    text = kubeconfig.read_text().replace(": ca.crt", f": {kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
+    text = kubeconfig.read_text()  # noqa: ASYNC240 - short
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, MANIFESTS, text))  # noqa: ASYNC240 - short
         async with Client(from_kubeconfig([own])) as client:

@@ -6,7 +6,7 @@ import asyncio
 import socket
 import ssl
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,6 @@ import pytest
 
 from simulations.cluster_api import definitions
 from simulations.installation import NAMESPACE, apply, define, install_controller
-from support.api_servers import new_api_server
 from support.patience import PATIENCE_S
 from weaveipam.controller.claims.cluster_api import ADDRESSES, GROUP
 from weaveipam.controller.claims.metal3 import ADDRESSES as METAL3_ADDRESSES
@@ -35,13 +34,6 @@ POOLS, GLOBAL_POOLS, PREFIX_POOLS = (
     for name in ("InClusterIPPool", "GlobalInClusterIPPool", "InClusterPrefixPool")
 )
 LOOK_S = 0.5
-
-
-@pytest.fixture(scope="module")
-def kubeconfig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """An administrator's kubeconfig."""
-    with new_api_server(tmp_path_factory) as server:
-        yield server.kubeconfig
 
 
 class Cluster:
@@ -141,9 +133,9 @@ V4 = {"addresses": ["10.0.0.9"], "prefix": 24}
 V6 = {"prefixes": ["fd00::/48"]}
 
 
-async def test_definitions_refuse_what_needs_no_calculation(kubeconfig: Path, tmp_path: Path) -> None:
+async def test_definitions_refuse_what_needs_no_calculation(any_kubeconfig: Path, tmp_path: Path) -> None:
     """So these mistakes are refused without the webhook, too."""
-    async with controlled(kubeconfig, tmp_path / "kubeconfig", count=0) as cluster:
+    async with controlled(any_kubeconfig, tmp_path / "kubeconfig", count=0) as cluster:
         for kind, spec, refusal in (
             (POOLS, {**V4, "addresses": ["10.0.0.9", "fd00::9"]}, "a pool has either IPv4 or IPv6"),
             (POOLS, {**V4, "addresses": []}, "should have at least 1 items"),
@@ -183,9 +175,9 @@ async def test_definitions_refuse_what_needs_no_calculation(kubeconfig: Path, tm
             assert not await cluster.delete(kind, "fixed")
 
 
-async def test_pools_keep_the_addresses_in_use(kubeconfig: Path, tmp_path: Path) -> None:
+async def test_pools_keep_the_addresses_in_use(any_kubeconfig: Path, tmp_path: Path) -> None:
     """They can grow, and lose other addresses. Only pools of Metal3 can be deleted."""
-    async with controlled(kubeconfig, tmp_path / "kubeconfig") as cluster:
+    async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
         await cluster.until_refused()
         for kind, namespace in ((POOLS, "default"), (GLOBAL_POOLS, None)):
             await cluster.make(kind, "a", {"addresses": ["10.0.0.10-10.0.0.20"], "prefix": 24}, namespace)
@@ -224,10 +216,10 @@ async def test_pools_keep_the_addresses_in_use(kubeconfig: Path, tmp_path: Path)
 
 
 async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
-    kubeconfig: Path, tmp_path: Path
+    any_kubeconfig: Path, tmp_path: Path
 ) -> None:
     """An operator renews it by deleting it. The API server trusts the old one until it expires."""
-    async with controlled(kubeconfig, tmp_path / "kubeconfig") as cluster:
+    async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
         await cluster.until_refused()
         before = await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port))
         await cluster.client.patch(SECRETS, NAME, {"data": {"tls.crt": None}}, NAMESPACE)
@@ -245,19 +237,19 @@ async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
         assert len({webhook["clientConfig"]["caBundle"] for webhook in configuration["webhooks"]}) == 1
 
 
-async def test_pools_are_stored_while_no_controller_runs(kubeconfig: Path, tmp_path: Path) -> None:
+async def test_pools_are_stored_while_no_controller_runs(any_kubeconfig: Path, tmp_path: Path) -> None:
     """Otherwise Clusters could not be created or moved meanwhile."""
-    async with controlled(kubeconfig, tmp_path / "kubeconfig") as cluster:
+    async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
         await cluster.until_refused()
-    async with Client(from_kubeconfig([kubeconfig])) as client:
+    async with Client(from_kubeconfig([any_kubeconfig])) as client:
         assert not await Cluster(client, 0).is_refused()
 
 
-async def test_the_webhook_outlasts_an_outage(kubeconfig: Path, tmp_path: Path) -> None:
+async def test_the_webhook_outlasts_an_outage(any_kubeconfig: Path, tmp_path: Path) -> None:
     """The port stays open while the controller cannot read the certificate from the API server."""
     async with (
-        controlled(kubeconfig, tmp_path / "kubeconfig", count=0) as cluster,
-        Client(from_kubeconfig([kubeconfig])) as client,
+        controlled(any_kubeconfig, tmp_path / "kubeconfig", count=0) as cluster,
+        Client(from_kubeconfig([any_kubeconfig])) as client,
     ):
         reports: asyncio.Queue[Report] = asyncio.Queue()
         certificate, diary = SharedCertificate(client, NAMESPACE), Diary(reports.put_nowait)

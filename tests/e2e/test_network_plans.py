@@ -17,7 +17,6 @@ import pytest
 import yaml
 
 from simulations.hosts.processes import Daemon, DaemonPlan
-from support.api_servers import new_api_server
 from support.loopback import own_place
 from support.management import Kubectl, until
 from support.nesting_cases import VERSION, Case, Document, cases, document
@@ -126,15 +125,13 @@ def calls(daemon: Daemon) -> Iterator[Front]:
 
 
 @pytest.fixture(scope="module")
-def kubectl(daemon: Daemon, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kubectl]:
+def kubectl(daemon: Daemon, any_kubeconfig: Path) -> Iterator[Kubectl]:
     """An API server with the definitions and a controller."""
-    with new_api_server(tmp_path_factory) as server:
-        kubeconfig = server.kubeconfig
-        admin = Kubectl(kubeconfig)
-        admin("apply", "-f", str(DEPLOY / "nephio"))
-        admin("wait", "--for=condition=Established", "crd", "--all")
-        with beside(daemon, "controller", "--namespace=kube-system", KUBECONFIG=str(kubeconfig)):
-            yield admin
+    admin = Kubectl(any_kubeconfig)
+    admin("apply", "-f", str(DEPLOY / "nephio"))
+    admin("wait", "--for=condition=Established", "crd", "--all")
+    with beside(daemon, "controller", "--namespace=kube-system", KUBECONFIG=str(any_kubeconfig)):
+        yield admin
 
 
 def settled(kubectl: Kubectl, documents: list[Document]) -> list[Answer]:

@@ -109,9 +109,6 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as admin, a_service(admin):
         table = yaml.safe_load(own_api_server.kubeconfig.read_text())
         table["users"][0]["user"] = {"token": await install(admin, {"a": "192.0.2.1"})}
-        table["clusters"][0]["cluster"]["certificate-authority"] = str(
-            own_api_server.kubeconfig.parent / "ca.crt"
-        )
         (tmp_path / "kubeconfig").write_text(yaml.safe_dump(table))
         async with Client(from_kubeconfig([tmp_path / "kubeconfig"])) as client, following(client) as until:
             services = await until(lambda services: services.facts() == Facts((), {}))

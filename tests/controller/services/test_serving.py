@@ -227,8 +227,6 @@ async def test_families_and_classes(any_kubeconfig: Path, daemon: Daemon) -> Non
         six = {"pool": "2001:db8::1/112", "subnet": "2001:db8::/64"}
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.8/29", v6pool=six)})
         foreign = await cluster.service("foreign", loadBalancerClass="example.com/other")
-        if "loadBalancerClass" not in foreign["spec"]:
-            pytest.skip("this API server has neither classes nor dual stack")
         classless = await cluster.service("classless")
         await cluster.service("a", loadBalancerClass="purelb.io/purelb", ipFamilies=["IPv4"])
         await cluster.served("a", "192.0.2.8")

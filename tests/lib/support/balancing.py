@@ -139,7 +139,7 @@ async def serving_services(
         namespace: Is created. Its groups count.
         settings: More for the ConfigMap.
     """
-    text = kubeconfig.read_text().replace(": ca.crt", f": {kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
+    text = kubeconfig.read_text()  # noqa: ASYNC240 - short
     own = Path(daemon.socket).with_name("kubeconfig")
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))

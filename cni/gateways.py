@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_address, ip_network
 
 from cni.codes import CniError, Code
@@ -12,7 +12,7 @@ from cni.netconf import Network
 from ring.address import Family, format_address
 from weaveipam.config.options import DEFAULT_SOCKET
 from weaveipam.protocol.requests.allocation import Gateways, first_of_link
-from weaveipam.protocol.values import Allocation, Assigned
+from weaveipam.protocol.values import Allocation, Assigned, Pool, is_default
 from weaveipam.routing.state import read_state
 
 
@@ -35,6 +35,34 @@ def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
     if gateway is None and ipam.needs_gateways:
         gateway = first_of_link(given.family, address, prefix_length)
     return prefix_length, gateway
+
+
+def may_have_default_gateway(ipam: Ipam, given: Assigned) -> bool:
+    """Whether the configuration names an address without a gateway, and its pool may add a default one."""
+    if ipam.needs_gateways or given.gateway is None:
+        return False
+    configured = ipam.link_settings(given.family, given.range.start)
+    is_first = given.gateway == first_of_link(given.family, given.range.start, given.prefix_length)
+    return is_first and configured is not None and configured[1] is None
+
+
+def without_default_gateways(ipam: Ipam, allocation: Allocation, pools: Iterable[Pool]) -> Allocation:
+    """The allocation without gateways that nobody named, as the plugins whereabouts and static give none."""
+    names = {given.pool for given in allocation.given}
+    defaults = {
+        (pool.name, part.family, part.gateway)
+        for pool in pools
+        if pool.name in names
+        for part in pool.ranges
+        if is_default(part)
+    }
+    addresses = (
+        given._replace(gateway=None)
+        if (given.pool, given.family, given.gateway) in defaults and may_have_default_gateway(ipam, given)
+        else given
+        for given in allocation.addresses
+    )
+    return allocation._replace(addresses=tuple(addresses))
 
 
 def used_gateways(network: str, ipam: Ipam) -> Gateways:

@@ -21,7 +21,12 @@ from cni.claimstatus import ClaimStatuses
 from cni.codes import CniError, Code, refused
 from cni.environ import Environment, Verb, parse_environment
 from cni.framing import Call, CniReply
-from cni.gateways import refuse_unrouted, refuse_without_gateway
+from cni.gateways import (
+    may_have_default_gateway,
+    refuse_unrouted,
+    refuse_without_gateway,
+    without_default_gateways,
+)
 from cni.machines import machine_of
 from cni.netconf import (
     VERSIONS,
@@ -141,6 +146,11 @@ class Plugin:
             allocation = await self._allocated(environment, request, pod)
         else:
             allocation = await self._claimed(environment, request, pod, self.claims)
+        if any(may_have_default_gateway(request.ipam, given) for given in allocation.given):
+            listing = _expect(Pools, await self._ask(GetPools()))
+            allocation = without_default_gateways(
+                request.ipam, allocation, (use.pool for use in listing.pools)
+            )
         return result.added(request.network, request.ipam, dns, allocation)
 
     async def _describe(self, environment: Environment) -> Described:

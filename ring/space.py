@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from ring.address import Range, subtract
+
+POSITIONS_MAX = 256
+"""Lists of ranges whose position is stored. The one that was used longest ago is dropped first."""
 
 
 class Space:
@@ -56,6 +59,9 @@ class Space:
         self._changed: dict[int, None] = {}
         """The first addresses of cooling ranges that changed since the last `take_cooling_changes`."""
         self._cursor = 0
+        """Where the search for any address begins."""
+        self._positions: dict[tuple[Range, ...], int] = {}
+        """The address that was taken last of each list of ranges."""
         self.free_count = 0
         """The number of free addresses."""
         self.cooling_count = 0
@@ -149,34 +155,43 @@ class Space:
         Take the next free address after the last one, wrapping around at the end; None if there is none.
 
         Args:
-            within: Only from these ranges; empty for any.
+            within: Only from these ranges, in their order; empty for any. Each list has its own position.
         """
         block = self.allocate_block(1, within)
         return None if block is None else block.start
 
     def allocate_block(self, size: int, within: Sequence[Range] = ()) -> Range | None:
         """As `allocate`, for an aligned block of `size` addresses, a power of two."""
-        if self.lowest_first or self._packed:
-            lowest = self.lowest(size, within)
-            if lowest is not None:
-                self._cut(lowest)
-            return lowest
-        for addresses in self._from_cursor(within):
-            start = -(-addresses.start // size) * size
-            if start + size <= addresses.stop:
-                block = Range(start, start + size)
-                self._cut(block)
-                self._cursor = block.stop
-                return block
-        return None
+        if self.lowest_first:
+            block = self.lowest(size, within)
+        elif self._packed:
+            block = _first_block(size, self._pieces(within))
+        else:
+            block = _first_block(size, self._from_position(within) if within else self._from_cursor())
+        if block is None:
+            return None
+        self._cut(block)
+        if not within:
+            self._cursor = block.stop
+        elif len(within) > 1 or within[0].size > size:  # otherwise there is no choice
+            self.set_position(within, block.stop - 1)
+        return block
+
+    def has_position(self, within: Sequence[Range]) -> bool:
+        """Whether it is known which address of a list of ranges was taken last."""
+        return tuple(within) in self._positions
+
+    def set_position(self, within: Sequence[Range], last: int) -> None:
+        """Let `allocate` go on after an address of a list of ranges."""
+        key = tuple(within)
+        self._positions.pop(key, None)
+        self._positions[key] = last
+        if len(self._positions) > POSITIONS_MAX:
+            del self._positions[next(iter(self._positions))]
 
     def lowest(self, size: int = 1, within: Sequence[Range] = ()) -> Range | None:
         """The lowest free block, as in `allocate_block`; it stays free."""
-        for piece in self._pieces(sorted(within)):
-            start = -(-piece.start // size) * size
-            if start + size <= piece.stop:
-                return Range(start, start + size)
-        return None
+        return _first_block(size, self._pieces(sorted(within)))
 
     def allocate_cooling(self, size: int, within: Sequence[Range] = ()) -> tuple[float, Range] | None:
         """
@@ -282,14 +297,17 @@ class Space:
             yield Range(max(self._starts[index], span.start), min(self._stops[index], span.stop))
             index += 1
 
-    def _from_cursor(self, within: Sequence[Range]) -> Iterator[Range]:
+    def _from_position(self, within: Sequence[Range]) -> Iterator[Range]:
+        """The free pieces of some ranges in order of use: after their position, then all from the start."""
+        last = self._positions.get(tuple(within))
+        if last is not None:
+            at = next(index for index, addresses in enumerate(within) if last in addresses)
+            for addresses in (*subtract([within[at]], [Range(0, last + 1)]), *within[at + 1 :]):
+                yield from self._free_in(addresses)
+        yield from self._pieces(within)
+
+    def _from_cursor(self) -> Iterator[Range]:
         """The free pieces in order of use: from the cursor to the end, then all from the start."""
-        if within:
-            for addresses in within:
-                if addresses.stop > self._cursor:
-                    yield from self._free_in(Range(max(addresses.start, self._cursor), addresses.stop))
-            yield from self._pieces(within)
-            return
         first = bisect_right(self._stops, self._cursor)
         for index in range(first, len(self._starts)):
             yield Range(max(self._starts[index], self._cursor), self._stops[index])
@@ -336,6 +354,15 @@ class Space:
         self._cooling, self._cooling_starts = kept, None
         self.cooling_count -= sum(addresses.size for addresses in taken)
         return tuple(sorted(taken))
+
+
+def _first_block(size: int, pieces: Iterable[Range]) -> Range | None:
+    """The first aligned block in the first range that has one."""
+    for piece in pieces:
+        start = -(-piece.start // size) * size
+        if start + size <= piece.stop:
+            return Range(start, start + size)
+    return None
 
 
 def largest_block(addresses: Range) -> Range:

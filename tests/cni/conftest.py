@@ -37,6 +37,7 @@ from weaveipam.protocol.requests.allocation import (
     Want,
 )
 from weaveipam.protocol.requests.conflicts import Check, ReportVanished
+from weaveipam.protocol.requests.pools import GetPools, Pools
 from weaveipam.protocol.requests.status import GetStatus, Status
 from weaveipam.protocol.values import Allocation, Assigned
 
@@ -113,6 +114,8 @@ class Allocator:
                 return Refusal(Reason.NOT_FOUND, f"{request.key} holds nothing here")
             case GetAllocations():
                 return Allocations(tuple(self.held.values()))
+            case GetPools():
+                return Pools(())
             case ReportVanished():
                 self.vanished = request.keys
                 return Check(())

@@ -377,7 +377,7 @@ async def test_the_allocator_gets_the_gateways(
     named, first = gateways
     await served(plugin, make_call("ADD", conf(ipam={"type": "weaveipam", **ipam}, **main)))
 
-    assert Gateways("net", tuple(map(parse_address, named)), first) == allocator.asked[-1].gateways
+    assert Gateways("net", tuple(map(parse_address, named)), first) == allocator.asked[0].gateways
 
 
 async def test_an_unreadable_resolv_conf_takes_nothing(

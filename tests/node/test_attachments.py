@@ -99,7 +99,7 @@ async def test_a_gateway_named_beside_pools_is_given_to_nobody(cluster: MakeClus
     answers = [await runtime.add(f"c{number}", gateway) for number in range(8)]
     refusal = await runtime.ask(Allocate("vm"))
 
-    assert [[f"10.22.0.{number}/29"] for number in (2, 3, 4, 5, 6, 7, 0)] + [100] == answers
+    assert [[f"10.22.0.{number}/29"] for number in (0, 2, 3, 4, 5, 6, 7)] + [100] == answers
     assert isinstance(refusal, Refusal)
 
 
@@ -367,3 +367,83 @@ async def test_a_pod_that_runs_elsewhere_is_not_served_twice(cluster: MakeCluste
     assert await runtime.add("c2", sticky("old"), pod="web-0") == 101
     await runtime.ask(Release("cni/net/c1/eth0"))
     assert ["10.1.0.0/24"] == await runtime.add("c2", sticky("old"), pod="web-0")
+
+
+def range_set(*subnets: str) -> dict[str, Any]:
+    """An `ipam` block with one set of ranges."""
+    return {"type": "weaveipam", "ranges": [[{"subnet": subnet} for subnet in subnets]]}
+
+
+@pytest.mark.parametrize("pools", [["p=10.1.0.0/24"], ["p=10.1.0.0/29", "q=10.1.0.8/29"]])
+@pytest.mark.parametrize("starts", [(0, 8), (8, 0)])
+async def test_a_set_of_ranges_is_used_in_its_order(
+    cluster: MakeCluster, pools: list[str], starts: tuple[int, int]
+) -> None:
+    """Neither the gateways nor the names of the pools change the order."""
+    runtime = Runtime(cluster(), *pools)
+    ipam = range_set(*(f"10.1.0.{start}/29" for start in starts))
+
+    assert [[f"10.1.0.{start + host}/29"] for start in starts for host in range(2, 7)] == [
+        await runtime.add(f"c{number}", ipam) for number in range(10)
+    ]
+
+
+async def test_each_network_has_its_own_position(cluster: MakeCluster) -> None:
+    """Pods of other networks, and requests for one address, do not move it."""
+    runtime = Runtime(cluster(), "p=10.1.0.0/16")
+    first, second = range_set("10.1.1.0/24", "10.1.3.0/24"), range_set("10.1.2.0/24")
+    found = []
+    for number in range(2):
+        found += await runtime.add(f"a{number}", first, name="first")
+        found += await runtime.add(f"b{number}", second, name="second")
+        found += await runtime.add(f"c{number}", {"type": "weaveipam"})
+        await runtime.add(f"d{number}", first, name="first", runtimeConfig={"ips": [f"10.1.3.{9 + number}"]})
+
+    assert ["1.2/24", "2.2/24", "0.0/16", "1.3/24", "2.3/24", "0.1/16"] == [text[5:] for text in found]
+
+
+async def test_a_network_stays_in_its_subnet_after_a_restart(cluster: MakeCluster) -> None:
+    """It goes on after its newest address, although an earlier range has a free one."""
+    runtime = Runtime(cluster(), "p=10.1.0.0/24")
+    ipam = range_set("10.1.0.0/30", "10.1.0.8/29")
+    assert [["10.1.0.2/30"], ["10.1.0.10/29"]] == [await runtime.add(name, ipam) for name in "xy"]
+    await runtime.call("DEL", "x", ipam)
+    runtime.cluster.crash("a")
+    runtime.cluster.start("a")
+    runtime.cluster.run(60)
+
+    assert ["10.1.0.11/29"] == await runtime.add("z", ipam)
+
+
+async def test_a_node_without_addresses_of_a_set_gets_those_of_its_first_range(cluster: MakeCluster) -> None:
+    """The donor follows the order too."""
+    runtime = Runtime(cluster(), "p=10.1.0.0/16", nodes="ab")
+    runtime.cluster.run(3)
+    runtime.node = "b"
+
+    (address,) = await runtime.add("c", range_set("10.1.1.0/24", "10.1.2.0/24"))
+    assert address.startswith("10.1.1.")
+
+
+@pytest.mark.parametrize(
+    ("ipam", "named", "main", "gateway"),
+    [
+        ({"range": "10.1.0.0/24"}, {}, "macvlan", None),
+        ({"ipRanges": [{"range": "10.1.0.128/25"}]}, {"prefix_length": 23}, "macvlan", None),
+        ({"addresses": [{"address": "10.1.0.9/24"}]}, {}, "macvlan", None),
+        ({"range": "10.1.0.0/24", "gateway": "10.1.0.1"}, {}, "macvlan", "10.1.0.1"),
+        ({"range": "10.1.0.0/24"}, {"gateway": "10.1.0.1"}, "macvlan", "10.1.0.1"),
+        ({"range": "10.1.0.0/24"}, {}, "ptp", "10.1.0.1"),
+        ({"subnet": "10.1.0.0/24"}, {}, "macvlan", "10.1.0.1"),
+        ({}, {}, "macvlan", "10.1.0.1"),
+    ],
+    ids=repr,
+)
+async def test_whereabouts_and_static_get_no_gateway_that_nobody_named(
+    cluster: MakeCluster, ipam: dict[str, Any], named: dict[str, Any], main: str, gateway: str | None
+) -> None:
+    """Other configurations get the default gateway of the pool, and so does a plugin that needs one."""
+    runtime = Runtime(cluster(), parse_pool({"name": "p", "ranges": ["10.1.0.0/24"], **named}))
+
+    printed = await runtime.call("ADD", "c", {"type": "weaveipam", **ipam}, type=main)
+    assert [gateway] == [ip.get("gateway") for ip in printed["ips"]]

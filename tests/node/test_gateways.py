@@ -9,7 +9,14 @@ import pytest
 from ring.address import Family, Range, format_address, parse_address
 from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.allocation import Allocate, Gateways, GetAllocations, Release, Want
+from weaveipam.protocol.requests.allocation import (
+    Allocate,
+    Allocated,
+    Gateways,
+    GetAllocations,
+    Release,
+    Want,
+)
 
 NAMED = Gateways("net", (parse_address("10.0.0.1"),))
 FIRST = Gateways("net", first=True)
@@ -92,7 +99,7 @@ def test_a_gateway_does_not_count_towards_the_limit_of_a_node(
     addresses = [given(one, key, Allocate(key, gateways=NAMED)) for key in ("c", "d")]
     refusal = one.answer("a", Allocate("e", gateways=NAMED))
 
-    assert [["10.0.0.2"], ["10.0.0.3"]] == addresses
+    assert [["10.0.0.0"], ["10.0.0.2"]] == addresses
     assert isinstance(refusal, Refusal)
 
 
@@ -113,3 +120,55 @@ def test_addresses_that_a_pool_reserves_can_be_requested(cluster: MakeCluster, m
     assert kept(one) == []
     want = Want(Family.V4, within=reserved[:1])
     assert given(one, "router", Allocate("router", wants=(want,))) == ["10.0.0.1"]
+
+
+def two(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
+    """Daemon a owns the first half of 10.0.0.0/28, and b the second."""
+    both = cluster()
+    both.form("ab", make_pool("pods", "10.0.0.0/28"))
+    both.run(3)
+    return both
+
+
+def all_others(cluster: Cluster, name: str) -> list[str]:
+    """The addresses that clients without gateways get at a daemon, until the pool is exhausted."""
+    found: list[str] = []
+    while isinstance(answer := cluster.answer(name, Allocate(f"vm{len(found)}")), Allocated):
+        found.append(format_address(Family.V4, answer.allocation.given[0].range.start))
+    return found
+
+
+@pytest.mark.parametrize("gateways", [NAMED, FIRST])
+def test_the_owner_of_a_gateway_does_not_give_it_out(
+    cluster: MakeCluster, make_pool: MakePool, gateways: Gateways
+) -> None:
+    """The daemon whose client names it asks for it, although the owner has no such client."""
+    both = two(cluster, make_pool)
+    both.allocate("b", "c", Allocate("c", gateways=gateways))
+    both.run(0.1)
+
+    others = all_others(both, "a")
+    assert (14, False) == (len(others), "10.0.0.1" in others)
+
+
+def test_a_gateway_is_reserved_when_its_owner_is_back(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """The client does not wait for the owner."""
+    both = two(cluster, make_pool)
+    both.crash("a")
+    assert isinstance(both.answers[both.ask("b", Allocate("c", gateways=NAMED))], Allocated)
+    both.run(30)
+    both.start("a")
+    both.run(60)
+
+    assert "10.0.0.1" not in all_others(both, "a")
+
+
+def test_a_gateway_that_its_owner_has_reserved_stays_there(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """It has one key in the cluster."""
+    both = two(cluster, make_pool)
+    for name in "abab":
+        both.allocate(name, f"c{both.now}", Allocate(f"c{both.now}", gateways=NAMED))
+        both.run(60)
+
+    assert ["gateway/net/10.0.0.1"] == kept(both)
+    assert 2 == len(both.answer("b", GetAllocations()).allocations)

@@ -49,6 +49,7 @@ from weaveipam.state.rings import RingChange
 from weaveipam.state.settings import AllocationSettings
 from weaveipam.state.sticky_names import is_name_address
 from weaveipam.transfer.donor_choice import DonorChoice
+from weaveipam.transfer.gateway_claims import GatewayClaims
 from weaveipam.transfer.give import Giver, persisted
 from weaveipam.transfer.grant_contents import accept_contents, is_accepted_whole, is_withheld, parts_of
 from weaveipam.transfer.leave import WHY_LEAVING, Leaver
@@ -98,6 +99,7 @@ class Allocator:
             confirmation,
             NodeBlockLimits(self.local, self._claims),
         )
+        self._gateway_claims = GatewayClaims(self.local, self._peer_requests, self.clients.gateways)
 
     @property
     def serving(self) -> bool:
@@ -364,7 +366,7 @@ class Allocator:
                 self.giver.defragment_timer.wake_at,
                 self.local.leases.expirations.wake_at,
             )
-            due += (self.rollback.wake_at, self.reclaimer.wake_at)
+            due += (self.rollback.wake_at, self.reclaimer.wake_at, self._gateway_claims.wake_at)
         return min(due)
 
     def wake(self, now: float) -> list[Step]:
@@ -391,5 +393,6 @@ class Allocator:
             steps += self.giver.defragment(now, busy=busy)
             steps += self.rollback.wake(now)
             steps += self.reclaimer.wake(now)
+            steps += self._gateway_claims.wake(now)
         steps += self.leaver.forget_left(now)
         return [*steps, *self.leaver.wake(now)]

@@ -60,7 +60,7 @@ class ClientRequests:
         self._confirmation = confirmation
         self._block_limits = block_limits
         self._leasing = Leasing(local)
-        self._gateways = GatewayReservations(local, self._leasing, block_limits.assigned)
+        self.gateways = GatewayReservations(local, self._leasing, block_limits.assigned)
 
     def allocate(self, request_id: int, request: Allocate, now: float) -> list[Step]:
         """Answer an allocation at once, or let it wait for space."""
@@ -360,10 +360,10 @@ class ClientRequests:
         """Take addresses for all queries. If one finds none, put all back, return None, and search for it."""
         request = waiting.request
         taken: list[Taken] = []
-        steps: list[Step] = [*self._gateways.reserve_named(request)]
+        steps: list[Step] = [*self.gateways.reserve_named(request)]
         for query in queries:
             found = self._take(query, waiting)
-            while found is not None and (gateway := self._gateways.reserve_taken(request, found)) is not None:
+            while found is not None and (gateway := self.gateways.reserve_taken(request, found)) is not None:
                 steps.append(gateway)
                 found = self._take(query, waiting)
             if found is None:  # all or nothing
@@ -388,6 +388,8 @@ class ClientRequests:
             cooling = query.exact or wanted in waiting.failed or self._searches.accepts_cooling(wanted)
             if not (cooling or waiting.late or self._searches.is_lowest(wanted, waiting)):
                 return None
+            if query.ranged and len(query.within) > 1:
+                self._leasing.restore_position(pool_slice, query.within, waiting.request.key)
             taken = self._leasing.take(
                 pool_slice, query.size, query.within, cooling=cooling and not query.later
             )
@@ -425,7 +427,7 @@ class ClientRequests:
         )
         attached = sharing.attach(self._local.leases, allocation, request)
         steps: list[Step] = [combine(persist, attached)]
-        steps += self._gateways.reserve_first(request, allocation.given)
+        steps += self.gateways.reserve_first(request, allocation.given)
         self._local.leases.expirations.begin(now)
         steps += self._answer(waiting, allocation, now)
         for pool_slice in dict.fromkeys(space.pool_slice for space in taken):

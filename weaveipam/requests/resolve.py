@@ -284,7 +284,15 @@ class _Choice:
         slices = [pool_slice for pool_slice in slices if self._has_any(pool_slice, within)]
         if not slices:
             return self._why_none(ring, within)
-        return AddressQuery(ring, tuple(slices), tuple(within), size, want.ranged, self._later(slices))
+        later = self._later(slices)
+        if want.ranged and not want.pools:  # the order of the ranges counts before the names of their pools
+            slices.sort(key=lambda pool_slice: (pool_slice in later, self._first_range(pool_slice)))
+        return AddressQuery(ring, tuple(slices), tuple(within), size, want.ranged, later)
+
+    def _first_range(self, pool_slice: PoolSlice) -> int:
+        """The index of the first requested range of which a pool slice has addresses."""
+        found = map(self.pools.spaces[pool_slice].assignable_within, self.want.within)
+        return next((index for index, addresses in enumerate(found) if addresses), 0)
 
     def _later(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
         """The slices that are only a substitute: later ones that the request names, or without selectors."""

@@ -59,6 +59,29 @@ class Leasing:
         pool_space.used += addresses.size
         return Taken(pool_slice, addresses, until)
 
+    def restore_position(self, pool_slice: PoolSlice, within: Sequence[Range], key: str) -> None:
+        """
+        Go on in a set of ranges after the newest address that the network of a key has there.
+
+        A restart and a change of pools lose the position. Without it, a bridge could get pods of two subnets.
+        Keys of one network differ only in their last two parts: container and interface.
+        """
+        space = self._local.pools.spaces[pool_slice].space
+        if space.has_position(within):
+            return
+        used = [
+            (allocation.since, index, address.range.start)
+            for allocation in self._local.leases.starting_with(
+                pool_slice.ring.network, f"{key.rsplit('/', 2)[0]}/"
+            )
+            for address in allocation.given
+            if address.family is pool_slice.ring.family
+            for index, addresses in enumerate(within)
+            if address.range.start in addresses
+        ]
+        # After the last address comes the first one.
+        space.set_position(within, max(used)[2] if used else within[-1].stop - 1)
+
     def put_back(self, taken: Taken) -> None:
         """Undo `take`. The addresses are free again, or go on cooling."""
         pool_space = self._local.pools.spaces[taken.pool_slice]

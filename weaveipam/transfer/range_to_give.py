@@ -44,6 +44,9 @@ def take_donation(
         whole = space.donate(pool_space.block)
         if whole is not None:
             return whole
+    for addresses in request.within if len(request.within) > 1 and not pool_space.sequential else ():
+        if (given := space.donate(request.size, (addresses,))) is not None:  # clients use them in this order
+            return given
     return space.donate(request.size, request.within, cooling=request.need is Need.COOLING)
 
 

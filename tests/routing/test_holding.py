@@ -197,3 +197,14 @@ def test_wrong_options(key: str, value: object) -> None:
     """The message names the flag."""
     with pytest.raises(ConfigError, match=f"--{key.replace('_', '-')}: expected"):
         load_routes({"pools": ("pods",), key: value}, {}, None)
+
+
+def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
+    """The ports of a Service are filtered although kube-proxy has put its address on the node."""
+    ip(host, "link add kube-ipvs0 type bridge")
+    ip(host, f"address add {V4}/32 dev kube-ipvs0")
+    with within(host, Netlink) as netlink:
+        holder = Holder(RoutesConfig(), netlink, Log("json", Level.INFO, io.StringIO()))
+        within(host, holder.look)
+
+    assert holder.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}

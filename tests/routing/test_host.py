@@ -17,6 +17,7 @@ from ring.address import Family, parse_cidr
 from simulations.hosts.place import within
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Level
+from weaveipam.routing.chains import Pods
 from weaveipam.routing.host import Host
 from weaveipam.routing.kernel import MAIN_TABLE, Mark, read_routes
 from weaveipam.routing.log import Log
@@ -213,3 +214,19 @@ def test_everything_can_be_undone(kernel: Kernel, tmp_path: Path) -> None:
         "removed the tunnel",
     ]
     assert len(kernel.run(lambda: list(undo(config)))) == 1
+
+
+def test_no_node_counts_as_a_pod(host: str) -> None:
+    """Gossip goes on if a node gets an address of a routed pool, or the uplink is named like a pod's."""
+
+    def job() -> None:
+        with Netlink() as netlink:
+            follow = Host(RoutesConfig(), netlink, Log("json", Level.INFO, io.StringIO())).follow
+            assert follow(VIEW, {}, "a test").pods == Pods(VIEW.pools[0].prefixes, by_device=True)
+            inside = replace(VIEW, nodes={**NODES, "far": ip_address("10.32.0.200")})
+            assert follow(inside, {}, "a test").pods.prefixes == ()
+            for words in ("eth0 down", "eth0 name veth0", "veth0 up"):
+                subprocess.run(["ip", "link", "set", *words.split()], check=True)
+            assert not follow(VIEW, {}, "a test").pods.by_device
+
+    within(host, job)

@@ -106,22 +106,25 @@ class Announcer:
 
     def _keep(self, holder: Holder) -> float:
         """Returns when it must be called again."""
-        ports = {
-            choice.address: choice.ports
-            for choice in self._choices
-            if choice.ports is not None and choice.address not in holder.own
-        }
-        if ports != self.ports:
-            self.ports = ports
-            self._rule()
-        early = ports.keys() - self.ruled.keys() - holder.held()
+        ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
+        early = self._publish(ports, holder).keys() - self.ruled.keys() - holder.held()
         now = time.monotonic()
         due_at = holder.keep([choice for choice in self._choices if choice.address not in early], now)
         return min(due_at, now + _RULES_S) if early else due_at
 
+    def _publish(self, ports: ServicePorts, holder: Holder) -> ServicePorts:
+        """Sets `ports` to these, without the host's own addresses, and returns it."""
+        ports = {address: some for address, some in ports.items() if address not in holder.own}
+        if ports != self.ports:
+            self.ports = ports
+            self._rule()
+        return ports
+
     def _look(self, holder: Holder) -> str:
         """Reads the kernel's addresses. Returns the value of the parameter `links`."""
         links = holder.look()
+        if self.ports:  # the host can get such an address while the daemon is down
+            self._publish(self.ports, holder)
         if self._config.export_table is not None and self.exported != holder.remote_prefixes():
             self.exported = holder.remote_prefixes()
             self._wake()

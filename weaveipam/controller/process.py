@@ -11,6 +11,7 @@ Its rights at the API server:
 | ConfigMap `weaveipam-cluster` | get, update | allows another cluster once all nodes were deleted |
 | DaemonSet `weaveipam` | get | its UID, so that `kubectl describe` shows the events |
 | Events | create, patch | messages for operators; a repeated one is counted up |
+| NetworkPolicies | list, watch | each gets a warning that it has no effect |
 | WeavePools | list, watch, create, patch, delete; patch of their status | kept equal to the cluster's pools |
 | WeaveReservations | list, watch; patch of their status | their addresses are reserved in pools |
 | IPAMClaims | get, list, watch | the addresses of deleted ones are released |
@@ -50,6 +51,7 @@ from weaveipam.controller.keeping import Keeper
 from weaveipam.controller.network_plans.engine import serve_plans
 from weaveipam.controller.own_daemon import until_useless
 from weaveipam.controller.parts import Part, run_beside, running
+from weaveipam.controller.policies import warn_of_policies
 from weaveipam.controller.pools import WeavePools
 from weaveipam.controller.services.access import Access as ServicesAccess
 from weaveipam.controller.services.serving import serve_services
@@ -129,6 +131,7 @@ async def run(settings: Settings, report: Callable[[Report], None]) -> None:
                 client, settings.daemon, settings.namespace, announcer, diary, election.still_leads
             )
             others["services"] = partial(serve_services, access)
+            others["policies"] = partial(warn_of_policies, client, settings.namespace, announcer, diary)
             if settings.only_claims:
                 others = {"machines": serve_machines}
             others["plans"] = partial(

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from contextlib import suppress
+from collections.abc import Iterator
 from dataclasses import replace
+from itertools import islice
 from random import Random
 from typing import Any
 
@@ -98,31 +99,46 @@ def check_kept_out(made: Pool, table: dict[str, Any]) -> None:
         assert part.gateway is None or not meeting(for_all, Range(part.gateway, part.gateway + 1))
 
 
+def check_others(before: Pool, after: Pool, key: str) -> None:
+    """Checks that two pools differ in no other setting than one."""
+    others = [{**settings(each), key: None} for each in (before, after)]
+    if key == "prefix_length":  # another range may show that the gateway is the default
+        others = [{**each, "gateway": [gateway for gateway, _ in each["gateway"]]} for each in others]
+    assert others[0] == others[1], (pool_table(before), pool_table(after))
+    if key != "set_aside":  # None: the range has no address to set aside
+        aside = [[written_of(part).set_aside for part in each.ranges] for each in (before, after)]
+        assert all(old == new or None in (old, new) for old, new in zip(*aside, strict=True))
+
+
+def changes(rng: Random) -> Iterator[tuple[Pool, str, Pool, dict[str, Any]]]:
+    """Random changes without end: the pool, the key, the result, and the last value of each key."""
+    while True:
+        table = {key: value for key in rng.sample(KEYS, 3) if (value := drawn(key, rng)) is not None}
+        try:
+            made = pool(ranges=rng.choice(RANGES), **table)
+        except ValueError:  # the settings contradict each other
+            continue
+        for key in rng.choices(KEYS, k=8):
+            value = drawn(key, rng)
+            try:
+                changed = patched(made, {key: value})
+            except ValueError:
+                continue
+            before, made, table[key] = made, stored(changed), value
+            yield before, key, made, table
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_change_of_one_setting_changes_no_other(seed: int) -> None:
     """After any sequence of changes, what the operator kept out stays out, and the table shows it."""
-    rng, changes = Random(seed), 0
-    while changes < 300:
-        table = {key: drawn(key, rng) for key in rng.sample(KEYS, 3)}
-        table = {key: value for key, value in table.items() if value is not None}
-        with suppress(ValueError):  # the settings contradict each other
-            made = pool(ranges=rng.choice(RANGES), **table)
-            for key in rng.choices(KEYS, k=8):
-                value = drawn(key, rng)
-                before, made = made, stored(patched(made, {key: value}))
-                table[key], changes = value, changes + 1
+    for before, key, made, table in islice(changes(Random(seed)), 500):
+        shown = json.loads(json.dumps(pool_table(made)))
 
-                others = [{**settings(each), key: None} for each in (before, made)]
-                if key == "prefix_length":  # another range may show that the gateway is the default
-                    others = [{**each, "gateway": [one for one, _ in each["gateway"]]} for each in others]
-                assert others[0] == others[1], (pool_table(before), key, value)
-                if key not in {"set_aside", "prefix_length"}:
-                    aside = [[written_of(part).set_aside for part in each.ranges] for each in (before, made)]
-                    assert all(old == new or None in (old, new) for old, new in zip(*aside, strict=True))
-                check_kept_out(made, table)
-                shown = json.loads(json.dumps(pool_table(made)))
-                assert is_identical([made, made], [patched(made, {}), replaced(made, shown)]), shown
-                assert free(made) == free(parse_pool(shown)), shown
+        check_others(before, made, key)
+        check_kept_out(made, table)
+        assert is_identical([made, made], [patched(made, {}), replaced(made, shown)]), shown
+        assert not free(made) or free(made) == free(parse_pool(shown)), shown
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ def set_gateways(
     named = gateways_in(table)
     if named is not None:
         _name(table, named, [draft for draft in drafts if draft.silent])
-    existing = _Existing(current)
+    existing = _Existing(current, subnets=subnets)
     for link, members in _by_link(drafts).items():
         gateway, is_named = _gateway_of(link, members, subnets=subnets)
         first = link[2] + 1
@@ -59,8 +59,8 @@ def set_gateways(
             gateway = first
         if gateway is None:
             continue
-        if is_named and existing.is_default(link[0], gateway) and not _has_default(members, subnets=subnets):
-            is_named = False  # a table has no other way to say that the default gateway stays
+        if is_named and gateway == first and existing.stays_default(members, gateway):
+            is_named = False
             for member in members:
                 member.by_default = member.gateway == gateway
         for member in members:
@@ -129,7 +129,8 @@ def _by_link(drafts: Iterable[Draft]) -> dict[_Link, list[Draft]]:
 class _Existing:
     """The gateways of the present pool, if there is one."""
 
-    def __init__(self, pool: Pool | None) -> None:
+    def __init__(self, pool: Pool | None, *, subnets: bool) -> None:
+        self._subnets = subnets
         self._is_new = pool is None
         self._ranges = () if pool is None else pool.ranges
         self._defaults = [part for part in self._ranges if is_default(part)]
@@ -138,6 +139,18 @@ class _Existing:
     def is_default(self, family: Family, gateway: int | None) -> bool:
         """Whether an address is a default gateway."""
         return (family, gateway) in self._default_gateways
+
+    def stays_default(self, members: Sequence[Draft], gateway: int) -> bool:
+        """
+        Whether a named gateway of a link stays the default one.
+
+        If a new pool would not get it, before or after the change, a table must name it to describe the pool.
+        """
+        if not self.is_default(members[0].family, gateway):
+            return False
+        parts = overlapping(self._ranges, members[0].family, members[0].link)
+        _, was_silent = _is_silent(parts, subnets=self._subnets)
+        return not (was_silent and _has_default(members, subnets=self._subnets))
 
     def keeps(self, members: Sequence[Draft], first: int) -> bool:
         """Whether the first address of a link stays its default gateway, though a new pool gets none."""
@@ -213,12 +226,14 @@ def _link(part: PoolRange) -> _Link:
 
 def _is_silent(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
     """Whether ranges without a gateway, and ranges with one, need not mention it in their tables."""
-    defaults = any(is_default(member) for member in members)
-    others = any(member.gateway is not None for member in members)
+    gateways = {member.gateway for member in members} - {None}
+    defaults = len(gateways) == 1 and any(is_default(member) for member in members)
     cidrs = [
         member
         for member in (members if subnets else ())
         if cidr_length(member.family, member.range) is not None
         and _is_subnet(member.family, member.range, member.prefix_length)
     ]
-    return not (others or cidrs), defaults and any(written_of(cidr).set_aside is not False for cidr in cidrs)
+    return not (gateways or cidrs), defaults and any(
+        written_of(cidr).set_aside is not False for cidr in cidrs
+    )

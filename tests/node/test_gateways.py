@@ -11,7 +11,6 @@ from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.allocation import (
     Allocate,
-    Allocated,
     Gateways,
     GetAllocations,
     Release,

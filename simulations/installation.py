@@ -24,7 +24,7 @@ from weaveipam.kube.client import (
     Kind,
     NotFoundError,
 )
-from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, SLICES
+from weaveipam.kube.discovery import DAEMON_SET, SERVICE, SLICES
 from weaveipam.kube.objects import DEFINITIONS
 
 NAMESPACE = "kube-system"
@@ -64,7 +64,7 @@ async def install(client: Client, addresses: Mapping[str, str]) -> str:
     Returns:
         A token of the daemons' account, which has the roles of the manifests.
     """
-    await _create(client, CONFIG_MAPS, {"metadata": {"name": OBJECT}}, NAMESPACE)
+    await apply(client, MANIFESTS / "cluster.yaml")
     template = {
         "metadata": {"labels": _LABELS},
         "spec": {"containers": [{"name": "weaveipam", "image": "weaveipam"}]},

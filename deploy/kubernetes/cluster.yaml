@@ -7,3 +7,12 @@ metadata:
   namespace: kube-system
   labels:
     app.kubernetes.io/name: weaveipam
+---
+# The first daemon of a new cluster writes here the key that seals packets.  Applying the file again keeps it.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: weaveipam-gossip
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam

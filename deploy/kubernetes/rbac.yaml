@@ -30,6 +30,11 @@ rules:
     resources: [configmaps]
     resourceNames: [weaveipam-cluster]
     verbs: [get, update]
+  # To share the key that seals packets between daemons.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [weaveipam-gossip]
+    verbs: [get, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -76,6 +76,8 @@ TESTED_THROUGH = {
     "weaveipam.cli.keyring": "tests/e2e/test_sealing.py",
     "weaveipam.cli.leave": "tests/e2e/test_leaving.py",
     "weaveipam.cli.listeners": "tests/cli/test_agent.py",
+    "weaveipam.cli.rotating": "tests/e2e/test_kubernetes.py",
+    "weaveipam.cli.shared_keys": "tests/kube/test_keys.py",
     "weaveipam.cli.show": "tests/cli/test_agent.py",
     "weaveipam.cli.stopped": "tests/cli/test_support.py",
     "weaveipam.cli.ui": "tests/e2e/test_page.py",

@@ -8,6 +8,7 @@ pod's service account has a fixed path. This file is also the program that runs 
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
 import json
 import os
@@ -30,7 +31,9 @@ from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, PODS, Client, NotFoundError
 from weaveipam.kube.client import NODES as OF_NODES
 from weaveipam.kube.discovery import OBJECT
+from weaveipam.kube.keys import SECRET, SECRETS
 from weaveipam.kube.node import FILE_NAME
+from weaveipam.protocol.keyring import parse_keyring
 
 NODES = {f"node-{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
 READY_S = 60.0
@@ -62,6 +65,8 @@ class Stage:
         self._folder = folder
         self._access = from_kubeconfig([server.kubeconfig])
         self._running: dict[str, subprocess.Popen[bytes]] = {}
+        port = self._access.server.rpartition(":")[2]
+        self._of_pod = {**os.environ, "KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
 
     def administer(self, act: Callable[[Client], Awaitable[Any]]) -> Any:
         """The result of an administrator's request."""
@@ -84,13 +89,11 @@ class Stage:
         """Start a daemon."""
         place = self._folder / name
         place.mkdir(exist_ok=True)
-        port = self._access.server.rpartition(":")[2]
-        environ = {**os.environ, "KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
         command = ["weaveipam", "agent", "--kubernetes", f"--name={name}", f"--bind={NODES[name]}:6783"]
         command += [f"--data-dir={place}/data", f"--socket={place}/api.sock", "--pool=pods=10.32.0.0/16"]
         with (place / "log").open("ab") as log:
             command = [sys.executable, "-m", *command, "--preset=test", "--log-format=json"]
-            self._running[name] = subprocess.Popen(command, stderr=log, env=environ)
+            self._running[name] = subprocess.Popen(command, stderr=log, env=self._of_pod)
 
     def kill(self, name: str) -> None:
         """Kill a process, as `kill -9` does."""
@@ -173,7 +176,20 @@ class Stage:
     def run(self, name: str, *command: str) -> None:
         """Run a weaveipam command for a daemon. It must succeed."""
         socket = str(self._folder / name / "api.sock")
-        subprocess.run([sys.executable, "-m", "weaveipam", "--socket", socket, *command], check=True)
+        words = [sys.executable, "-m", "weaveipam", "--socket", socket, *command]
+        subprocess.run(words, check=True, env=self._of_pod)
+
+    def shared_key(self) -> str:
+        """The id of the only key in the Secret."""
+        secret = self.administer(lambda client: client.get(SECRETS, SECRET, NAMESPACE))
+        (key,) = parse_keyring(base64.b64decode(secret["data"]["keyring"]).decode()).keys
+        assert key.secret
+        return key.id
+
+    def sealing(self) -> set[str]:
+        """The ids of all keys that any daemon accepts."""
+        clients = (ApiClient(str(self._folder / name / "api.sock")) for name in NODES)
+        return {key["id"] for client in clients for key in client.ask("GET", "/v1/keyring")}
 
     def wait_outside(self, name: str) -> None:
         """Wait until a daemon reports that it has left, and how it can join again."""
@@ -223,6 +239,8 @@ def play(stage: Stage, server: ApiServer, folder: Path) -> None:
         stage.create_node(name)
         stage.start(name)
     cluster = stage.wait_one_cluster()
+    assert stage.sealing() == {stage.shared_key()}
+    assert not any("unsealed" in (folder / name / "log").read_text() for name in NODES)
     if MANIFESTS.exists():
         cluster = hibernate(stage, server, folder, cluster)
     known = choose_addresses(stage)
@@ -242,12 +260,19 @@ def play(stage: Stage, server: ApiServer, folder: Path) -> None:
     read = stage.administer(lambda client: client.get(CONFIG_MAPS, OBJECT, NAMESPACE))
     assert {"cluster": cluster} == read["data"], "a member has filled in what was lost"
 
+    before = stage.shared_key()
+    stage.run("node-2", "keyring", "rotate", f"--timeout={READY_S}")
+    key = stage.shared_key()
+    assert key != before
+    assert stage.sealing() == {key}
+
     server.stop()
     answer = stage.add("late", known)
     assert answer.startswith("10.41.0."), f"the daemon has seen this pod before: {answer}"
     for name in NODES:
         stage.restart(name)
     assert cluster == stage.wait_one_cluster(), "no member needs the API server"
+    assert stage.sealing() == {key}
     assert stage.add("unknown", "5").startswith("10.42."), (
         "nor does a pod, and the label of the node is stored"
     )

@@ -125,6 +125,22 @@ def test_a_cluster_gets_its_first_key_and_its_second(start: Start) -> None:
     daemons[0].wait(lambda: both_see(daemons), "seen alive")
 
 
+@pytest.mark.parametrize("line", ["plain", OLD.text], ids=["no-key", "key"])
+def test_check_notices_a_missing_key(start: Start, line: str) -> None:
+    """The exit status and the output stay the same. `rotate` refuses a daemon with a key file."""
+    daemons = [start("a", line), start("b", line)]
+    for daemon in daemons:
+        daemon.wait_ready()
+    command = [sys.executable, "-m", "weaveipam", "--socket", str(daemons[0].socket)]
+
+    ran = subprocess.run([*command, "check", "--wait"], capture_output=True, text=True, check=False)
+    refused = subprocess.run([*command, "keyring", "rotate"], capture_output=True, text=True, check=False)
+
+    assert (0, "problems  none\n") == (ran.returncode, ran.stdout)
+    assert (line == "plain") == ("accepts packets without a key" in ran.stderr)
+    assert (1, True) == (refused.returncode, "Change the key file" in refused.stderr)
+
+
 def test_a_key_is_generated(start: Start) -> None:
     """`add` accepts the output of `generate`, which is different each time."""
     one = start("a", OLD.text)

@@ -77,6 +77,7 @@ def test_the_manifest_grants_just_that() -> None:
 
     assert {
         ("", "configmaps", OBJECT, "get", "update"),
+        ("", "secrets", "weaveipam-gossip", "get", "update"),
         ("apps", "daemonsets", DAEMON_SET, "get"),
         ("discovery.k8s.io", "endpointslices", "list"),
     } == granted

@@ -28,6 +28,7 @@ from weaveipam.cli.identity import (
 from weaveipam.cli.kubernetes import accompany, follow_node, follow_pods, follow_services, with_node
 from weaveipam.cli.lean import lasting
 from weaveipam.cli.listeners import LongPolls, open_listeners
+from weaveipam.cli.shared_keys import SharedKeys
 from weaveipam.config.config import Config
 from weaveipam.daemon.driver import Driver, Inbox
 from weaveipam.daemon.keyring import Keeper, KeyringFile
@@ -108,6 +109,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
     ring = UNSEALED if keyring is None else keyring.read()
     async with contextlib.AsyncExitStack() as stack:
         config, read, opened, me = _identified(stack, config, read, lock, reporter)
+        shared = SharedKeys(config, opened.records, reporter) if config.kubernetes and not keyring else None
         inbox, warn = Inbox(), partial(_warn_of_name, reporter)
         transport = await Transport.open(config.bind, inbox.deliver, missing=True, on_unresolved=warn)
         stack.push_async_callback(transport.close)
@@ -122,6 +124,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             return _node(identity.peer, settings, restart.keyring, records, loop.time())
 
         settings = with_node(config.settings(place.endpoint), config.data_dir)
+        ring = ring if shared is None else shared.first_ring()
         node = _node(me, settings, ring, opened.records, loop.time())
         driver = Driver(node, opened.store, transport, _announcing(reporter, notifier), inbox, rebuild)
         reporter(Report.info("starting", identity=str(me), endpoint=str(place.endpoint)))
@@ -145,7 +148,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         beside = {
             "reload": _reload_on_signal(reloader, reload_signal),
             "watchdog": notifier.feed_watchdog(),
-            "kubernetes": accompany(config, driver.ask, reporter, lambda: reloader.running.join),
+            "kubernetes": accompany(config, driver.ask, reporter, lambda: reloader.running.join, shared),
             "node": follow_node(config, driver.ask, reporter),
             "addresses": follow(place, transport, driver.ask, reporter),
         }
@@ -262,7 +265,8 @@ def _warn_of_open_packets(ring: KeyRing, reporter: Reporter) -> None:
     if ring.used == PLAIN:
         detail = (
             "packets are not sealed: any host that reaches this daemon can change the owners of addresses. "
-            "Make a key with weaveipam keyring generate, and start all daemons with the same --keyring FILE"
+            "Make a key with weaveipam keyring generate, and start all daemons with the same --keyring FILE. "
+            "On Kubernetes, run weaveipam keyring rotate instead"
         )
         reporter(Report.warning("unsealed", detail=detail))
     elif PLAIN in ring.keys:

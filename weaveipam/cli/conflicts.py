@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
@@ -26,6 +27,10 @@ LENT_COLUMNS = "lent network key holder holder_incarnation+"
 PROBLEM_COLUMNS = "kind node? detail"
 TWICE_MAX = 100
 """Most addresses in use twice that `check --all` names."""
+UNSEALED_NOTICE = (
+    "notice: this daemon accepts packets without a key, so any host that reaches it can change the owners of "
+    "addresses. On Kubernetes, run weaveipam keyring rotate. Elsewhere, see weaveipam keyring --help"
+)
 
 
 @common(
@@ -100,6 +105,8 @@ def check(*, everywhere: bool, wait: bool, timeout: float) -> None:
 
     With --all, these are the problems of all daemons, and also: members that do not answer, addresses that
     two keys have anywhere in the cluster, full pools, and daemons with another version, preset or keys.
+
+    If packets are not sealed, a notice on standard error says so. It does not change the exit status.
     """
     document: list[dict[str, Any]] = []
 
@@ -112,6 +119,8 @@ def check(*, everywhere: bool, wait: bool, timeout: float) -> None:
     rows = [{**problem, "node": _one_or_number(problem.get("nodes"))} for problem in document]
     tables = [Table(PROBLEM_COLUMNS, rows)] if document else []
     emit(document, *tables, facts={} if document else {"problems": "none"})
+    if not ask("GET", "/v1/status")["sealed"]:
+        print(UNSEALED_NOTICE, file=sys.stderr)
     if document:
         raise click.exceptions.Exit(EXIT_PROBLEMS)
 

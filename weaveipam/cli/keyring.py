@@ -24,8 +24,11 @@ def keyring() -> None:
     """
     Manage the keys that seal packets between daemons.
 
-    Each command changes only the daemon on this host. To change the key of a cluster, do each step on all
-    hosts before the next: add the new key, use it, remove the old one.
+    On Kubernetes, rotate changes the key of the whole cluster. The other commands change only the daemon on
+    this host. Do each step on all hosts before the next: add the new key, use it, remove the old one.
+
+    A daemon needs a key file for that: start it with --keyring FILE. In a cluster without a key, the file has
+    the word plain at first.
     """
 
 
@@ -99,6 +102,32 @@ def remove(*, key_id: str) -> None:
 def reload() -> None:
     """Read the daemon's key file again, after another program has changed it."""
     _show(ask("POST", "/v1/keyring/reload"))
+
+
+@common(
+    "weaveipam keyring rotate",
+    "kubectl -n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam keyring rotate",
+    remote=False,
+)
+@keyring.command("rotate")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    default=300,
+    metavar="SECONDS",
+    help="How long each step waits for the members. Default: 300.",
+)
+def rotate(*, timeout: float) -> None:
+    """
+    Give a cluster on Kubernetes a new key, or its first one.
+
+    Run it in the pod of a daemon. It changes the Secret three times, and waits for all members each time. If
+    it is interrupted, the cluster keeps working, and you can run it again.
+    """
+    from weaveipam.cli import rotating  # noqa: PLC0415 - slow to import
+
+    rotating.rotate(timeout)
+    _show(ask("GET", "/v1/keyring"))
 
 
 def _show(document: list[dict[str, object]]) -> None:

@@ -13,6 +13,7 @@ from typing import Any
 
 from weaveipam.api.announcements import Answer, without_kubernetes
 from weaveipam.cli.advertising import AdvertisedEndpoint
+from weaveipam.cli.shared_keys import SharedKeys
 from weaveipam.config.config import Config, parse_endpoint
 from weaveipam.daemon import durable
 from weaveipam.errors import ConfigError
@@ -160,10 +161,14 @@ async def accompany(
     ask: Ask,
     report: Callable[[Report], None],
     join: Callable[[], tuple[Endpoint, ...]],
+    keys: SharedKeys | None,
 ) -> None:
-    """Runs a `Companion` until cancelled. Returns at once without `--kubernetes`."""
+    """Runs a `Companion`, and follows the `keys`, until cancelled. Returns at once without `--kubernetes`."""
     if config.kubernetes:
-        async with Client(from_pod(os.environ)) as client:
+        async with Client(from_pod(os.environ)) as client, contextlib.AsyncExitStack() as stack:
+            if keys is not None:
+                _run_beside(stack, keys.follow(ask), "keys of kubernetes")
+                await keys.known.wait()
             await Companion(client, config, ask, report, join).follow()
 
 

@@ -78,9 +78,7 @@ def show_status(document: Mapping[str, Any]) -> None:
         "waiting requests": document["pending"],
         "grants under way": document["outgoing"],
         "conflicts": _withheld(document),
-        "packets": "sealed"
-        if document["sealed"]
-        else "NOT SEALED: start all daemons with the same --keyring FILE",
+        "packets": "sealed" if document["sealed"] else "NOT SEALED: see weaveipam keyring --help",
         "version": document["version"],
     }
     tables = [Table(POOL_COLUMNS, document["pools"])]

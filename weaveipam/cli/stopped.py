@@ -16,7 +16,7 @@ from weaveipam.api.http import QUESTIONS
 from weaveipam.cli.compose import STORE_NAME
 from weaveipam.cli.identity import identity_record
 from weaveipam.config.config import Config
-from weaveipam.daemon.keyring import KeyringFile
+from weaveipam.daemon.keyring import COPY_NAME, KeyringFile
 from weaveipam.daemon.store import Store
 from weaveipam.errors import ConfigError
 from weaveipam.former_member import StateMachine, restore
@@ -93,6 +93,6 @@ def _ask(node: StateMachine, request: Request) -> Answer:
 
 def _keys(config: Config) -> KeyRing:
     try:
-        return UNSEALED if config.keyring is None else KeyringFile(config.keyring).read()
+        return KeyringFile(config.keyring or config.data_dir / COPY_NAME).read()
     except ConfigError:
         return UNSEALED

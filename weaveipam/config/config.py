@@ -79,7 +79,7 @@ class Config:
     sync_wait_s: float | None
     """How long a daemon waits for members after a restart before it allocates alone. None: see `preset`."""
     keyring: Path | None
-    """The file with the keys, as `weaveipam.protocol.keyring` describes it. None: packets are not sealed."""
+    """The file with the keys, as `weaveipam.protocol.keyring` describes it. None: no file."""
     http: Endpoint | None
     http_public: bool
     log_format: str
@@ -87,6 +87,8 @@ class Config:
     log_level: str
     """`debug`, `info`, `warning` or `error`."""
     uvloop: bool
+    create_key: bool = True
+    """Whether a new cluster on Kubernetes gets a key if there is no `keyring`."""
     options: Mapping[str, OptionValue] = field(default_factory=dict, compare=False, repr=False)
     """Each option as it was set, with its source."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
@@ -218,6 +220,7 @@ class _Reading:
             preset=self._value("preset", one_of(*PRESETS), "lan"),
             sync_wait_s=self._value("sync_wait", _seconds, None),
             keyring=self._value("keyring", _path, None),
+            create_key=self._value("create_key", bool, default=True),
             http=http,
             http_public=self._value("http_public", bool, default=False),
             log_format=self._value("log_format", one_of("json", "console"), log_format),

@@ -8,20 +8,28 @@ from __future__ import annotations
 
 import asyncio
 import os
+import secrets
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 from weaveipam.daemon import durable
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.keyring import KeyRing, format_keyring, parse_key, parse_keyring
+from weaveipam.protocol.keyring import KEY_BYTES, Key, KeyRing, format_keyring, parse_key, parse_keyring
 from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal
 from weaveipam.protocol.requests.settings import SetKeyring
 from weaveipam.protocol.text import decode_text
 
 FILE_BYTES_MAX = 1 << 16
 """Most bytes of the file. A full key ring with a page of comments is far smaller."""
+COPY_NAME = "kubernetes-keys"
+"""Name of the file in the data directory with the keys that a daemon has from Kubernetes."""
 _OTHERS = 0o007
+
+
+def new_key() -> Key:
+    """A random key."""
+    return Key(secrets.token_bytes(KEY_BYTES[0]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +117,10 @@ class Keeper:
 
     async def _change(self, change: Callable[[KeyRing], KeyRing]) -> Answer:
         if self._file is None:
-            detail = "this daemon has no key ring. Start it with --keyring FILE"
+            detail = (
+                "this daemon has no key ring. Start it with --keyring FILE. "
+                "On Kubernetes, run weaveipam keyring rotate instead"
+            )
             return Refusal(Reason.INVALID, detail)
         async with self._turn:
             try:

@@ -24,7 +24,7 @@ What happens if
 ---------------
 - *The API server cannot be reached.*  No cluster is formed.  Members do not need the API server: they
   allocate, and find each other by the addresses on their disks.  Other daemons ask the peers that were listed
-  last, and those of `join`.
+  last, and those of `join`, if they have the cluster's key; see `weaveipam.kube.keys`.
 - *The object is deleted.*  Members continue, and log a warning.  `kubectl apply` creates it again, and a
   member fills it in.
 - *Two daemons write themselves at once.*  The server refuses the second, which reads the object again.

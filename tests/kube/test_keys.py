@@ -1,0 +1,145 @@
+"""Daemons agree on their keys through the Secret, with a real API server and the roles of the manifest."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+
+from ring.ring import Peer
+from simulations.apiserver import ApiServer
+from simulations.installation import MANIFESTS, NAMESPACE, apply, install
+from weaveipam.cli.shared_keys import SharedKeys
+from weaveipam.config.config import load
+from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
+from weaveipam.errors import ConfigError
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import CONFIG_MAPS, Client, ConflictError, ForbiddenError, NotFoundError
+from weaveipam.kube.discovery import OBJECT
+from weaveipam.kube.keys import SECRET, SECRETS, KeySecret, Shared
+from weaveipam.protocol.keyring import PLAIN, UNSEALED, KeyRing
+from weaveipam.protocol.records import Born, Record
+from weaveipam.protocol.values import Birth
+
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
+
+Clients = tuple[Client, Client]
+BORN = [Born(Birth(bytes(16), (Peer("node", 1),), ()))]
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def clients(api_server: ApiServer) -> AsyncIterator[Clients]:
+    """The clients of an administrator and of a daemon, after a new installation."""
+    access = from_kubeconfig([api_server.kubeconfig])
+    async with Client(access) as admin:
+        token = await install(admin, {"node-1": "192.0.2.1"})
+        daemons = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE, _tls=None)
+        async with Client(daemons) as daemon:
+            yield admin, daemon
+
+
+def start(folder: Path, records: Sequence[Record] = (), **flags: object) -> SharedKeys:
+    """The keys of a daemon that starts with this data directory."""
+    folder.mkdir(exist_ok=True)
+    config = load({"kubernetes": True, "data_dir": str(folder), **flags}, {}, None, host_name="node")
+    return SharedKeys(config, records, lambda _: None)
+
+
+async def look(keys: SharedKeys, client: Client, *, is_member: bool = False) -> KeyRing:
+    """The keys after one look at the Secret."""
+
+    async def ask(_: object) -> Any:
+        return None
+
+    try:
+        await keys.look(client, ask, is_member=is_member)
+    except ConflictError:
+        await keys.look(client, ask, is_member=is_member)
+    assert keys.known.is_set()
+    return keys.first_ring()
+
+
+async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Path) -> None:
+    """None accepts plain packets before. Each starts again with the key, and a member confirms it."""
+    _, client = clients
+    daemons = [start(tmp_path / name) for name in "abcde"]
+    assert not any(PLAIN in keys.first_ring().keys or keys.known.is_set() for keys in daemons)
+
+    (ring,) = set(await asyncio.gather(*(look(keys, client) for keys in daemons)))
+
+    assert PLAIN not in ring.keys
+    assert ring == start(tmp_path / "c", BORN).first_ring()
+    await look(daemons[0], client, is_member=True)
+    assert Shared(ring) == await KeySecret(client).read()
+
+
+async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path) -> None:
+    """After an upgrade, members and new nodes send plain packets, until the Secret gets a key."""
+    admin, client = clients
+    await admin.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": "c1"}}, NAMESPACE)
+    member, secret = start(tmp_path / "old", BORN), KeySecret(client)
+
+    assert UNSEALED == member.first_ring() == await look(member, client, is_member=True)
+    assert UNSEALED == await look(start(tmp_path / "new"), client)
+    assert Shared() == await secret.read()
+
+    ring = KeyRing((PLAIN, new_key()))
+    await secret.write(Shared(ring))
+    assert ring == await look(member, client, is_member=True)
+
+
+@pytest.mark.parametrize(
+    "flags", [{"create_key": False}, {"join": ["192.0.2.9:6783"]}, {"init": "seeds=node"}]
+)
+async def test_options_that_create_no_key(clients: Clients, tmp_path: Path, flags: dict[str, object]) -> None:
+    """The operator has turned it off, or the cluster may include hosts that cannot read the Secret."""
+    assert UNSEALED == await look(start(tmp_path, (), **flags), clients[1])
+    assert Shared() == await KeySecret(clients[1]).read()
+
+
+@pytest.mark.parametrize("ring", [UNSEALED, KeyRing((new_key(),))], ids=["plain", "sealed"])
+async def test_members_keep_their_keys_after_a_reinstallation(
+    clients: Clients, tmp_path: Path, ring: KeyRing
+) -> None:
+    """A new node is first at the empty objects, and then takes the keys of the members."""
+    _, client = clients
+    KeyringFile(tmp_path / COPY_NAME).write(ring)
+    member, newcomer = start(tmp_path, BORN), start(tmp_path / "new")
+
+    assert ring != await look(newcomer, client)
+    assert ring == await look(member, client, is_member=True)
+    assert ring == await look(newcomer, client)
+
+
+async def test_a_lost_or_damaged_secret_changes_no_key(clients: Clients, tmp_path: Path) -> None:
+    """A member keeps its key, and writes it into the next Secret."""
+    admin, client = clients
+    member = start(tmp_path)
+    ring = await look(member, client)
+
+    damage = {"data": {"keyring": base64.b64encode(b"what?").decode()}}
+    await admin.patch(SECRETS, SECRET, damage, NAMESPACE)
+    with pytest.raises(ConfigError, match="Secret kube-system/weaveipam-gossip: line 1"):
+        await look(member, client, is_member=True)
+    await admin.delete(SECRETS, SECRET, NAMESPACE)
+    with pytest.raises(NotFoundError):
+        await look(member, client, is_member=True)
+    await apply(admin, MANIFESTS / "cluster.yaml")
+
+    assert ring == await look(member, client, is_member=True)
+    assert Shared(ring) == await KeySecret(client).read()
+
+
+async def test_daemons_have_no_other_secret(clients: Clients) -> None:
+    """They can neither read nor create one."""
+    _, client = clients
+    with pytest.raises(ForbiddenError):
+        await client.get(SECRETS, "other", NAMESPACE)
+    with pytest.raises(ForbiddenError):
+        await client.create(SECRETS, {"metadata": {"name": "other"}}, NAMESPACE)

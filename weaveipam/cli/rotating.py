@@ -1,0 +1,81 @@
+"""Gives a cluster on Kubernetes a new key, in steps that keep all members in contact."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from weaveipam.cli.cluster import short_names
+from weaveipam.cli.common import Failure, ask
+from weaveipam.daemon.keyring import new_key
+from weaveipam.errors import ConfigError
+from weaveipam.kube.access import from_pod
+from weaveipam.kube.client import ApiError, Client, ConflictError
+from weaveipam.kube.keys import KeySecret, Shared
+from weaveipam.protocol.keyring import UNSEALED, KeyRing
+
+PAUSE_S = 2.0
+"""Seconds between two questions to all members."""
+
+
+def rotate(timeout_s: float) -> None:
+    """Replaces all keys by a new one. Each step waits at most `timeout_s` for the members."""
+    options = ask("GET", "/v1/config")["options"]
+    if not options["kubernetes"]["value"] or options["keyring"]["value"]:
+        raise Failure(
+            "this daemon does not take its keys from the API server. Change the key file of each daemon: "
+            "weaveipam keyring --help"
+        )
+    try:
+        asyncio.run(_rotate(timeout_s))
+    except ConflictError:
+        raise Failure("another program has changed the keys meanwhile. Run this command again") from None
+    except (ApiError, ConfigError) as error:
+        raise Failure(str(error)) from None
+
+
+async def _rotate(timeout_s: float) -> None:
+    async with Client(from_pod(os.environ)) as client:
+        secret = KeySecret(client)
+        before = (await secret.read()).ring or UNSEALED
+        # After this, no member sends with another key of an interrupted run.
+        await _wait_for_members(before, timeout_s)
+        old, new = before.used, new_key()
+        steps = {
+            f"accepting key {new.id}": KeyRing((old, new)),
+            f"sending with key {new.id}": KeyRing((new, old)),
+            f"no longer accepting {old.id}": KeyRing((new,)),
+        }
+        for number, (what, ring) in enumerate(steps.items(), 1):
+            # A member may have confirmed a proposed key meanwhile, which changes only the version.
+            if ((await secret.read()).ring or UNSEALED) != before:
+                raise ConflictError(secret.name)
+            await secret.write(Shared(ring))
+            before = ring
+            print(f"step {number} of {len(steps)}: {what}", file=sys.stderr)
+            await _wait_for_members(ring, timeout_s)
+
+
+async def _wait_for_members(ring: KeyRing, timeout_s: float) -> None:
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + timeout_s
+    while late := _late(ask("GET", "/v1/cluster/check"), ring):
+        if clock() >= deadline:
+            raise Failure(
+                f"these members do not answer, or do not have the keys of the Secret: {short_names(late)}. "
+                "Start, upgrade or remove them, or copy the keys to hosts outside Kubernetes. "
+                "Then run this command again"
+            )
+        await asyncio.sleep(PAUSE_S)
+
+
+def _late(checked: Mapping[str, Any], ring: KeyRing) -> list[str]:
+    """The names of members that may have another key ring."""
+    ids = [key.id for key in ring.keys]
+    has_ring = {member["name"]: member["keys"] == ids for member in checked["members"]}
+    # By name, because the earlier identity of a daemon that has lost its disk never answers.
+    names = {member["name"] for member in (*checked["members"], *checked["unanswered"])}
+    return sorted(name for name in names if not has_ring.get(name))

@@ -242,8 +242,9 @@ async def pauses(cluster: ClaimCluster) -> None:
     assert "finalizers" not in (await cluster.item(CLAIMS, "a"))["metadata"]
     await cluster.change(CLUSTERS, "prod", spec={"paused": False})
     await served(cluster, "a")
+    await cluster.stop()  # a running controller could see the next claim before the pause
     await cluster.change(POOLS, "lan", metadata=paused)
-    await asyncio.sleep(0.3)
+    cluster.start()
     await claim(cluster, "b", "lan")
     await cluster.client.delete(CLAIMS, "a", cluster.namespace)
     await asyncio.sleep(0.3)
@@ -453,7 +454,8 @@ async def offer_newest(cluster: ClaimCluster, names: Iterable[str], *, is_served
         spec = (await cluster.client.get(DEFINITIONS, name))["spec"]
         spec["versions"][0]["served"] = is_served
         await cluster.client.patch(DEFINITIONS, name, {"spec": {"versions": spec["versions"]}})
-    await asyncio.sleep(1)  # until the API server does so
+        newest = Kind(spec["names"]["plural"], spec["group"], spec["versions"][0]["name"])
+        await cluster.until_listable(newest, is_listable=is_served)
     cluster.start()
 
 
@@ -463,7 +465,7 @@ async def no_rights(cluster: ClaimCluster) -> None:
     for name in ("weaveipam-cluster-api", "weaveipam-metal3"):
         with suppress(NotFoundError):  # later tests create them again
             await cluster.client.delete(Kind("clusterrolebindings", "rbac.authorization.k8s.io"), name)
-    await asyncio.sleep(1)  # until the API server refuses the requests
+    await cluster.until_listable(CLAIMS, is_listable=False)
     before = len(cluster.reports)
     cluster.start()
     await claim(cluster, "a", "lan")

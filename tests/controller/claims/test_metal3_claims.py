@@ -16,7 +16,7 @@ from weaveipam.controller.claims.machines import CLUSTERS
 from weaveipam.controller.claims.metal3 import ADDRESSES, CLAIMS, POOLS
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import ApiError, Client, Kind, Object
-from weaveipam.kube.objects import DEFINITIONS, condition_of
+from weaveipam.kube.objects import condition_of
 
 
 async def pool(cluster: ClaimCluster, name: str, *ranges: Object, **spec: Any) -> None:
@@ -331,15 +331,11 @@ async def test_the_api_server_refuses_what_metal3_refuses(any_kubeconfig: Path) 
             await client.create(kind, item, "default")
 
         await apply(client, DEPLOY / "claims" / "metal3.yaml")
-        await asyncio.sleep(1)  # until the API server offers the new kinds
         for kind, spec, field in INVALID:
             with pytest.raises(ApiError, match=field):
                 await create(kind, spec)
-        definition = await client.get(DEFINITIONS, f"{POOLS.plural}.{POOLS.group}")
-        has_rules = "x-kubernetes-validations" in str(definition["spec"])  # old API servers remove them
         for kind, spec, change in FIXED:
             await create(kind, spec)
-            if has_rules:
-                with pytest.raises(ApiError, match="cannot change"):
-                    await client.patch(kind, "checked", {"spec": change}, "default")
+            with pytest.raises(ApiError, match="cannot change"):
+                await client.patch(kind, "checked", {"spec": change}, "default")
             await client.delete(kind, "checked", "default")

@@ -19,7 +19,7 @@ from weaveipam.controller.claims.machines import MachineClaims
 from weaveipam.controller.claims.spaces import Separation
 from weaveipam.controller.diary import Diary
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import NAMESPACES, Client, ExistsError, Kind, NotFoundError, Object
+from weaveipam.kube.client import NAMESPACES, Client, ExistsError, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.protocol.effects import Level, Report
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
@@ -86,6 +86,17 @@ class ClaimCluster:
             await asyncio.sleep(0.05)
         return item
 
+    async def until_listable(self, kind: Kind, *, is_listable: bool) -> None:
+        """Waits until the API server lets the controller list a kind, or no longer does."""
+        async with asyncio.timeout(PATIENCE_S):
+            while True:
+                listing = None
+                with suppress(NotFoundError, ForbiddenError):
+                    listing = await self._own.listing(kind)
+                if (listing is not None) == is_listable:
+                    return
+                await asyncio.sleep(0.05)
+
     async def delete(self, kind: Kind, *names: str) -> None:
         """Deletes objects, and waits until they are gone."""
         for name in names:
@@ -116,8 +127,7 @@ async def serving_claims(
         manifest: A file in `deploy/claims`.
         namespace: Is created.
     """
-    # A kubeconfig in another directory needs the whole path.
-    text = kubeconfig.read_text().replace(": ca.crt", f": {kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
+    text = kubeconfig.read_text()  # noqa: ASYNC240 - short
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))  # noqa: ASYNC240 - short
         await apply(admin, DEPLOY / "claims" / manifest)

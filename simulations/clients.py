@@ -120,6 +120,8 @@ class Clients:
         """The longest TTL that any client has requested; allocations without a limit do not count."""
         self.cordoned: set[str] = set()
         """Machines that get no new clients."""
+        self.other_keys: list[str] = []
+        """Keys that belong to no pod of these clients. Runtimes do not collect them."""
         self._rng = rng
         self._habits = Habits()
         self._at: tuple[str, ...] = ()
@@ -220,6 +222,10 @@ class Clients:
         self.load(Habits())
         self._staying = True
 
+    def hold(self, client: Client, seconds: float) -> None:
+        """Let a client leave after some time, unless all clients are to `stay` by then."""
+        self.world.timeline.after(seconds, self._expire, client)
+
     def _expire(self, client: Client) -> None:
         if self._staying and client.size:
             return
@@ -283,9 +289,8 @@ class Clients:
             return
         # A runtime collects the allocations of its own pods. Durable ones are claims, and may have been
         # transferred.
-        keep = tuple(
-            client.key for client in self.here.values() if client.machine is machine or client.durable
-        )
+        pods = (client.key for client in self.here.values() if client.machine is machine or client.durable)
+        keep = (*pods, *self.other_keys)
         number = self.world.next_request()
 
         def heard(answered: object) -> None:
@@ -308,8 +313,7 @@ class Clients:
         up = [host for host in up if host.name not in self.cordoned]
         if up and self.open_pools():
             client = self.add(self._rng.choice(up), self._habits)
-            stay_s = self._rng.expovariate(1 / self._habits.hold_s)
-            self.world.timeline.after(stay_s, self._expire, client)
+            self.hold(client, self._rng.expovariate(1 / self._habits.hold_s))
         self._next(generation)
 
     def _family(self, pool: str) -> Family:

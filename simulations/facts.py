@@ -170,6 +170,35 @@ class NameLost:
 
 
 @dataclass(frozen=True, slots=True)
+class NameAsked:
+    """A client asked a daemon to allocate or release a cluster-wide key, or a shared address."""
+
+    when: float
+    request: int
+    """Number of the request, unique in the run. 0: no fact answers it."""
+    machine: str
+    name: str
+    """The sticky name."""
+    key: str | None
+    """The cluster-wide key, or the key of one container. None: all keys of the name."""
+    wish: Allocate | None = None
+    """None: a release."""
+    remote: bool = False
+    """Whether the daemon passes the release on to all members."""
+
+
+@dataclass(frozen=True, slots=True)
+class NameAnswered:
+    """The end of a `NameAsked`. A release has none while a member may still get it."""
+
+    when: float
+    request: int
+    addresses: tuple[tuple[RingId, Range], ...] = ()
+    """Empty: a release, a refusal, or no answer."""
+    durable: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class View:
     """What one running daemon shows when it is asked."""
 
@@ -277,5 +306,7 @@ Fact: TypeAlias = (
     | Departed
     | Moved
     | NameLost
+    | NameAsked
+    | NameAnswered
     | Observed
 )

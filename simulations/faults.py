@@ -150,6 +150,23 @@ def _partial(world: World, names: list[str]) -> str:
     return f"{names[0]} from {', '.join(sorted(other))}, but from nobody else"
 
 
+def _one_link(trouble: Trouble, rng: Random) -> str:
+    apart_s = rng.choice((8.0, 20.0))
+    world = trouble.world
+
+    def cut() -> None:
+        if world.network.is_cut or world.now < trouble.calm_until:
+            return
+        source, target = rng.sample(list(world.machines), 2)
+        world.network.cut([source], [target])
+        trouble.observer.mark("cut", f"one way, from {source} to {target}", [source, target], apart_s)
+        world.timeline.after(apart_s, world.network.heal)
+
+    if len(world.machines) > 1:
+        trouble.every(2.0, rng, cut)
+    return f"for {apart_s:g} s"
+
+
 def _slow_link(trouble: Trouble, rng: Random) -> str:
     machine = rng.choice(list(trouble.world.machines.values()))
     quality = Quality(delay_s=rng.choice((0.05, 0.5)), loss=rng.choice((0.0, 0.3)), jitter_s=0.01)
@@ -499,6 +516,7 @@ FAULTS: dict[str, Fault] = {
     "reset": Fault(0.2, _reset),
     "narrow": Fault(0.1, _narrow),
     "partition": Fault(0.5, _partition),
+    "one-link": Fault(0.15, _one_link),
     "slow-link": Fault(0.2, _slow_link),
     "drift": Fault(0.3, _drift),
     "clock-jump": Fault(0.15, _clock_jump),

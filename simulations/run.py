@@ -9,10 +9,12 @@ from dataclasses import replace
 from random import Random
 from types import ModuleType
 
+from ring.address import format_range
 from simulations import faults, landmarks, policies, scenarios
 from simulations.checkers.cooldown import DRIFT_MARGIN
 from simulations.checkers.together import AllCheckers, all_checkers
 from simulations.clients import Habits
+from simulations.cluster_keys import NameClients
 from simulations.machine import Machine, NodeError
 from simulations.outcome import Outcome, percentiles
 from simulations.plan import SWARM, Plan
@@ -46,6 +48,12 @@ NAMING = 1 / 3
 """Chance of a run whose clients use names."""
 STICKY = 0.3
 """Chance of a client in such a run to use a name."""
+CLUSTER_KEYS = 2 / 3
+"""Chance of such a run to have cluster-wide keys and shared addresses as well."""
+BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
+"""Chances of a run that its first pool has one of these settings."""
+BLOCKS_POOL_MIN = 64
+"""Smaller pools have no blocks."""
 CORES = 0.4
 """Chance of a run to end with only some of its machines."""
 REMOVED_CORES = 0.5
@@ -122,6 +130,7 @@ def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, 
     preset = rng.choice(("test", "test", "test", "test", "lan"))
     seconds = rng.uniform(30.0, 60.0)
     pools, size = _draw_pools(rng)
+    pools = (_in_blocks(pools[0], Random(f"{seed}/blocks")), *pools[1:])
     habits = _for_a_time(seed, _draw_habits(rng, size))
     node_labels: tuple[policies.Labels, ...] = ()
     rules = Random(f"{seed}/policies")
@@ -177,6 +186,11 @@ def _live(
     for machine in machines:
         world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), trouble.settle_down, machine)
     stage.clients.load(habits)
+    if habits.sticky and Random(f"{seed}/keys").random() < CLUSTER_KEYS:
+        named = NameClients(stage.clients, Random(f"{seed}/key-clients"))
+        named.start()
+        world.timeline.after(stage.seconds, named.stop)
+        strengths["keys"] = "cluster-wide keys, remote releases and shared addresses"
     stage.run(stage.seconds)
     cored = (plan.faults is None or CORE in plan.faults) and WAITING.isdisjoint(drawn)
     core = _core(stage, Random(f"{seed}/core")) if cored else None
@@ -286,6 +300,16 @@ def _draw_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
     if rng.random() < 1 / 4:
         tables.append(("violet", "fd00:1::/122"))
     return pools_of(tables), size
+
+
+def _in_blocks(pool: Pool, rng: Random) -> Pool:
+    """The same pool, perhaps with blocks of a quarter or an eighth of its first range."""
+    first = pool.ranges[0]
+    length = first.family.bits - first.range.size.bit_length() + 1 + rng.choice((2, 3))
+    for key, chance in BLOCKS:
+        if rng.random() < chance and first.range.size >= BLOCKS_POOL_MIN:
+            return pools_of([(pool.name, format_range(first.family, first.range))], **{key: f"/{length}"})[0]
+    return pool
 
 
 def _draw_habits(rng: Random, size: int) -> Habits:

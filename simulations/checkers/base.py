@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Protocol
 
 from ring.address import Range, format_range
@@ -48,6 +48,11 @@ class Questions:
     def __iter__(self) -> Iterator[Asked]:
         """In the order in which they were asked."""
         return iter(self._open.values())
+
+
+def meet(some: Iterable[Address], others: Collection[Address]) -> bool:
+    """Whether two sets of ranges have an address in common."""
+    return any(ring == other and mine.meet(theirs) for ring, mine in some for other, theirs in others)
 
 
 def shown(address: Address) -> str:

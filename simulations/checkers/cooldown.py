@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 
 from ring.address import subtract
-from simulations.checkers.base import Address, Questions, shown
+from simulations.checkers.base import Address, Questions, meet, shown
 from simulations.checkers.spans import Spans
 from simulations.checkers.told import Holder
 from simulations.facts import (
@@ -116,7 +116,7 @@ class Cooldown:
     def _leave(self, machine: str, given: Collection[Address]) -> None:
         """An address that a daemon allocates has moved there, even if it later returns to a former owner."""
         if any(release.machine != machine for address in given for release in self._resting.meeting(address)):
-            self._forget(lambda address, release: release.machine != machine and _meets(address, given))
+            self._forget(lambda address, release: release.machine != machine and meet([address], given))
 
     def _rest_s(self, address: Address) -> float:
         """The shortest cooldown of an address under any definition of its pool."""
@@ -141,7 +141,7 @@ class Cooldown:
             for ring, domain in domains_of([pool]).items()
             for addresses in subtract(domain, left.get(ring, ()))
         ]
-        self._forget(lambda address, _release: _meets(address, gone))
+        self._forget(lambda address, _release: meet([address], gone))
         if change.wanted is not None and change.wanted not in seen:
             seen.append(change.wanted)
 
@@ -150,7 +150,3 @@ class Cooldown:
         for address, release in gone:
             self._resting.remove(address, release)
         self._releases = deque(release for release in self._releases if release not in gone)
-
-
-def _meets(address: Address, others: Collection[Address]) -> bool:
-    return any(address[0] == ring and address[1].meet(addresses) for ring, addresses in others)

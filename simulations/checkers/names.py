@@ -2,17 +2,19 @@
 Checks that a name gets the same addresses again, wherever it asks.
 
 The check ends for a name once a daemon that may have had it is gone or has lost its disk, or once pools were
-changed. Nor does it apply if another client got the address, or a leaving daemon transferred it, as may
-happen while it moves from one daemon to another.
+changed. Nor does it apply if a leaving daemon transferred the address. While the address moves from one
+daemon to another, another client may get it, but only from a daemon that has hardly any others.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterator
 
-from simulations.checkers.base import Address, Questions, shown
+from simulations.checkers.base import Address, Questions, meet, shown
+from simulations.checkers.cooldown import FREE_ENOUGH
 from simulations.facts import Asked, Changing, Condemned, Fact, Forgot, Given, NameLost, Removed
 from weaveipam.protocol.keys import KEPT, kept_key
+from weaveipam.protocol.requests.allocation import Allocate
 from weaveipam.state.sticky_names import sticky_name_of
 
 
@@ -25,13 +27,17 @@ class Names:
         self._questions = Questions()
         self._had: dict[tuple[str, str], tuple[Address, ...]] = {}
         """By network and name."""
+        self._asked_at: dict[tuple[str, str], set[str]] = {}
+        """By network and name: the machines to which its addresses may be on their way."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
         """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         match fact:
             case Given() if asked is not None:
-                yield from self._judge(asked, fact.addresses)
+                yield from self._judge(asked, fact)
+            case Asked(wish=Allocate(sticky=True) as wish):
+                self._asked_at.setdefault((wish.network, sticky_name_of(wish)), set()).add(fact.machine)
             case Asked(give=False, key=key) if key.startswith(KEPT):  # a release of the name's address
                 self._had = {name: had for name, had in self._had.items() if kept_key(name[1]) != key}
             case NameLost():
@@ -41,16 +47,18 @@ class Names:
             case _:
                 pass
 
-    def _judge(self, asked: Asked, given: tuple[Address, ...]) -> Iterator[str]:
-        name = None
+    def _judge(self, asked: Asked, answer: Given) -> Iterator[str]:
+        name, given = None, answer.addresses
         if asked.wish is not None and asked.wish.sticky:
             name = (asked.wish.network, sticky_name_of(asked.wish))
             had = self._had.setdefault(name, given)
             if had != given:
                 has, once = (", ".join(map(shown, addresses)) for addresses in (given, had))
                 yield f"{asked.machine} gave {has} to {asked.key} in the name {name[1]}, which had {once}"
-        self._had = {key: had for key, had in self._had.items() if key == name or not _meet(had, given)}
-
-
-def _meet(some: Iterable[Address], others: Collection[Address]) -> bool:
-    return any(ring == other and mine.meet(theirs) for ring, mine in some for other, theirs in others)
+        for other in [other for other, had in self._had.items() if other != name and meet(had, given)]:
+            del self._had[other]
+            if asked.machine in self._asked_at[other] and (answer.free_before or 0) > FREE_ENOUGH:
+                yield (
+                    f"{asked.machine} gave {', '.join(map(shown, given))} of the name {other[1]} "
+                    f"to {asked.key}, with {answer.free_before} free"
+                )

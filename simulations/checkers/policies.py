@@ -187,6 +187,9 @@ class Policies:
             for addresses in pool.ranges
             if want.family in {None, addresses.family}
         ]
+        is_particular = wish.sticky or wish.name or want.within or want.index is not None
+        if is_particular and any(pool.per_node for pool, _ in carried):
+            return False  # a node has only the addresses of its block, and they cannot move
         if want.within:
             return any(
                 not _broken(
@@ -231,6 +234,8 @@ def _kept_from(pool: Pool, one: PoolRange, wish: Allocate, want: Want, held: Ran
     exact = want.index is not None or want.within == (held,)
     if any(addresses.meet(held) for addresses in one.excluded):
         return f"pool {pool.name} excludes it"
+    if not exact and one.gateway is not None and one.gateway in held:
+        return f"it is a gateway of pool {pool.name}"
     mine = {preallocation.address for preallocation in pool.preallocations if preallocation.name == wish.name}
     for preallocation in pool.preallocations:
         if (

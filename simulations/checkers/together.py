@@ -12,6 +12,7 @@ from simulations.checkers.coverage import Coverage
 from simulations.checkers.durability import Durability
 from simulations.checkers.fenced import Fenced
 from simulations.checkers.idempotence import Idempotence
+from simulations.checkers.keys import Keys
 from simulations.checkers.liveness import Liveness
 from simulations.checkers.local import Local
 from simulations.checkers.names import Names
@@ -47,6 +48,7 @@ def all_checkers(cooldown_s: float) -> list[Checker]:
         Idempotence(),
         Terms(),
         Names(),
+        Keys(),
         Cooldown(cooldown_s),
         Liveness(),
     ]

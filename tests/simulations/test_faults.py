@@ -24,6 +24,7 @@ REACHED: dict[str, tuple[str, ...]] = {
     "replay": ("datagram.replayed",),
     "reset": ("stream.reset",),
     "partition": ("datagram.cut",),
+    "one-link": ("datagram.cut",),
     "clock-jump": ("clock-jump",),
     "mortality": ("death-before-send",),
     "pause": ("paused",),
@@ -40,6 +41,7 @@ REACHED: dict[str, tuple[str, ...]] = {
 """The landmarks that a fault reaches in one of a few short runs. Runs without faults reach none of them."""
 MARKED = {
     "partition": "cut",
+    "one-link": "cut",
     "crash": "crash",
     "stop": "stop",
     "upgrade": "stop",

@@ -28,6 +28,8 @@ from weaveipam.forming.seeds import Seeds
 from weaveipam.gossip.members import Members
 from weaveipam.gossip.versions import Versions
 from weaveipam.requests.clients import ClientRequests
+from weaveipam.requests.cluster_keys import ClusterKeys
+from weaveipam.state.arriving_names import ArrivingNames
 from weaveipam.state.coalescing import Coalescing
 from weaveipam.state.expiry import Expirations
 from weaveipam.state.grants import Grants
@@ -39,6 +41,7 @@ from weaveipam.transfer.give import Giver
 from weaveipam.transfer.peer_requests import PeerRequests
 from weaveipam.transfer.search import Searches
 from weaveipam.transfer.sequential_search import SequentialSearches
+from weaveipam.transfer.waiting_clients import WaitingClients
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,17 +59,21 @@ class Defect:
     scenario: str = SWARM
     nodes: int = 4
     minutes: float = 0.3
+    faults: tuple[str, ...] | None = None
+    """The run has at most these faults. None: any."""
 
     def plan(self, seed: int) -> Plan:
         """The run that looks for the defect with this seed."""
-        return Plan(seed=seed, scenario=self.scenario, nodes=self.nodes, minutes=self.minutes)
+        return Plan(
+            seed=seed, scenario=self.scenario, nodes=self.nodes, minutes=self.minutes, faults=self.faults
+        )
 
     def is_in(self, outcome: Outcome) -> bool:
         """Whether one of the expected checkers found the defect."""
         return not self.caught_by.isdisjoint(violation.checker for violation in outcome.violations)
 
 
-def defect(
+def defect(  # noqa: PLR0913 - one argument for each field
     name: str,
     breaks: str,
     *changes: Mutation,
@@ -75,6 +82,7 @@ def defect(
     scenario: str = SWARM,
     nodes: int = 4,
     minutes: float = 0.3,
+    faults: tuple[str, ...] | None = None,
 ) -> Defect:
     """A defect. `caught_by` has names of checkers, separated by spaces."""
     return Defect(
@@ -86,6 +94,7 @@ def defect(
         scenario=scenario,
         nodes=nodes,
         minutes=minutes,
+        faults=faults,
     )
 
 
@@ -167,6 +176,35 @@ DEFECTS = (
         ),
         caught_by="local",
         seed=1,
+    ),
+    defect(
+        "late-answer-for-later-client",
+        "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
+        Mutation(WaitingClients.of_answer, "(owner, request) in waiting.asked", "True"),
+        caught_by="keys",
+        seed=4259,
+        nodes=3,
+        faults=("duplicate", "late"),
+    ),
+    defect(
+        "key-not-confirmed",
+        "A daemon answers for a cluster-wide key with an address that it has lost.",
+        Mutation(ClusterKeys.answer, "self._confirmation.of(...)", "OwnerAnswer.CONFIRMED"),
+        caught_by="keys",
+        seed=2812,
+        nodes=3,
+        minutes=0.5,
+        faults=("remove",),
+    ),
+    defect(
+        "moving-name-not-protected",
+        "The address of a sticky name is free after one cooldown, although its grant is still under way.",
+        Mutation(ArrivingNames._cool, "self._donors()", "()"),
+        caught_by="names",
+        seed=8271,
+        nodes=3,
+        minutes=0.6,
+        faults=("one-link",),
     ),
     defect(
         "leases-overtaken",

@@ -37,6 +37,16 @@ def test_another_address_is_found() -> None:
     assert "in the name a, which had" in text
 
 
+@pytest.mark.parametrize(("free", "count"), [(50, 1), (2, 0)])
+def test_an_address_that_is_given_away_is_found(free: int, count: int) -> None:
+    """A daemon that was asked for a name gives its address to another key only if it has few others."""
+    asked = Asked(2, 2, "n1", LIFE, "other", True, wish=Allocate("other"))
+
+    assert count == len(
+        found(*given(1, "a", 7), asked, Given(2, 2, ((RING, Range(7, 8)),), free_before=free))
+    )
+
+
 def test_the_same_again_is_fine() -> None:
     """Different names, and requests that are not sticky, do not affect each other."""
     assert [] == found(

@@ -1,0 +1,120 @@
+"""
+Checks cluster-wide keys and shared addresses: each name has one answer, and nobody else has its addresses.
+
+A key holds its addresses for certain from an answer on, until a client asks to release it or a daemon loses
+records. An answer that overlaps with one of these may be outdated when it arrives. It must still have been
+true at some moment of its request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from simulations.checkers.base import Address, meet, shown
+from simulations.checkers.told import Told
+from simulations.facts import (
+    Condemned,
+    Down,
+    Emptied,
+    Fact,
+    Forgot,
+    Given,
+    NameAnswered,
+    NameAsked,
+    Removed,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Held:
+    asked: NameAsked
+    addresses: tuple[Address, ...]
+    since: float
+
+
+class Keys:
+    """Invariant 11, for names that several daemons answer for."""
+
+    name = "keys"
+
+    def __init__(self) -> None:
+        self._others = Told()
+        """What ordinary keys hold."""
+        self._open: dict[int, NameAsked] = {}
+        self._crossed: set[int] = set()
+        """Open requests whose answers may be outdated."""
+        self._held: dict[str | None, _Held] = {}
+        """What keys hold for certain."""
+        self._released_remotely: set[str | None] = set()
+        self._unsure: set[str | None] = set()
+        """Keys that a late copy of a release may end: a restarted daemon does not know that it is a copy."""
+
+    def hear(self, fact: Fact) -> Iterator[str]:
+        """As `Checker.hear`."""
+        question = self._others.hear(fact)
+        match fact:
+            case NameAsked():
+                self._ask(fact)
+            case NameAnswered():
+                yield from self._answer(self._open.pop(fact.request), fact)
+            case Given() if question is not None:
+                for held in self._held.values():
+                    if meet(held.addresses, self._others.addresses(question.holder)):
+                        yield f"{_told(held)}, and {question.asked.machine} gave it to {question.asked.key}"
+            case Forgot() | Condemned() | Removed() | Emptied(for_good=True):
+                self._end(lambda _asked: True)
+            case Emptied():  # containers end with their host
+                self._end(lambda asked: asked.machine == fact.machine and _is_container(asked))
+            case Down():
+                self._unsure |= self._released_remotely
+                self._end(lambda asked: asked.key in self._unsure)
+            case _:
+                pass
+
+    def _ask(self, asked: NameAsked) -> None:
+        if asked.wish is None:
+            self._end(lambda other: other.name == asked.name and asked.key in {None, other.key})
+        elif asked.key in self._unsure or any(
+            other.wish is None and other.key == asked.key for other in self._open.values()
+        ):
+            self._crossed.add(asked.request)
+        if asked.remote:
+            self._released_remotely.add(asked.key)
+        if asked.request:
+            self._open[asked.request] = asked
+
+    def _end(self, chosen: Callable[[NameAsked], bool]) -> None:
+        """Nothing is certain any more about some keys."""
+        self._held = {key: held for key, held in self._held.items() if not chosen(held.asked)}
+        self._crossed.update(number for number, asked in self._open.items() if chosen(asked))
+
+    def _answer(self, asked: NameAsked, answer: NameAnswered) -> Iterator[str]:
+        crossed = asked.request in self._crossed
+        self._crossed.discard(asked.request)
+        if asked.wish is None or not answer.addresses:
+            return
+        new = _Held(asked, answer.addresses, answer.when)
+        if asked.wish.durable and not answer.durable:
+            yield f"{_told(new)}, but not as durable, which the client asked for"
+        # An outdated answer is wrong only if the other key had the address during the whole request.
+        since = asked.when if crossed else answer.when
+        for held in (held for held in self._held.values() if held.since <= since):
+            if held.asked.name != asked.name and meet(held.addresses, new.addresses):
+                yield f"{_told(new)}, but {_told(held)}"
+            elif held.asked.name == asked.name and held.addresses != new.addresses and not crossed:
+                yield f"{_told(new)}, but {_told(held)} before"
+        for machine, key in self._others.everybody():
+            other = self._others.held((machine, key))
+            if other is not None and other.since <= since and meet(other.addresses, new.addresses):
+                yield f"{_told(new)}, but {key} at {machine} has it"
+        if not crossed:
+            self._held.setdefault(asked.key, new)
+
+
+def _is_container(asked: NameAsked) -> bool:
+    return asked.wish is not None and asked.wish.shared
+
+
+def _told(held: _Held) -> str:
+    return f"{held.asked.machine} told {held.asked.key} that it has {', '.join(map(shown, held.addresses))}"

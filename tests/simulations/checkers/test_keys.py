@@ -1,0 +1,88 @@
+"""The checker `keys` finds wrong answers for cluster-wide keys and shared addresses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from simulations.checkers.base import Address
+from simulations.checkers.keys import Keys
+from simulations.facts import Asked, Condemned, Emptied, Fact, Forgot, Given, NameAnswered, NameAsked
+from weaveipam.protocol.requests.allocation import Allocate
+from weaveipam.protocol.values import RingId
+
+LIFE = Peer("n1", 1)
+
+
+def only(address: int) -> tuple[Address, ...]:
+    """One address, as facts have it."""
+    return ((RingId("default", Family.V4), Range(address, address + 1)),)
+
+
+def asked(number: int, key: str, *, durable: bool = False) -> NameAsked:
+    """A request for a cluster-wide key. Its number is also its time."""
+    return NameAsked(number, number, "n1", key, key, Allocate(key, durable=durable, cluster_wide=True))
+
+
+def told(number: int, key: str, address: int) -> Iterator[Fact]:
+    """A request for a cluster-wide key, and its answer."""
+    yield asked(number, key)
+    yield NameAnswered(number, number, only(address))
+
+
+def released(number: int, key: str) -> Iterator[Fact]:
+    """A release through another daemon, and its answer."""
+    yield NameAsked(number, number, "n2", key, key, remote=True)
+    yield NameAnswered(number, number)
+
+
+def ordinary(number: int, address: int) -> Iterator[Fact]:
+    """An ordinary key gets an address."""
+    yield Asked(number, number, "n1", LIFE, "pod", True)
+    yield Given(number, number, only(address))
+
+
+def found(*facts: Fact) -> list[str]:
+    """The violations that the checker finds."""
+    checker = Keys()
+    return [text for fact in facts for text in checker.hear(fact)]
+
+
+def test_a_key_has_one_answer() -> None:
+    """The same answer is fine, and another one is not."""
+    assert [] == found(*told(1, "a", 7), *told(2, "a", 7), *told(3, "b", 8))
+    assert 1 == len(found(*told(1, "a", 7), *told(2, "a", 8)))
+
+
+@pytest.mark.parametrize(
+    "between",
+    [[*released(2, "a")], [Condemned(2, (LIFE,))], [Forgot(2, "n1")], [Emptied(2, "n1", for_good=True)]],
+    ids=["released", "condemned", "forgot", "lost"],
+)
+def test_a_key_may_change_after_its_end(between: list[Fact]) -> None:
+    """Another key may have its address then."""
+    assert [] == found(*told(1, "a", 7), *between, *ordinary(3, 7), *told(4, "a", 8))
+
+
+def test_two_keys_with_one_address_are_found() -> None:
+    """The order does not matter, nor whether the other key is cluster-wide."""
+    assert 1 == len(found(*told(1, "a", 7), *told(2, "b", 7)))
+    assert 1 == len(found(*told(1, "a", 7), *ordinary(2, 7)))
+    assert 1 == len(found(*ordinary(1, 7), *told(2, "a", 7)))
+
+
+def test_an_answer_must_have_been_true_during_its_request() -> None:
+    """It may be outdated only if the release came after the request."""
+    late = NameAnswered(5, 2, only(7))
+
+    assert [] == found(*told(1, "a", 7), asked(2, "a"), *released(3, "a"), *ordinary(4, 7), late)
+    assert 1 == len(found(*told(1, "a", 7), *released(2, "a"), *ordinary(3, 7), *told(4, "a", 7)))
+
+
+def test_durable_is_not_ignored() -> None:
+    """The answer to a durable request is durable."""
+    assert [] == found(asked(1, "a", durable=True), NameAnswered(1, 1, only(7), durable=True))
+    assert 1 == len(found(asked(1, "a", durable=True), NameAnswered(1, 1, only(7))))

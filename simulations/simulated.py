@@ -329,6 +329,8 @@ class SimulatedStage:
         self.settle()
         self.run(OVER * self.clients.ttl_s_max)  # nobody renews all of these
         self.clients.forget_names()
+        # An owner that has missed the release of a lent address keeps it until the loan ends.
+        self._wait(self._lends_nothing, self.world.allocation.v1_loan_s, SLICE_S)
         # On slow links, packets of machines that are gone may still be in flight.
         self.run(self._drains_s + quiet_s(self.world.allocation))
         # A commit or a grant may be in progress now; daemons that disagree are found below.
@@ -439,6 +441,9 @@ class SimulatedStage:
         ]
         self._wait(partial(_told, asked), ANSWERS_S, 0.05)
         return sum(client.size for client in asked)
+
+    def _lends_nothing(self) -> bool:
+        return not any(view.lent for view in self.observer.views().values())
 
     def _agreed(self) -> bool:
         return not self._open_ends()

@@ -61,7 +61,7 @@ class Bounded:
             for _ in lying.own_ranges(pool, addresses)
         )
         lives = {view.life for view in observed.views.values()}
-        pinned = sum(sum(view.used.values()) for view in observed.views.values())
+        pinned = sum(sum(view.used.values()) + view.lent for view in observed.views.values())
         for machine, view in observed.views.items():
             for ring, runs in view.rings.items():
                 ranges = counts[ring]

@@ -13,11 +13,10 @@ from hypothesis import strategies as st
 
 from ring.address import Family, Range, format_address, format_range
 from weaveipam.config.drafts import cidr_length
-from weaveipam.config.gateways import is_default
 from weaveipam.config.patching import patched, replaced
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.values import Pool
+from weaveipam.protocol.values import Pool, is_default
 
 
 def pool(*ranges: str | dict[str, Any], **more: Any) -> Pool:

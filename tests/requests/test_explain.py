@@ -38,7 +38,7 @@ def waiting(*, taken: SpaceQuery | None = None) -> WaitingClient:
     """A request. With `taken`, an owner has said that the addresses of that query are in use."""
     one = WaitingClient(1, Allocate("k", wait_s=3.0), 3.0)
     if taken is not None:
-        one.failed[taken] = Search(taken, Need.FREE, taken=True)
+        one.failed[taken] = Search(taken, Need.FREE, taken=(OTHER, 1))
     return one
 
 

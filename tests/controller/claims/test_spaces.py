@@ -148,7 +148,8 @@ async def test_an_annotation_separates_pools(sites: Sites) -> None:
 async def test_the_option_separates_pools(sites: Sites) -> None:
     """Both claims get the address, as they do from the in-cluster provider."""
     await sites.cluster.stop()
-    sites.cluster.start("pool")
+    sites.cluster.separation = "pool"
+    sites.cluster.start()
     for site in SITES:
         await sites.claim(site)
         await sites.served(site)

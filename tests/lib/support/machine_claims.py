@@ -35,13 +35,15 @@ class ClaimCluster:
         self.reports: list[Report] = []
         self._own = own
         self._running: asyncio.Future[None] | None = None
+        self.separation: Separation = "shared"
+        """For the next `start`."""
 
-    def start(self, separation: Separation = "shared") -> None:
+    def start(self) -> None:
         """Starts a controller that leads."""
         diary = Diary(self.reports.append)
         announcer = Announcer(self._own, "kube-system", "test", diary)
         daemon = HttpClient(str(self.daemon.socket))
-        claims = MachineClaims(self._own, daemon, announcer, diary, separation=separation)
+        claims = MachineClaims(self._own, daemon, announcer, diary, separation=self.separation)
         self._running = asyncio.ensure_future(claims.run())
 
     async def stop(self) -> None:

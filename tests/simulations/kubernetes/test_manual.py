@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -26,6 +27,8 @@ ORDER = (
 """Sections in an order that works with a single cluster."""
 CHOSEN, DEFAULT, OTHER = "10.244.", "10.3", "10.200.0."
 """The first digits of addresses: in the preset `own`, in the base, and in another network."""
+
+GOSSIP_PORT, KUBELET_PORT = 6783, 10250
 
 _PATIENCE_S = 240.0
 
@@ -144,6 +147,16 @@ def pods_reach_each_other(user: User, beginning: str) -> None:
     )
 
 
+def cluster_is_closed(user: User) -> None:
+    """Pods reach each other and the kubelets, but no gossip port, and packets between daemons are sealed."""
+    pods_reach_each_other(user, DEFAULT)
+    assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
+    ports = [f"{node.address} {port}" for node in user.nodes for port in (KUBELET_PORT, GOSSIP_PORT)]
+    tries = "; ".join(f"nc -w 2 {port} -e true && echo {port}" for port in ports)
+    answered = user.run(f"kubectl exec daemonset/pods -- sh -c '{tries}; true'").splitlines()
+    assert [f"{node.address} {KUBELET_PORT}" for node in user.nodes] == answered
+
+
 def nodes_are_clean(user: User) -> None:
     """The nodes have no files, routes and rules of weaveipam."""
     look = "ls /etc/cni/net.d /opt/cni/bin /var/lib/weaveipam; ip route; iptables-save"
@@ -187,7 +200,7 @@ AFTER: dict[str, Callable[[User], object]] = {
     "Upgrade": lambda user: pods_reach_each_other(user, CHOSEN),
     "Add and remove nodes": addresses_are_back,
     "Uninstall": nodes_are_clean,
-    "Install": lambda user: pods_reach_each_other(user, DEFAULT),
+    "Install": cluster_is_closed,
     "Move from another network": pods_were_moved,
 }
 

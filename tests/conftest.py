@@ -1,5 +1,6 @@
 """Settings and fixtures for all tests, and a measure of cost that does not depend on the machine."""
 
+import gc
 import os
 import sys
 from collections.abc import Callable, Iterator
@@ -89,3 +90,11 @@ def _new_api_server(folders: pytest.TempPathFactory) -> ApiServer:
     if missing:
         pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}; see `make kubernetes`")
     return ApiServer(folders.mktemp("kubernetes"))
+
+
+@pytest.fixture
+def no_collector() -> Iterator[None]:
+    """Stops the garbage collector. Its time depends on what earlier tests have left in the process."""
+    gc.disable()
+    yield
+    gc.enable()

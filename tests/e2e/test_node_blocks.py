@@ -47,6 +47,7 @@ def test_a_node_serves_its_pod_cidr(trio: Cluster) -> None:
     daemon.start()
     daemon.wait_ready()
     trio.daemons["a"].ask("POST", "/v1/pools", {"name": "k8s", "ranges": ["10.245.0.0/16"], "pod_cidr": True})
+    daemon.wait(lambda: any(pool["name"] == "k8s" for pool in daemon.ask("GET", "/v1/pools")), "the pool")
 
     ipam = {"type": "weaveipam", "socket": str(daemon.cni_socket), "pools": ["k8s"]}
     (given,) = trio.runtimes["b"].call("ADD", "pod", ipam=ipam)["ips"]

@@ -143,6 +143,7 @@ def test_parts_cover_the_whole_table() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("no_collector")
 def test_the_cost_of_a_part_depends_on_its_members() -> None:
     """It does not depend on the size of the cluster."""
     table = Table("a")

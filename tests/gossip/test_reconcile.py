@@ -178,6 +178,7 @@ def test_a_returning_daemon_gets_mostly_changes() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("no_collector")
 def test_a_fine_digest_is_answered_quickly() -> None:
     """It takes well under a second for a large ring."""
     table = Side(ring_of(100_000, Random(6))).table

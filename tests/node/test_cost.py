@@ -142,18 +142,21 @@ def test_the_cost_of_an_allocation_is_constant(cluster: MakeCluster, steps: Step
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("no_collector")
 def test_only_neighbouring_ranges_are_compared() -> None:
     """This measures time, as copies of lists are no calls: the best of some rounds."""
-    best = {}
-    for count in (2_000, 16_000):
-        pools = [many(count)]
-        turns = []
-        for _ in range(3):
-            since = time.process_time()
-            assert clashes(pools) == []
-            turns.append(time.process_time() - since)
-        best[count] = min(turns)
-    assert best[16_000] < 2 * 8 * best[2_000]
+    # Both have as many ranges, and take turns. So a busy machine slows them alike.
+    small, large = [many(2_000) for _ in range(8)], [many(16_000)]
+
+    def seconds(pools: list[Pool]) -> float:
+        since = time.process_time()
+        assert not any(clashes([pool]) for pool in pools)
+        return time.process_time() - since
+
+    turns = [(seconds(small), seconds(large)) for _ in range(7)]
+    small_s, large_s = map(min, zip(*turns, strict=True))
+
+    assert large_s < 2 * small_s
 
 
 def test_a_report_of_overlaps_is_short() -> None:

@@ -334,6 +334,7 @@ def test_laying_many_runs_at_once_is_laying_one_after_the_other(double: Double, 
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("no_collector")
 def test_learning_a_large_ring_takes_little_longer_than_making_it() -> None:
     """Many runs are not merged one by one, which takes 25 times as long."""
     runs = [Run(at, at + 1, Token(0, at % 2), A, A) for at in range(100_000)]

@@ -54,7 +54,7 @@ def drawn_policies(pool: Pool, rng: Random) -> Pool:
         cooldown_s=rng.choice(COOLDOWNS_S) if rng.random() < 1 / 3 else None,
         node_limit=rng.choice(NODE_LIMITS) if rng.random() < 1 / 4 else None,
         preallocations=_preallocations(ranges, rng) if rng.random() < 1 / 2 else (),
-        order=Order.SEQUENTIAL if rng.random() < 1 / 3 else Order.SPREAD,
+        order=Order.SEQUENTIAL if rng.random() < 1 / 3 and not pool.block_size else Order.SPREAD,
     )
 
 

@@ -175,8 +175,10 @@ def _switched(pool: Pool, _rng: Random) -> Pool:
 
 
 def _reordered(pool: Pool, _rng: Random) -> Pool:
-    """The pool with sequential allocation switched on or off."""
-    return replace(pool, order=Order.SPREAD if pool.order is Order.SEQUENTIAL else Order.SEQUENTIAL)
+    """The pool with sequential allocation switched on or off. A sequential pool cannot have `block_size`."""
+    if pool.order is Order.SEQUENTIAL:
+        return replace(pool, order=Order.SPREAD)
+    return replace(pool, order=Order.SEQUENTIAL, block_size=())
 
 
 def _dropped(_pool: Pool, _rng: Random) -> None:

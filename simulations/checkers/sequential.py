@@ -39,9 +39,9 @@ class Sequential:
                 pools = next((view.pools for view in fact.views.values() if view.pools is not None), ())
                 # An address that moved lately may cool at its new owner, which skips it.
                 cooling = frozenset[str]().union(*(view.cooling for view in fact.views.values()))
-                self._pools = (
-                    frozenset(pool.name for pool in pools if pool.order is Order.SEQUENTIAL) - cooling
-                )
+                # With `per_node`, the order holds only within the block of each node.
+                ordered = (pool for pool in pools if pool.order is Order.SEQUENTIAL and not pool.per_node)
+                self._pools = frozenset(pool.name for pool in ordered) - cooling
                 self._given.clear()
             case Asked():
                 self._first.setdefault(fact.key, fact.request)

@@ -11,6 +11,7 @@ import pytest
 
 from ring.address import Family, Range, parse_address, parse_cidr
 from support.cluster import Cluster, MakeCluster, MakePool
+from weaveipam.config.pools import parse_pool
 from weaveipam.protocol import codec
 from weaveipam.protocol.messages.transfer import Grant, GrantAck, PieceFindings, SpaceRefusal, SpaceRequest
 from weaveipam.protocol.requests import Reason, Refusal
@@ -74,6 +75,14 @@ def three(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
 def test_all_nodes_allocate_the_lowest_address(three: Cluster) -> None:
     """At first, a owns all of them."""
     assert list(range(30)) == [given(three, "cab"[count % 3], f"k{count}") for count in range(30)]
+
+
+def test_with_per_node_the_order_holds_in_each_block(cluster: MakeCluster) -> None:
+    """Each node gives out the lowest address of its own block, after the block's gateway."""
+    made = formed(cluster, parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], "per_node": "/26"}))
+    found = {at: [given(made, at, f"{at}{count}") for count in range(3)] for at in "cab"}
+
+    assert sorted(found.values()) == [[2, 3, 4], [66, 67, 68], [130, 131, 132]]
 
 
 @pytest.mark.slow

@@ -41,6 +41,14 @@ def test_an_operator_could_have_written_them() -> None:
         assert drawn(seed) == drawn(seed)
 
 
+def test_a_pool_with_whole_blocks_stays_valid() -> None:
+    """Such a pool cannot be sequential."""
+    (first,) = pools_of([("blue", "10.32.0.0/26")], block_size="/29")
+    for seed in range(30):
+        pool = drawn_policies(first, Random(seed))
+        assert parse_pool(pool_table(pool)) == pool
+
+
 def test_every_policy_is_drawn() -> None:
     """Each policy is set in some pools and unset in others. Most addresses have no restriction."""
     pools = [pool for seed in range(40) for pool in drawn(seed)]

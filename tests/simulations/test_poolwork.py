@@ -15,7 +15,7 @@ from weaveipam.config.printing import pool_table
 from weaveipam.decisions.pool_change import clashes, request_for
 from weaveipam.protocol.decisions import ClusterConfig
 from weaveipam.protocol.requests import Refusal
-from weaveipam.protocol.values import Allocation, Assigned, Pool, RingId
+from weaveipam.protocol.values import Allocation, Assigned, Order, Pool, RingId
 from weaveipam.state.nesting import nest
 
 FIRST = pools_of([("blue", "10.32.0.0/28")])
@@ -54,6 +54,16 @@ def test_every_kind_of_change_is_drawn() -> None:
 
     every = ("created", "deleted", "grown", "shrunk", "switched", "reordered", "refused")
     assert min(done[kind] for kind in every) > 5
+
+
+def test_a_pool_that_becomes_sequential_loses_its_block_size() -> None:
+    """An operator cannot give a pool both settings."""
+    pools = pools_of([("blue", "10.32.0.0/26")], block_size="/29")
+    changed = [drawn_change(pools, Random(seed), name="blue").wanted for seed in range(50)]
+    ordered = [pool for pool in changed if pool and pool.order is Order.SEQUENTIAL]
+
+    assert ordered
+    assert all(parse_pool(pool_table(pool)) == pool for pool in ordered)
 
 
 def test_pools_stay_on_the_rings_that_are_looked_at() -> None:

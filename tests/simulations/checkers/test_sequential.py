@@ -99,3 +99,11 @@ def test_nobody_is_accused_of_what_may_be(settled: Observed, facts: list[Fact]) 
 def test_before_all_is_settled_the_order_may_suffer() -> None:
     """The owner of the lower address may be unreachable."""
     assert judged(*alone(1, "10.0.0.7"), *alone(2, "10.0.0.3")) == []
+
+
+def test_blocks_of_nodes_are_not_compared(view: Callable[..., View]) -> None:
+    """With `per_node`, a node cannot give out the lower addresses of another node."""
+    pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], "order": "sequential", "per_node": "/26"})
+    settled = Observed(0.0, {"n1": replace(view("n1"), pools=(pool,))}, settled=True)
+
+    assert not judged(settled, *alone(1, "10.0.0.66"), *alone(2, "10.0.0.2"))

@@ -40,12 +40,12 @@ class Keys:
 
     def __init__(self) -> None:
         self._others = Told()
-        """What ordinary keys hold."""
+        """The addresses of ordinary keys."""
         self._open: dict[int, NameAsked] = {}
         self._crossed: set[int] = set()
         """Open requests whose answers may be outdated."""
         self._held: dict[str | None, _Held] = {}
-        """What keys hold for certain."""
+        """By key: the addresses that it holds for certain."""
         self._released_remotely: set[str | None] = set()
         self._unsure: set[str | None] = set()
         """Keys that a late copy of a release may end: a restarted daemon does not know that it is a copy."""

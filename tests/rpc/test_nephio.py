@@ -5,17 +5,15 @@ from __future__ import annotations
 import asyncio
 import itertools
 import json
-import tempfile
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import grpc
 import pytest
 
-from simulations.bench.daemons import alone, free_port, start
+from simulations.bench.daemons import free_port
 from simulations.hosts.processes import Daemon
 from support.grpc_calls import Caller, refusal, serving
 from weaveipam.protocol.values import Endpoint
@@ -76,14 +74,6 @@ class Client:
         """Watches the claims whose owners are IPClaims."""
         kind = GROUP | {"kind": "IPClaim"}
         return self.call.stream("WatchClaim", header={"gvk": kind, "ownerGvk": kind})
-
-
-@pytest.fixture(scope="module")
-def daemon() -> Iterator[Daemon]:
-    """One daemon for all tests."""
-    with tempfile.TemporaryDirectory() as directory, alone(Path(directory)) as started:
-        start(started)
-        yield started
 
 
 @pytest.fixture

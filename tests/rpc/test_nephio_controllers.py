@@ -12,17 +12,14 @@ import asyncio
 import itertools
 import json
 import sys
-import tempfile
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from ipaddress import ip_interface, ip_network
-from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
-from simulations.bench.daemons import alone, start
 from simulations.hosts.processes import Daemon
 from support.grpc_calls import Caller, refusal, serving
 from weaveipam.rpc import schemas
@@ -137,14 +134,6 @@ class Nephio:
         )
 
 
-@pytest.fixture(scope="module")
-def daemon() -> Iterator[Daemon]:
-    """One daemon for all tests."""
-    with tempfile.TemporaryDirectory() as directory, alone(Path(directory)) as started:
-        start(started)
-        yield started
-
-
 @pytest.fixture
 async def controllers(daemon: Daemon) -> AsyncIterator[Nephio]:
     """Clients of a running server."""
@@ -182,7 +171,7 @@ async def test_a_network_and_its_workloads(controllers: Nephio) -> None:
 
 
 def config_map(controllers: Nephio) -> str:
-    """What k8s-ipam has stored. New claims would get other addresses."""
+    """The claims that k8s-ipam has stored. New claims would get other addresses."""
     routes: dict[str, dict[str, str]] = {}
 
     def store(name: str, kind: str, cidrs: str, labels: dict[str, str], owner: str = "IPClaim") -> None:

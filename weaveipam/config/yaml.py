@@ -19,7 +19,7 @@ MERGE = "<<"
 DEPTH_MAX = 100
 """Deeper documents are refused before Python's stack is full."""
 REPEATED_CHARACTERS_MAX = 1_000_000
-"""What all aliases of a text may stand for. A long text may repeat ten times its own length."""
+"""The total length that aliases may stand for. A long text may repeat ten times its own length."""
 
 _PARSER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _INTEGER = re.compile(r"[-+]?(?:0|[1-9][0-9]{0,40})")

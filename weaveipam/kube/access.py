@@ -34,7 +34,7 @@ _KEYS = {
         "client-key-data",
     ),
 }
-"""What is read of each kind of entry in a kubeconfig."""
+"""The keys that are read, for each kind of entry in a kubeconfig."""
 
 
 @dataclass(slots=True)

@@ -55,7 +55,7 @@ def text_of(addresses: Sequence[Announced]) -> str:
 
 
 def recorded(service: Object) -> list[Announced]:
-    """What `RECORD` says, also about addresses that the Service no longer has."""
+    """The entries of `RECORD`, also those for addresses that the Service no longer has."""
     return _entries(condition_of(service, RECORD).get("message", "[]"))
 
 

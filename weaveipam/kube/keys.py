@@ -40,7 +40,7 @@ class Shared:
 
 
 class Role(Enum):
-    """What a daemon may do with the Secret."""
+    """The ways in which a daemon may use the Secret."""
 
     MEMBER = auto()
     """It belongs to a cluster."""

@@ -11,7 +11,7 @@ ENFORCED_BY = "weaveipam.io/policies-enforced-by"
 
 
 def advice(namespace: str) -> str:
-    """What the operator can do. `namespace` is that of the DaemonSet."""
+    """The steps that end the warnings. `namespace` is that of the DaemonSet."""
     return (
         "Install a program that enforces them, such as kube-network-policies. Then run: "
         f"kubectl -n {namespace} annotate daemonset {DAEMON_SET} {ENFORCED_BY}=PROGRAM"

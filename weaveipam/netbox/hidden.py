@@ -17,7 +17,7 @@ from weaveipam.netbox.client import PAGE, PREFIXES, DeniedError, NetBox, Record
 
 
 class Hidden(NamedTuple):
-    """What a token cannot view in a block."""
+    """The parts of a block that a token cannot view."""
 
     addresses: tuple[Range, ...]
     is_complete: bool

@@ -96,7 +96,7 @@ class Planner:
         return await _repeated(partial(self._lookup, instance, owner))
 
     async def query(self, query: Query) -> Holding:
-        """What the owner has, or else what the selector names. Changes nothing."""
+        """The holding of the owner, or else the one that the selector names. Changes nothing."""
         return await _repeated(partial(self._query, query))
 
     async def delete_claim(self, instance: InstanceName, owner: Owner) -> None:

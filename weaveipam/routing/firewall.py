@@ -29,7 +29,7 @@ from weaveipam.routing.model import Prefix
 
 
 class Needs(NamedTuple):
-    """What the rules depend on."""
+    """The values that the rules depend on."""
 
     prefixes: Collection[Prefix] = ()
     """The ranges of pods. Empty: not known yet."""

@@ -78,7 +78,7 @@ class Turn(NamedTuple):
     """Sorts the objects of an instance."""
 
     stage: tuple[int, int] = (0, 0)
-    """What one stage frees or creates is offered to the waiting objects before the next stage begins."""
+    """Waiting objects get the addresses that a stage frees or creates, before the next stage begins."""
     rank: int = 0
     age: tuple[str, int, str] = ("", 0, "")
 

@@ -1,4 +1,4 @@
-"""What the controller writes into a Service.  Without I/O."""
+"""The fields that the controller writes into a Service.  Without I/O."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def status_change(service: Service, plan: Plan, *, is_served: bool) -> Object:
 
 
 def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
-    """What users must see, and what they must not change."""
+    """The conditions of a Service. Users can read them, but cannot change them."""
     texts = ", ".join(place.address for place in plan.addresses)
     reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {texts}")
     yield Condition(CONDITION, plan.wait is None, reason, message)

@@ -5,21 +5,26 @@ from __future__ import annotations
 import secrets
 import socket
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import aiohttp
 import pytest
 from aiohttp import web
 
+from support.broken_server import BrokenServer, broken_server
 from weaveipam.api.http import serve
 from weaveipam.api.page import Door
 from weaveipam.api.proxy import application
 
 TOKEN = secrets.token_urlsafe(8)
+LONG = b"0123456789" * 300_000
 
 
 async def _echo(request: web.Request) -> web.Response:
-    """Returns the request as it arrived."""
+    """Returns the request as it arrived, or a long answer."""
+    if request.path == "/v1/long":
+        return web.Response(body=LONG)
     headers = [name for name in ("Cookie", "Authorization") if name in request.headers]
     return web.json_response({"target": request.rel_url.raw_path_qs, "headers": headers}, status=409)
 
@@ -76,3 +81,44 @@ async def test_a_stopped_daemon_is_named(browser: aiohttp.ClientSession, daemon:
     assert answer.status == 502
     detail = (await answer.json())["detail"]
     assert "api.sock: " in detail
+
+
+async def test_a_broken_connection_is_named(
+    browser: aiohttp.ClientSession, daemon: web.AppRunner, tmp_path: Path
+) -> None:
+    """Wherever the connection to the daemon breaks, the browser gets the same error as for a stopped one."""
+    async with in_place_of(daemon, tmp_path) as server:
+        for _ in server.breaks():
+            answer = await browser.get("/v1/members")
+
+            assert answer.status == 502, server.start
+            assert "api.sock: the connection broke" in (await answer.json())["detail"]
+
+
+async def test_a_long_answer_passes(browser: aiohttp.ClientSession) -> None:
+    """An answer arrives whole, also if it is too long to be held back."""
+    answer = await browser.get("/v1/long")
+
+    assert await answer.read() == LONG
+
+
+async def test_a_broken_long_answer_is_no_whole_one(
+    browser: aiohttp.ClientSession, daemon: web.AppRunner, tmp_path: Path
+) -> None:
+    """If the answer has begun, the connection to the browser breaks too."""
+    async with in_place_of(daemon, tmp_path) as server:
+        server.start = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(LONG) + 1, LONG)
+        answer = await browser.get("/v1/long")
+
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await answer.read()
+
+
+@asynccontextmanager
+async def in_place_of(daemon: web.AppRunner, folder: Path) -> AsyncIterator[BrokenServer]:
+    """Replaces the daemon by a server whose connections break."""
+    await daemon.cleanup()
+    path = folder / "api.sock"
+    path.unlink(missing_ok=True)
+    async with broken_server(socket.create_server(str(path), family=socket.AF_UNIX)) as server:
+        yield server

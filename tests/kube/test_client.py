@@ -12,6 +12,7 @@ import pytest
 import pytest_asyncio
 
 from simulations.apiserver import ApiServer
+from support.broken_server import broken_server
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import (
     CONFIG_MAPS,
@@ -122,3 +123,13 @@ async def test_a_silent_server_is_given_up() -> None:
                 await client.listing(NODES)
 
     assert time.monotonic() - started < 5
+
+
+async def test_a_broken_connection_is_an_unreachable_server() -> None:
+    """Wherever the connection breaks, the caller gets the same error."""
+    listening = socket.create_server(("127.0.0.1", 0))
+    access = Access(f"http://127.0.0.1:{listening.getsockname()[1]}")
+    async with broken_server(listening) as server, Client(access) as client:
+        for _ in server.breaks():
+            with pytest.raises(UnreachableError):
+                await client.listing(NODES)

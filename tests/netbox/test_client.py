@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from contextlib import aclosing
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from simulations.netbox import database
 from simulations.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
+from support.broken_server import broken_server
 from weaveipam.managers.interface import AbsentError, ManagerError
 from weaveipam.netbox.client import ADDRESSES, DeniedError, NetBox, RejectedError, api_url, token_reader
 from weaveipam.netbox.marks import Mark
@@ -103,3 +105,13 @@ async def test_netbox_stores_a_description_unchanged(netbox: NetBox, text: str) 
 
     (record,) = await netbox.records(ADDRESSES, mark.filters, mark.is_on)
     assert record["description"] == description
+
+
+async def test_a_broken_connection_is_an_absence() -> None:
+    """Wherever the connection breaks, the error says that NetBox does not answer."""
+    listening = socket.create_server(("127.0.0.1", 0))
+    url = f"http://127.0.0.1:{listening.getsockname()[1]}"
+    async with broken_server(listening) as server, aclosing(NetBox(url, lambda: TOKEN)) as netbox:
+        for _ in server.breaks():
+            with pytest.raises(AbsentError, match="does not answer"):
+                await netbox.ask("GET", "status/")

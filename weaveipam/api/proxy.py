@@ -22,6 +22,8 @@ from weaveipam.api.replies import problem_reply
 
 ANSWER_S = 60.0
 """Until the daemon begins to answer. A request can say how long other members have."""
+HELD_BYTES = 1 << 20
+"""This much of an answer is held back. If the daemon stops meanwhile, the browser can still be told so."""
 _HERE = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
 """The `Host` of this server. The port may be another one, which is forwarded."""
 _SOCKET: web.AppKey[str] = web.AppKey("socket")
@@ -63,14 +65,18 @@ def application(socket: str, door: Door) -> web.Application:
 
 
 async def _pass_on(request: web.Request) -> web.StreamResponse:
-    """The daemon's answer, passed on while it arrives."""
+    """The daemon's answer. A long one is passed on while it arrives, and is cut off if the daemon stops."""
     # Encoded as it came: keys of allocations can contain slashes.
     address = URL(f"http://daemon{request.rel_url.raw_path_qs}", encoded=True)
     try:
         async with request.app[_DAEMON].get(address) as answer:
+            start = bytearray()
+            while len(start) < HELD_BYTES and (part := await answer.content.readany()):
+                start += part
             response = web.StreamResponse(status=answer.status)
             response.headers["Content-Type"] = answer.headers.get("Content-Type", "application/json")
             await response.prepare(request)
+            await response.write(start)
             async for part in answer.content.iter_any():
                 await response.write(part)
             await response.write_eof()
@@ -78,6 +84,8 @@ async def _pass_on(request: web.Request) -> web.StreamResponse:
         why = error.os_error.strerror
     except TimeoutError:
         why = f"no answer within {ANSWER_S:g} s"
+    except (aiohttp.ClientError, OSError) as error:  # also if the browser has left. Then nobody reads this
+        why = f"the connection broke ({getattr(error, 'strerror', None) or type(error).__name__})"
     else:
         return response
     detail = f"The daemon does not answer at {request.app[_SOCKET]}: {why}. See its log."

@@ -120,6 +120,18 @@ async def test_an_old_state_never_returns() -> None:
     assert {("", "c")} == reconciler.objects.keys()
 
 
+async def test_an_object_that_a_backup_lacks_is_handled() -> None:
+    """After a restore of the API server, the function is also called for the objects that are gone."""
+    reconciler = offline()
+    reconciler.wrote(item("a", 5))
+    reconciler._take(Changes([item("a", 5)], version="7"))
+    assert not reconciler._due
+
+    reconciler._take(Changes([], version="3"))
+
+    assert {("", "a")} == reconciler._due
+
+
 async def test_the_cost_of_a_change_does_not_grow(steps: Callable[[Callable[[], object]], int]) -> None:
     """One change among 10,000 objects takes as many steps as among ten."""
     costs = []

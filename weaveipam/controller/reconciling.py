@@ -152,6 +152,8 @@ class Reconciler:
     def _forget_others(self, changes: Changes) -> None:
         """Drops the objects that are not in a list of all."""
         if int(changes.version) < self._version:  # the API server was restored from a backup
+            for key in self.objects:
+                self.again(key)  # it may be missing in the backup
             self.objects.clear()
             self._version = 0
         for key in self.objects.keys() - set(map(key_of, changes.items)):

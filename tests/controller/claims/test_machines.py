@@ -17,7 +17,6 @@ import pytest
 from simulations.hosts.processes import Daemon
 from support.machine_claims import ClaimCluster, serving_claims
 from support.management import until
-from support.patience import PATIENCE_S
 from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.claims.contract import MOVED
@@ -91,9 +90,9 @@ async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path
             old_version,
             no_rights,
         ):
-            await scene(cluster)
-            assert {} == cluster.keys(), scene
-            assert not await cluster.items(ADDRESSES)
+            async with cluster.scene(scene.__name__):
+                await scene(cluster)
+                assert not await cluster.items(ADDRESSES)
 
 
 @pytest.mark.nightly
@@ -277,9 +276,9 @@ async def grace(cluster: ClaimCluster) -> None:
 async def wrong_pools(cluster: ClaimCluster) -> None:
     """The pool and its claims say what is wrong, and the claims are served when it is corrected."""
     await pool(cluster, "bad", addresses=["10.1.0.5", "10.9.0.5"])
+    bad = await cluster.until(POOLS, "bad", lambda item: condition_of(item, "Ready"))
     await claim(cluster, "a", "bad")
     assert "not all are in one network" in await refused(cluster, "a", "PoolNotReady")
-    bad = await cluster.until(POOLS, "bad", lambda item: condition_of(item, "Ready"))
     assert "InClusterIPPool bad is invalid. addresses: " in condition_of(bad, "Ready")["message"]
     await cluster.change(POOLS, "bad", spec={"addresses": ["10.9.0.5"]})
     assert "10.9.0.5" == await served(cluster, "a")
@@ -341,10 +340,8 @@ async def lost_store(cluster: ClaimCluster) -> None:
     }
     cluster.daemon.ask("POST", "/v1/allocations", left)
     cluster.start()
-    ends = time.monotonic() + PATIENCE_S
-    while cluster.keys() != before:
-        assert time.monotonic() < ends, cluster.keys()
-        await asyncio.sleep(0.05)
+    await cluster.until_allocated(*before.values())
+    assert before == cluster.keys()
     await cluster.delete(CLAIMS, "a")
     await cluster.delete(POOLS, "lan")
 
@@ -388,7 +385,6 @@ async def moved_away(cluster: ClaimCluster) -> None:
     await cluster.delete(ADDRESSES, "a")
     await cluster.delete(CLAIMS, "b")
     await cluster.delete(GLOBAL_POOLS, "all")
-    await asyncio.to_thread(until, lambda: not cluster.keys())
 
 
 async def objects_of_others(cluster: ClaimCluster) -> None:
@@ -404,13 +400,9 @@ async def objects_of_others(cluster: ClaimCluster) -> None:
     await claim(cluster, "a", "lan")
     assert "another claim has the IPAddress" in await refused(cluster, "a", "AllocationFailed")
     await cluster.delete(CLAIMS, "a")
-    assert ["10.1.0.5"] == list(cluster.keys().values())
+    await cluster.until_allocated("10.1.0.5")
     await cluster.delete(ADDRESSES, "a")
     await cluster.delete(POOLS, "lan")
-    ends = time.monotonic() + PATIENCE_S
-    while cluster.keys():
-        assert time.monotonic() < ends, cluster.keys()
-        await asyncio.sleep(0.05)
 
 
 async def daemon_away(cluster: ClaimCluster) -> None:

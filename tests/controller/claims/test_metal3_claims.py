@@ -71,11 +71,12 @@ async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path
             refused_object,
             restored_before_claims,
         ):
-            await scene(cluster)
-            for kind in (CLAIMS, cluster_api.CLAIMS, POOLS):
-                await cluster.delete(kind, *(item["metadata"]["name"] for item in await cluster.items(kind)))
-            assert not await cluster.items(ADDRESSES), scene
-            assert {} == cluster.keys(), scene
+            async with cluster.scene(scene.__name__):
+                await scene(cluster)
+                for kind in (CLAIMS, cluster_api.CLAIMS, POOLS):
+                    names = [item["metadata"]["name"] for item in await cluster.items(kind)]
+                    await cluster.delete(kind, *names)
+                assert not await cluster.items(ADDRESSES)
 
 
 async def both_kinds_of_claims(cluster: ClaimCluster) -> None:
@@ -87,7 +88,9 @@ async def both_kinds_of_claims(cluster: ClaimCluster) -> None:
     assert "10.1.0.2" == await served(cluster, "b", cluster_api.CLAIMS)
 
     mine, other = (await cluster.items(ADDRESSES))[0], (await cluster.items(cluster_api.ADDRESSES))[0]
-    item = await cluster.until(POOLS, "lan", lambda item: len(item["status"].get("indexes") or ()) == 2)
+    item = await cluster.until(
+        POOLS, "lan", lambda item: len(item.get("status", {}).get("indexes") or ()) == 2
+    )
 
     assert ["lan-10-1-0-1", "lan-10-1-0-2"] == [address["metadata"]["name"] for address in (mine, other)]
     assert {"rack": "7"} == mine["metadata"]["labels"]
@@ -151,6 +154,7 @@ async def random_addresses(cluster: ClaimCluster) -> None:
     reference = {"name": "dice", "namespace": cluster.namespace}
     spec = {"address": "10.8.0.2", "pool": reference, "claim": {**reference, "name": "printer"}}
     await cluster.make(ADDRESSES, "printer", spec)
+    await cluster.until_allocated("10.8.0.2")  # otherwise the controller could see the claims first
     for name in ("a", "b", "c"):
         await claim(cluster, name, "dice")
 

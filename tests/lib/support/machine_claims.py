@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -44,7 +44,11 @@ class ClaimCluster:
         announcer = Announcer(self._own, "kube-system", "test", diary)
         daemon = HttpClient(str(self.daemon.socket))
         claims = MachineClaims(self._own, daemon, announcer, diary, separation=self.separation)
-        self._running = asyncio.ensure_future(claims.run())
+        self.run(claims.run())
+
+    def run(self, controller: Awaitable[None]) -> None:
+        """Starts a controller that the test has made."""
+        self._running = asyncio.ensure_future(controller)
 
     async def stop(self) -> None:
         """Stops the controller, wherever it is."""
@@ -105,6 +109,23 @@ class ClaimCluster:
             await self.client.delete(kind, name, self._space(kind))
         for name in names:
             await self.until(kind, name, lambda item: not item)
+
+    async def until_allocated(self, *addresses: str) -> None:
+        """Waits until the daemon has these addresses for claims, and no others."""
+        ends = time.monotonic() + PATIENCE_S
+        while sorted((keys := self.keys()).values()) != sorted(addresses):
+            assert time.monotonic() < ends, (keys, self.reports)
+            await asyncio.sleep(0.05)
+
+    @asynccontextmanager
+    async def scene(self, name: str) -> AsyncIterator[None]:
+        """One part of a long test, which must leave no allocation. A failure gets its name."""
+        try:
+            yield
+            await self.until_allocated()
+        except Exception as error:
+            error.add_note(f"in the scene {name}")
+            raise
 
     def keys(self) -> dict[str, str]:
         """The addresses of claims that the daemon has, by their keys."""

@@ -69,7 +69,7 @@ class Addresses:
         """
         for key in tuple(self._of_claims.get(claim, ())):
             if key not in self.objects.objects:
-                self.note(key)  # it was deleted just now
+                self._see(key)  # it was deleted just now
         keys = tuple(self._of_claims.get(claim, ()))
         if len(keys) > 1:
             held = self._shared.allocations.held.get(key_for(self.form.name, claim))
@@ -85,7 +85,8 @@ class Addresses:
         """
         Notes the present state of an object. If an address is free now, claims that wait for it get it.
 
-        Returns the claims that have another address than before.
+        Returns the claims that have another address than before. Only the first call after a change returns
+        them, so the caller must have them tried again.
         """
         item = self.objects.objects.get(key)
         before, now = self._noted.pop(key, None), self._read(item) if item else None
@@ -220,7 +221,7 @@ class Addresses:
         """
         Creates the object for an address of a claim, and returns it. If the claim has one, returns that.
 
-        Returns None if another claim has an object of this name.
+        Returns None if another claim has an object of this name. Raises RepeatError if it is gone already.
         """
         span = pool.book.span_of(place)
         if span is None or pool.item is None:
@@ -249,7 +250,11 @@ class Addresses:
         return self._wrote(item)
 
     async def complete(self, item: Object, claim: Object, pool: Pool) -> Object:
-        """Adds the finalizer, owners and labels to an object that somebody else has created or moved."""
+        """
+        Adds the finalizer, owners and labels to an object that somebody else has created or moved.
+
+        Raises RepeatError if the object is gone.
+        """
         about = item["metadata"]
         change = difference(about, {**about, **self._metadata(claim, pool, about)})
         if not change:
@@ -272,15 +277,21 @@ class Addresses:
             for owner in about.get("ownerReferences") or ()
             if (owner["kind"], owner["name"]) not in names  # they can have the UIDs of another API server
         ]
+        labels = {**(about.get("labels") or {}), **pool.form.labels(claim)}
         return {
             "finalizers": finalizers if finalizer in finalizers else [*finalizers, finalizer],
             "ownerReferences": [*owners, *others],
-            "labels": {**(about.get("labels") or {}), **pool.form.labels(claim)},
+            **({"labels": labels} if labels else {}),  # the API server stores no empty ones
         }
 
     def _wrote(self, item: Object) -> Object:
-        self.objects.wrote(item)
-        self.note(key_of(item))
+        """Notes an object that the handler of its claim has written. Raises RepeatError if it is gone."""
+        key = key_of(self.objects.wrote(item))
+        for claim in self.note(key):
+            if claim != self.form.claim_of(item):  # it had an object of this name
+                self._shared.again(Claimant(self.form.name, claim))
+        if key not in self.objects.objects:
+            raise RepeatError  # the watch was faster than the answer, so no further change calls the claim
         return item
 
     def is_own(self, item: Object, form: PoolFormat) -> bool:
@@ -299,7 +310,7 @@ class Addresses:
         if item is not None:
             finalizer = self._noted[key_of(item)].pool.form.address_finalizers[self.form.name]
             client, kind = self._shared.client, self.form.addresses
-            with suppress(NotFoundError):
+            with suppress(NotFoundError, RepeatError):
                 self._wrote(await write_finalizer(client, kind, item, finalizer, is_there=False))
 
     async def delete(self, item: Object, form: PoolFormat) -> bool:
@@ -316,6 +327,8 @@ class Addresses:
                 left = await write_finalizer(client, kind, left, finalizer, is_there=False)
                 if left["metadata"].get("finalizers"):
                     return False
-        self._gone.add(about["uid"])
+        known = self.objects.objects.get(key_of(item))
+        if known and known["metadata"]["uid"] == about["uid"]:  # otherwise the deletion was seen already
+            self._gone.add(about["uid"])
         self.note(key_of(item))
         return True

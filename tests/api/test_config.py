@@ -101,7 +101,7 @@ async def test_a_reload_returns_its_changes(daemon: Daemon, client: aiohttp.Clie
     """It waits for the members as long as the request says."""
     q = {"name": "q", "ranges": ["10.1.0.0/24"]}
     daemon.said = {"pool": [P, q], "log_level": "debug", "preset": "wan"}
-    async with client.post("/v1/reload?wait=3") as response:
+    async with client.post("/v1/reload?wait=3000") as response:
         done = await response.json()
 
     pools = [
@@ -110,7 +110,7 @@ async def test_a_reload_returns_its_changes(daemon: Daemon, client: aiohttp.Clie
     ]
     assert {"applied": ["log_level"], "restart": ["preset"], "pools": pools} == done
     (wait_s,) = daemon.waits
-    assert 2 < wait_s <= 3
+    assert 2000 < wait_s <= 3000
     async with client.get("/v1/config") as response:
         assert ["preset"] == (await response.json())["restart"]
 

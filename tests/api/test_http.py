@@ -17,6 +17,7 @@ from yarl import URL
 
 from ring.address import Family, Range, parse_address
 from ring.ring import Peer, Run, Token
+from support.patience import PATIENCE_S
 from weaveipam.api.http import BODY_BYTES_MAX, application, serve
 from weaveipam.daemon.keyring import Keeper
 from weaveipam.protocol.requests import Answer, Reason, Refusal, Request
@@ -390,7 +391,7 @@ async def test_a_bug_is_a_sentence_for_the_client_and_a_trace_for_the_log(api: A
 
 async def test_hanging_up_cancels_the_request(api: Api) -> None:
     """If a client closes its connection, its request is cancelled."""
-    async with asyncio.timeout(5), asyncio.TaskGroup() as group:
+    async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
         asking = group.create_task(api.problem("POST", "/v1/allocations", b'{"key": "wait"}'))
         await api.daemon.waiting.wait()
         asking.cancel()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import http.client
 import json
 import os
 import re
@@ -283,25 +284,34 @@ def test_a_signal_ends_the_daemon(agent: Agent, number: signal.Signals, loop: st
     assert not {"internal-error"} & set(agent.events())
 
 
+def waiting_request(agent: Agent) -> socket.socket:
+    """The connection of an allocation that waits in the daemon, and may do so for longer than any test."""
+    client, body = socket.socket(socket.AF_UNIX), b'{"key": "k"}'
+    client.settimeout(PATIENCE_S)
+    client.connect(str(agent.socket))
+    head = (
+        f"POST /v1/allocations?wait=3600 HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
+    )
+    client.sendall(head.encode() + body)
+    agent.wait(lambda: "waiting requests  1" in agent.run("status").stdout)
+    return client
+
+
 @pytest.mark.parametrize("loop", ["--uvloop", "--no-uvloop"])
 def test_waiting_requests_are_refused_when_the_daemon_ends(agent: Agent, loop: str) -> None:
     """This includes requests that wait for a cluster."""
     agent.launch(loop, "--join", "127.0.0.1:9", "--init", "observe")
     agent.wait(lambda: agent.run("status").returncode == 0)
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(agent.socket), "allocate", "--key", "k"]
-    client = subprocess.Popen(command, cwd=HOME, stderr=subprocess.PIPE, text=True)
-    agent.wait(lambda: "waiting requests  1" in agent.run("status").stdout)
-    idle = socket.socket(socket.AF_UNIX)
-    idle.connect(str(agent.socket))
-    started = time.monotonic()
+    with waiting_request(agent) as client, socket.socket(socket.AF_UNIX) as idle:
+        idle.connect(str(agent.socket))
 
-    status = agent.end(signal.SIGTERM)
+        assert 0 == agent.end(signal.SIGTERM)
 
-    idle.close()
-    assert 0 == status
-    assert time.monotonic() - started < 6  # an allocation would wait for 8
-    assert "not-ready: the daemon has stopped" in client.communicate(timeout=PATIENCE_S)[1]
-    assert 1 == client.returncode
+        answer = http.client.HTTPResponse(client)
+        answer.begin()
+        problem = json.load(answer)
+    assert (503, "not-ready") == (answer.status, problem["type"])
+    assert problem["detail"].startswith("the daemon has stopped")
 
 
 @pytest.mark.parametrize("loop", ["--uvloop", "--no-uvloop"])
@@ -309,16 +319,10 @@ def test_a_killed_client_cancels_its_request(agent: Agent, loop: str) -> None:
     """The daemon then has no waiting request."""
     agent.launch(loop, "--join", "127.0.0.1:9", "--init", "observe")
     agent.wait(lambda: agent.run("status").returncode == 0)
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(agent.socket), "allocate", "--key", "k"]
-    client = subprocess.Popen(command, cwd=HOME)
-    agent.wait(lambda: "waiting requests  1" in agent.run("status").stdout)
-    client.kill()
-    client.wait()
 
-    started = time.monotonic()
+    waiting_request(agent).close()
+
     agent.wait(lambda: "waiting requests  0" in agent.run("status").stdout)
-
-    assert time.monotonic() - started < 6  # it would wait for 8
 
 
 def test_a_damaged_store_is_a_new_identity(agent: Agent) -> None:

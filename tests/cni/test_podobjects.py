@@ -12,6 +12,7 @@ import pytest
 
 from cni.framing import Call
 from simulations.apiserver import ApiServer
+from support.patience import PATIENCE_S
 from support.traces import Host
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import PODS, Client
@@ -57,7 +58,7 @@ async def cluster(
 ) -> AsyncIterator[Cluster]:
     """A node with a pod that stays."""
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        directory = Directory(client, "node-1", lambda _: None)
+        directory = Directory(client, "node-1", lambda _: None, PATIENCE_S)
         task = asyncio.ensure_future(directory.follow())
         made = Cluster(Host(tmp_path, allocator, make_call, directory), client, directory)
         await made.host.add("stays", CNI_ARGS=await made.create("stays"))

@@ -23,6 +23,8 @@ from weaveipam.protocol.requests import Reason, Refusal
 
 Conf = Callable[..., bytes]
 Until = Callable[[Callable[[], bool]], Awaitable[None]]
+TIMEOUT_S = 10
+"""How long the program waits for the daemon, unless a test shortens that."""
 SHORT = {"WEAVEIPAM_CNI_TIMEOUT_MS": "200"}
 
 PARTS_OF = {
@@ -266,7 +268,7 @@ async def test_a_deletion_that_cannot_be_recorded_fails(host: Any) -> None:
 @pytest.mark.slow
 async def test_a_daemon_that_never_answers(host: Any) -> None:
     """After its time, ADD is error 11, and DEL is recorded."""
-    async with listening(host, lambda _: None), asyncio.timeout(5):
+    async with listening(host, lambda _: None), asyncio.timeout(TIMEOUT_S):
         added = await host.run("ADD", **SHORT)
         deleted = await host.run("DEL", **SHORT)
 

@@ -224,15 +224,13 @@ async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
         before = await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port))
         await cluster.client.patch(SECRETS, NAME, {"data": {"tls.crt": None}}, NAMESPACE)
         seen, ends = {before}, time.monotonic() + PATIENCE_S
-        since = ends
-        while time.monotonic() < min(ends, since + 4 * LOOK_S):  # until both have had time for it
+        new_in_a_row = 0
+        while new_in_a_row < 20:  # the kernel chooses one of the controllers for each connection
+            assert time.monotonic() < ends, "a controller keeps the old certificate"
             assert await cluster.is_refused()
-            seen.add(await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port)))
-            if len(seen) > 1:
-                since = min(since, time.monotonic())
+            seen.add(now := await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port)))
+            new_in_a_row = 0 if now == before else new_in_a_row + 1
         assert len(seen) == 2
-        for _ in range(20):  # the kernel chooses one of the controllers for each connection
-            assert before != await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port))
         configuration = await cluster.client.get(CONFIGURATIONS, NAME)
         assert len({webhook["clientConfig"]["caBundle"] for webhook in configuration["webhooks"]}) == 1
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -128,12 +127,11 @@ def test_addresses_of_a_daemon_that_is_gone_are_told_at_once(
     cluster.daemons["b"].kill()
     cluster.daemons["a"].wait(lambda: cluster.states("a")["b"] == "dead", "sure that b is gone")
     listed.write_text("".join(f"{base}.{first + number}\n" for number in range(1, 31)))
-    before = time.monotonic()
     status, answer, said = weaveipam(cluster, "a", "import", "addresses", str(listed))
 
     assert (1, 8, 22) == (status, answer["held"], answer["failed"])
+    # The command itself says this. The daemon has other words after it has waited for the owner.
     assert {("not-owner", "it is owned by b, which is unreachable"), (None, None)} == {
         (address["reason"], address["detail"]) for address in answer["addresses"]
     }
     assert "weaveipam: 22 of 30 could not be taken over\n" == said
-    assert time.monotonic() - before < 8.0

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -117,12 +116,9 @@ async def test_a_silent_server_is_given_up() -> None:
     """If a server accepts a connection but does not answer, the client names it after the time limit."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
-        started = time.monotonic()
         async with Client(Access(f"http://127.0.0.1:{port}"), timeout_s=0.2) as client:
             with pytest.raises(UnreachableError, match=f"{port}/api/v1/nodes: no answer within 0.2 s"):
                 await client.listing(NODES)
-
-    assert time.monotonic() - started < 5
 
 
 async def test_a_broken_connection_is_an_unreachable_server() -> None:

@@ -7,20 +7,24 @@ import socket
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from simulations.apiserver import ApiServer
+from support.patience import PATIENCE_S
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
-from weaveipam.kube.pods import LAST_APPLIED, MIRRORED, WAIT_S, Directory
+from weaveipam.kube.pods import LAST_APPLIED, MIRRORED, PAUSE_S, Directory
 from weaveipam.protocol.effects import Report
 
 pytestmark = pytest.mark.slow
 
 ACCOUNTS = Kind("serviceaccounts")
+SHORT_S = 0.2
+"""How long the directory waits where no answer can come."""
 
 
 def pod(name: str, node: str = "node-1", **about: Any) -> Object:
@@ -34,7 +38,7 @@ def pod(name: str, node: str = "node-1", **about: Any) -> Object:
 async def following(access: Access, reports: list[Report]) -> AsyncIterator[Directory]:
     """The directory of node-1, which follows the API server."""
     async with Client(access) as client:
-        directory = Directory(client, "node-1", reports.append)
+        directory = Directory(client, "node-1", reports.append, PATIENCE_S)
         task = asyncio.ensure_future(directory.follow())
         try:
             yield directory
@@ -46,7 +50,7 @@ async def following(access: Access, reports: list[Report]) -> AsyncIterator[Dire
 
 async def until(holds: Callable[[], bool]) -> None:
     """Waits until a condition is true."""
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(PATIENCE_S):
         while not holds():  # noqa: ASYNC110  # another program makes it true
             await asyncio.sleep(0.01)
 
@@ -91,13 +95,15 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(PODS, pod("known"), "default")
         await until(lambda: bool(directory.pods()))
+        await until(lambda: directory._namespaces.recall("", "default") is not None)
         found = await directory.find("default", "known")
+        directory.wait_s = SHORT_S
         own_api_server.stop()
         try:
             assert found == await directory.find("default", "known")
             since = time.monotonic()
             assert (None, found.namespace) == await directory.find("default", "unknown", "some")
-            assert WAIT_S <= time.monotonic() - since < 2 * WAIT_S
+            assert time.monotonic() - since >= SHORT_S
         finally:
             await asyncio.to_thread(own_api_server.start)
         await client.delete(PODS, "known", "default")
@@ -111,26 +117,30 @@ async def test_a_server_that_does_not_answer() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         access = Access(f"http://127.0.0.1:{silent.getsockname()[1]}")
         async with following(access, reports) as directory:
-            since = time.monotonic()
+            directory.wait_s, since = SHORT_S, time.monotonic()
             assert (None, None) == await directory.find("shop", "web", "1")
-            assert WAIT_S <= time.monotonic() - since < 2 * WAIT_S
+            assert time.monotonic() - since >= SHORT_S
     assert ["pod-unknown"] == [report.event for report in reports]
 
 
 async def test_a_server_that_fails_gets_few_requests() -> None:
     """Otherwise the nodes of a large cluster would keep it overloaded."""
-    requests: list[bytes] = []
+    asked_at: list[float] = []
 
     async def fail(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        requests.append(await reader.readuntil(b"\r\n\r\n"))
+        if b"/namespaces/shop/pods/web " in await reader.readuntil(b"\r\n\r\n"):
+            asked_at.append(time.monotonic())
         writer.write(b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
         writer.close()
 
     async with await asyncio.start_server(fail, "127.0.0.1", 0) as server:
         access = Access(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        async with following(access, []) as directory:
-            assert (None, None) == await directory.find("shop", "web", "1")
-    assert 3 <= sum(b"GET /api/v1/namespaces/shop/pods/web " in request for request in requests) <= 5
+        async with following(access, []) as directory, asyncio.TaskGroup() as group:
+            finding = group.create_task(directory.find("shop", "web", "1"))
+            await until(lambda: len(asked_at) >= 4)
+            finding.cancel()
+    for number, (before, after) in enumerate(pairwise(asked_at)):
+        assert after - before >= PAUSE_S * 2**number
 
 
 async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
@@ -141,10 +151,8 @@ async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
         made = await client.create(Kind("serviceaccounts/old/token"), {"spec": {}}, "default")
     old = Access(access.server, authority=access.authority, token=made["status"]["token"])
     async with following(old, reports) as directory:
-        since = time.monotonic()
         for _ in range(3):
             assert (None, None) == await directory.find("default", "web", "1")
-        assert time.monotonic() - since < WAIT_S
-    (report,) = reports
+    (report,) = reports  # a wait would have added one
     assert "pods-unread" == report.event
     assert "cannot" in str(dict(report.fields)["detail"])

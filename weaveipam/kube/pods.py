@@ -96,10 +96,14 @@ class Directory:
         client: Connected to the API server. Needs the rights to get, list and watch pods and namespaces.
         node: The name of the Node.
         report: Gets warnings for operators.
+        wait_s: Seconds that `find` may wait for the API server.
     """
 
-    def __init__(self, client: Client, node: str, report: Callable[[Report], None]) -> None:
+    def __init__(
+        self, client: Client, node: str, report: Callable[[Report], None], wait_s: float = WAIT_S
+    ) -> None:
         self.client = client
+        self.wait_s = wait_s
         self._report = report
         self._fields = f"spec.nodeName={node}"
         self._pods = _Objects(client, PODS, self._fields, self._warn_of_rights)
@@ -128,7 +132,7 @@ class Directory:
         """
         The pod and its namespace.
 
-        If they are not in memory, asks the API server for up to `WAIT_S`. It does not wait if the rights are
+        If they are not in memory, asks the API server for up to `wait_s`. It does not wait if the rights are
         missing.
 
         Args:
@@ -145,12 +149,12 @@ class Directory:
         pod = self._pods.recall(namespace, name, is_wanted)
         space = self._namespaces.recall("", namespace)
         try:
-            async with asyncio.timeout(WAIT_S):
+            async with asyncio.timeout(self.wait_s):
                 pod = pod or await self._pods.read(namespace, name, is_wanted)
                 space = space or await self._namespaces.read("", namespace)
         except TimeoutError:
             detail = (
-                f"the API server did not describe this pod within {WAIT_S:g} s. So its labels and "
+                f"the API server did not describe this pod within {self.wait_s:g} s. So its labels and "
                 "annotations, or those of its namespace, have no effect on its addresses"
             )
             self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))

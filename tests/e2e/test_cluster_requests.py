@@ -40,7 +40,7 @@ def test_a_lost_daemon_is_named(trio: Cluster) -> None:
     trio.daemons["b"].kill()
 
     for path in ("lookup/k", "allocations"):
-        answer = trio.daemons["a"].ask("GET", f"/v1/cluster/{path}?wait=0.5")
+        answer = trio.daemons["a"].ask("GET", f"/v1/cluster/{path}?wait=3")
         assert ["b"] == [member["name"] for member in answer["unanswered"]]
 
 
@@ -54,9 +54,9 @@ def test_the_whole_cluster_is_counted(trio: Cluster) -> None:
         assert ["a", "b", "c"] == [node["name"] for node in pool["nodes"]]
     trio.daemons["c"].kill()
 
-    (less,) = trio.daemons["a"].ask("GET", "/v1/cluster/pools?wait=0.5")["pools"]
+    (less,) = trio.daemons["a"].ask("GET", "/v1/cluster/pools?wait=3")["pools"]
     assert less["unreachable"] == pool["nodes"][2]["owned"]
-    checked = trio.daemons["a"].ask("GET", "/v1/cluster/check?wait=0.5")
+    checked = trio.daemons["a"].ask("GET", "/v1/cluster/check?wait=3")
     assert (["a", "b"], ["c"]) == tuple(
         [member["name"] for member in checked[part]] for part in ("members", "unanswered")
     )

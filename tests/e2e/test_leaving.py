@@ -6,12 +6,15 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
 
 from simulations.hosts.cluster import Cluster
 from simulations.hosts.processes import Daemon
+from support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 
@@ -73,53 +76,62 @@ def test_leave_waits_until_all_is_handed_over(trio: Cluster) -> None:
     trio.wait_agreed()
 
 
+@contextmanager
+def leaving_slowly(trio: Cluster) -> Iterator[None]:
+    """In this context, a is leaving and the others are paused."""
+    a, *others = trio.daemons.values()
+    pids = [other.pid for other in others if other.pid is not None]
+    trio.wait_agreed()
+    try:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        # A command may start too slowly: a leave is refused once the others count as dead.
+        a.ask("POST", "/v1/leave")
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
 def test_an_interrupted_leave_goes_on(trio: Cluster) -> None:
     """
     The command is interrupted and the daemon killed.
 
     After a restart the daemon goes on leaving, and exits.
     """
-    a, b, c = trio.daemons.values()
+    a = trio.daemons["a"]
     a.ask("POST", "/v1/allocations", {"key": "claim", "durable": True})
     before = held(trio, "a")
-    for other in (b, c):
-        assert other.pid is not None
-        os.kill(other.pid, signal.SIGSTOP)
-    # Shells start background processes with interrupts ignored, and child processes inherit that.
-    before_us = signal.signal(signal.SIGINT, signal.default_int_handler)
-    with subprocess.Popen(command(a, "leave"), stderr=subprocess.PIPE, text=True) as asking:
-        signal.signal(signal.SIGINT, before_us)
-        assert asking.stderr is not None
-        assert "addresses in" in asking.stderr.readline()
-        asking.send_signal(signal.SIGINT)
-        assert "goes on leaving" in asking.stderr.read()
-    assert asking.returncode == 1
-    assert a.ask("GET", "/v1/status")["state"] == "leaving"
-    a.kill()
-    for other in (b, c):
-        assert other.pid is not None
-        os.kill(other.pid, signal.SIGCONT)
+    with leaving_slowly(trio):
+        # Shells start background processes with interrupts ignored, and child processes inherit that.
+        before_us = signal.signal(signal.SIGINT, signal.default_int_handler)
+        with subprocess.Popen(command(a, "leave"), stderr=subprocess.PIPE, text=True) as asking:
+            signal.signal(signal.SIGINT, before_us)
+            assert asking.stderr is not None
+            assert "addresses in" in asking.stderr.readline()
+            asking.send_signal(signal.SIGINT)
+            assert "goes on leaving" in asking.stderr.read()
+        assert asking.returncode == 1
+        assert a.ask("GET", "/v1/status")["state"] == "leaving"
+        a.kill()
     a.start()
 
-    assert a.wait_end(30) == 0
+    assert a.wait_end(PATIENCE_S) == 0
     assert held(trio, "b", "c") == before
 
 
 def test_a_leave_can_be_called_off(trio: Cluster) -> None:
     """After `--cancel`, a daemon that was leaving stays and serves again."""
-    a, b, c = trio.daemons.values()
-    for other in (b, c):
-        assert other.pid is not None
-        os.kill(other.pid, signal.SIGSTOP)
-    with subprocess.Popen(command(a, "leave"), stderr=subprocess.PIPE, text=True) as asking:
+    a = trio.daemons["a"]
+    with (
+        leaving_slowly(trio),
+        subprocess.Popen(command(a, "leave"), stderr=subprocess.PIPE, text=True) as asking,
+    ):
         assert asking.stderr is not None
         assert "addresses in" in asking.stderr.readline()
         assert run(a, "leave", "--cancel").returncode == 0
         assert "was cancelled" in asking.stderr.read()
     assert asking.returncode == 1
-    for other in (b, c):
-        assert other.pid is not None
-        os.kill(other.pid, signal.SIGCONT)
     a.wait_ready()
     trio.wait_agreed()
     assert a.ask("POST", "/v1/allocations", {"key": "k"})["addresses"]

@@ -60,7 +60,9 @@ def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
         enrolled = roster if lives[machine.name] in electors else []
         machine.disk = _written(common.copy(seed), [Identity(lives[machine.name]), *own, *enrolled])
         machine.start()
-        header = Header(codec.cluster_id(birth), lives[met[0].name], met[0].settings.endpoint)
+        header = Header(
+            codec.cluster_id(birth), lives[met[0].name], met[0].settings.endpoint, codec.WIRE_VERSION
+        )
         packet = teller.seal(codec.encode_content(header, (told,)), stream=True)
         machine.deliver(packet, header.endpoint)
 

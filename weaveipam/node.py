@@ -59,7 +59,7 @@ from weaveipam.protocol.messages.anti_entropy import Ownership, ReconcileMessage
 from weaveipam.protocol.messages.forming import FormingMessage
 from weaveipam.protocol.messages.identity import PresenceMessage, PresenceQuery, PresenceReply, WitnessMessage
 from weaveipam.protocol.messages.membership import ProbeMessage, Rumour
-from weaveipam.protocol.messages.remote import RemoteMessage, RemoteRequest
+from weaveipam.protocol.messages.remote import RemoteMessage
 from weaveipam.protocol.messages.transfer import TransferMessage
 from weaveipam.protocol.records import Born, Identity, Leased, Record
 from weaveipam.protocol.requests import Refusal, Request
@@ -357,7 +357,7 @@ class Node:
         effects: list[Effect] = []
         for target, group in groupby(steps, _target):
             if target is not None:
-                endpoint, stream, _ = target
+                endpoint, stream = target
                 messages = [step.message for step in group if isinstance(step, Tell)]
                 effects += self._packets.sends(endpoint, messages, stream=stream)
                 continue
@@ -376,12 +376,6 @@ class Node:
         return tuple(effects)
 
 
-def _target(step: Step) -> tuple[Endpoint, bool, bool] | None:
-    """
-    Where a message goes, whether on a stream, and whether it is a `RemoteRequest`. None: it is no message.
-
-    Earlier releases cannot read packets with such requests, so other messages do not share them.
-    """
-    if not isinstance(step, Tell):
-        return None
-    return step.target, step.stream, isinstance(step.message, RemoteRequest)
+def _target(step: Step) -> tuple[Endpoint, bool] | None:
+    """Where a message goes, and whether on a stream. None: it is no message."""
+    return (step.target, step.stream) if isinstance(step, Tell) else None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 
 from ring.ring import Peer
 from weaveipam.gossip.gossip import Gossip
@@ -14,7 +15,6 @@ from weaveipam.protocol.codec import Dialect, Wire
 from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Report, Send
 from weaveipam.protocol.keyring import Key
 from weaveipam.protocol.messages import UNFORMED, Header, Message
-from weaveipam.protocol.messages.remote import RemoteRequest
 from weaveipam.protocol.values import Endpoint
 
 BULK_BYTES = 8 * DATAGRAM_BYTES_MAX
@@ -82,15 +82,28 @@ class Packets:
         """
         The packets for some messages to one target, in order. Without messages: an empty datagram.
 
+        A message that the older version cannot say is left out for a receiver that is known to be older. If
+        the receiver's version is not known, it goes in this daemon's version. It then shares no packet with
+        messages that an older receiver could read.
+
         Args:
-            target: The receiver. Messages that its version does not have are left out.
+            target: The receiver.
             messages: What to send.
             stream: Whether to use a stream. Messages longer than `BULK_BYTES` always do.
         """
-        dialect = self._versions.dialect(target)
-        if any(isinstance(message, RemoteRequest) for message in messages):
-            dialect = self._wire.own  # a member that was not heard yet may have it; others say so
-        entries = [entry for message in messages if (entry := dialect.encode_message(message))]
+        dialect, own = self._versions.dialect(target), self._wire.own
+        entries = [dialect.encode_message(message) for message in messages]
+        if all(entries) or self._versions.is_known(target):
+            yield from self._pack(target, dialect, list(filter(None, entries)), stream=stream)
+            return
+        for is_new, group in groupby(zip(messages, entries, strict=True), lambda pair: not pair[1]):
+            run = [entry or own.encode_message(message) for message, entry in group]
+            yield from self._pack(target, own if is_new else dialect, list(filter(None, run)), stream=stream)
+
+    def _pack(
+        self, target: Endpoint, dialect: Dialect, entries: list[bytes], *, stream: bool
+    ) -> Iterator[Send]:
+        """The packets for encoded messages of one version."""
         if stream or sum(map(len, entries)) > BULK_BYTES:
             if entries:
                 # No honest request needs more than one packet. What is cut off is compared again later.

@@ -308,7 +308,7 @@ class Fleet:
 
     def packet(self, peer: Peer, endpoint: Endpoint, messages: Sequence[Message]) -> bytes:
         """A packet of a member of the cluster."""
-        header = Header(codec.cluster_id(self._birth), peer, endpoint)
+        header = Header(codec.cluster_id(self._birth), peer, endpoint, codec.WIRE_VERSION)
         return self._seal.seal(codec.encode_content(header, messages), stream=False)
 
     def state(self, host: Host) -> tuple[int, int]:

@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from ring.address import Family, Range
-from ring.ring import Peer
 from weaveipam.decisions.ballot import DecisionRequest
 from weaveipam.decisions.pool_change import (
     NETWORKS_MAX,
@@ -16,12 +15,11 @@ from weaveipam.decisions.pool_change import (
     clashes,
     exceeded_limit,
     request_for,
-    unsupported,
 )
 from weaveipam.protocol.decisions import ClusterConfig, RingRanges
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.pools import Change, ChangeNetwork, ChangePool
-from weaveipam.protocol.values import BlockSize, NodeBlock, Pool, PoolRange, RingId
+from weaveipam.protocol.values import Pool, PoolRange, RingId
 
 RING = RingId("default", Family.V4)
 
@@ -250,18 +248,3 @@ def test_the_number_of_pools_and_ranges_is_limited() -> None:
     crowd = [replace(P, name=str(number)) for number in range(POOLS_MAX + 1)]
     assert f"there would be {POOLS_MAX + 1} pools" in exceeded_limit(crowd)
     assert exceeded_limit(crowd, crowd) == exceeded_limit(crowd[1:]) == ""
-
-
-def test_a_new_key_needs_the_new_release_everywhere() -> None:
-    """The sentence names the pool, and each member to upgrade once.  Other pools need no upgrade."""
-    plain = Pool("p", "default", (PoolRange(Family.V4, Range(0, 1024), 22),))
-    blocks = Pool("q", "default", plain.ranges, per_node=(NodeBlock(Family.V4, 24),))
-    problem = unsupported([plain, blocks], [Peer("b", 1), Peer("a", 1), Peer("a", 2)])
-
-    assert "pool q has per_node" in problem
-    assert "release of a, b does not" in problem
-    assert not unsupported([plain], [Peer("a", 1)])
-    assert not unsupported([plain, blocks], [])
-    sized = replace(plain, block_size=(BlockSize(Family.V4, 26),))
-    assert "pool p has block_size" in unsupported([sized], [Peer("a", 1)])
-    assert "pool q has pod_cidr" in unsupported([replace(blocks, pod_cidr=True)], [Peer("a", 1)])

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from random import Random
 
-from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.forming.other_daemons import INQUIRIES_BEFORE_ALONE, Init, OtherDaemons
 from weaveipam.forming.seeds import Seeds
 from weaveipam.protocol.messages import UNFORMED, Header
-from weaveipam.protocol.values import Endpoint, NodeBlock, Pool, PoolRange
+from weaveipam.protocol.values import Endpoint
 
 A, B = Peer("a", 1), Peer("b", 1)
 SEEDS = Init(("a", "b"))
@@ -50,19 +48,3 @@ def test_a_single_seed_first_asks_other_endpoints() -> None:
         heard.ask(other)
 
     assert one.decide([other]) is not None
-
-
-def test_a_pool_needs_seeds_that_know_it() -> None:
-    """The reason names the seeds with an older release."""
-    blocks = Pool(
-        "p", "default", (PoolRange(Family.V4, Range(0, 1024), 22),), per_node=(NodeBlock(Family.V4, 24),)
-    )
-    heard = answered(B)
-    one = Seeds(A, SEEDS, (blocks,), heard, Random(1))
-    assert one.decide(()) is None
-    assert "the release of b does not know" in one.why(())
-
-    heard.others["b"].header = replace(heard.others["b"].header, speaks=2)
-    birth = one.decide(())
-    assert birth is not None
-    assert (blocks,) == birth.pools

@@ -6,7 +6,7 @@ from ring.ring import Peer
 from weaveipam.gossip.versions import (
     ANSWER_INTERVAL_S,
     ANSWERS_MAX,
-    FLUENT_MAX,
+    KNOWN_MAX,
     REPORT_INTERVAL_S,
     REPORTS_MAX,
     Versions,
@@ -53,23 +53,22 @@ def test_a_downgraded_peer_gets_the_version_before() -> None:
 
 
 def test_the_first_version_has_none_before() -> None:
-    """All peers get it, and none is stored."""
+    """All peers get it."""
     versions = Versions(FIRST)
     versions.heard(header("a", 2))
 
     assert version_for(versions, "a") == 1
-    assert not versions._fluent
 
 
 def test_the_number_of_stored_endpoints_is_limited() -> None:
     """The others get the version before."""
     versions = Versions(SECOND)
-    for number in range(FLUENT_MAX + 1):
+    for number in range(KNOWN_MAX + 1):
         versions.heard(header(f"n{number}", 2))
 
-    assert len(versions._fluent) == FLUENT_MAX
+    assert len(versions._dialects) == KNOWN_MAX
     assert version_for(versions, "n0") == 1
-    assert version_for(versions, f"n{FLUENT_MAX}") == 2
+    assert version_for(versions, f"n{KNOWN_MAX}") == 2
 
 
 def test_a_newer_peer_learns_the_versions_of_this_daemon() -> None:

@@ -15,11 +15,13 @@ from weaveipam.packets import BULK_BYTES, Packets
 from weaveipam.protocol import codec
 from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Send
 from weaveipam.protocol.keyring import UNSEALED
-from weaveipam.protocol.messages import Message
+from weaveipam.protocol.messages import Header, Message
 from weaveipam.protocol.messages.membership import FreeHint, Ping, Rumour
+from weaveipam.protocol.messages.transfer import GrantAck
 from weaveipam.protocol.values import Endpoint, MemberState
 
 ME, HERE, THERE = Peer("me", 1), Endpoint("me", 1), Endpoint("you", 1)
+PLAIN, CHANGED, NEW = Ping(1, ME, 7), Ping(2, ME, 7, stream=True), GrantAck(1)
 
 
 @pytest.fixture
@@ -73,3 +75,29 @@ def test_a_long_message_goes_on_a_stream(packets: Packets) -> None:
 
     assert [*pings(1), long, *pings(1)] == said(sends)
     assert [Channel.DATAGRAM, Channel.STREAM, Channel.DATAGRAM] == [send.channel for send in sends]
+
+
+@pytest.mark.parametrize(
+    ("speaks", "expected"),
+    [
+        (None, [(1, [PLAIN]), (2, [NEW, CHANGED]), (1, [PLAIN])]),
+        (1, [(1, [PLAIN, PLAIN])]),
+        (2, [(2, [PLAIN, NEW, CHANGED, PLAIN])]),
+    ],
+)
+@pytest.mark.parametrize("stream", [False, True])
+def test_new_messages_are_dropped_only_for_older_peers(
+    speaks: int | None, expected: list[tuple[int, list[Message]]], *, stream: bool
+) -> None:
+    """A peer of unknown version gets them in packets of their own, so that it can read the others."""
+    wire = codec.Wire(
+        codec.Schema(2, since={"GrantAck": 2, "Ping.stream": 2}, needed=frozenset({"Ping.stream"}))
+    )
+    gossip = Gossip(ME, HERE, GossipSettings(), Random(1), 0.0)
+    made = Packets(ME, HERE, wire, PacketSecurity(UNSEALED, b""), gossip)
+    if speaks is not None:
+        made.read(wire.common.encode_packet(Header(bytes(8), Peer("you", 1), THERE, speaks), ()))
+
+    sends = made.sends(THERE, [PLAIN, NEW, CHANGED, PLAIN], stream=stream)
+
+    assert [(send.packet[0], list(wire.decode_packet(send.packet)[1])) for send in sends] == expected

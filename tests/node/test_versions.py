@@ -5,21 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from ring.address import Family
 from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.protocol.codec import WIRE_VERSION, Schema, Wire
-from weaveipam.protocol.effects import HangUp, Report, Tell
+from weaveipam.protocol.effects import HangUp, Report
 from weaveipam.protocol.messages import Header
-from weaveipam.protocol.messages.remote import RemoteRequest
-from weaveipam.protocol.messages.transfer import GrantAck
-from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools
-from weaveipam.protocol.requests.remote import GetReport
-from weaveipam.protocol.values import Endpoint, MemberState, NodeBlock
+from weaveipam.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.protocol.values import Endpoint, MemberState
 
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
 WIRES = {version: Wire(Schema(version, since=SINCE)) for version in (1, 2, 3)}
-PRODUCT = {version: Wire(Schema(version)) for version in (1, 2)}
+PRODUCT = {version: Wire(Schema(version)) for version in (WIRE_VERSION - 1, WIRE_VERSION)}
 """The release before, and this one."""
 
 
@@ -72,18 +67,18 @@ def test_an_upgrade_and_a_downgrade(cluster: MakeCluster, make_pool: MakePool) -
     assert not {"bad-packet", "wire-version"} & made.events()
 
 
-def test_requests_for_later_releases_travel_alone(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A daemon of the release before cannot read them, but gets the messages beside them."""
-    made = three(cluster, make_pool, 1, PRODUCT)
-    made.crash("a")
-    start(made, "a", 2, PRODUCT)
-    made.run(2)
-    known, new = GrantAck(1), RemoteRequest(2, report=GetReport())
-    endpoint = made.hosts["b"].settings.endpoint
+def test_the_release_before_shares_a_cluster(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Its first packets have a version that this release does not read, and it then sends the next one."""
+    made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
+    for name, version in (("a", WIRE_VERSION), ("b", WIRE_VERSION - 1)):
+        made.crash(name)
+        start(made, name, version, PRODUCT)
+        made.run(3)
 
-    effects = made.running("a")._effects([Tell(endpoint, known), Tell(endpoint, new), Tell(endpoint, known)])
-
-    assert [effect.packet[0] for effect in effects] == [1, 2, 1]
+    assert spoken(made, "a", "b") == spoken(made, "b", "a") == {WIRE_VERSION - 1}
+    for name, cidr in (("a", "10.8.0.0/24"), ("b", "10.9.0.0/24")):
+        assert isinstance(made.answer(name, ChangePool(name, None, make_pool(name, cidr))), PoolChanged)
+    assert not {"bad-packet", "wire-version"} & made.events()
 
 
 def test_a_downgrade_is_noticed(cluster: MakeCluster, make_pool: MakePool) -> None:
@@ -136,54 +131,3 @@ def test_packets_of_unknown_versions_change_nothing(cluster: MakeCluster) -> Non
         assert version == WIRE_VERSION + 1 or all(isinstance(effect, Report | HangUp) for effect in effects)
 
     assert made.status("a") == before
-
-
-class TestPoolsWithBlocks:
-    """Pools with `per_node`, which daemons of wire version 1 do not know."""
-
-    def test_such_a_pool_is_refused_while_a_member_is_older(
-        self, cluster: MakeCluster, make_pool: MakePool
-    ) -> None:
-        """The refusal names the member."""
-        made = three(cluster, make_pool, 1, PRODUCT)
-        fresh = replace(make_pool("q", "10.9.0.0/16"), per_node=(NodeBlock(Family.V4, 24),))
-        for name in "ab":
-            made.crash(name)
-            start(made, name, 2, PRODUCT)
-        made.run(3)
-        refusal = made.answer("a", ChangePool("q", None, fresh))
-
-        assert isinstance(refusal, Refusal)
-        assert refusal.reason is Reason.CONFLICT
-        assert "the release of c does not know" in refusal.detail
-
-        made.crash("c")
-        start(made, "c", 2, PRODUCT)
-        made.run(3)
-        assert PoolChanged(fresh) == made.answer("a", ChangePool("q", None, fresh))
-        made.run(3)
-        for name in "abc":
-            pools = made.answer(name, GetPools())
-            assert isinstance(pools, Pools)
-            assert fresh in [pool.pool for pool in pools.pools]
-
-    def test_an_older_member_that_returns_stops_the_decision(
-        self, cluster: MakeCluster, make_pool: MakePool
-    ) -> None:
-        """Otherwise it would know another pool."""
-        made = three(cluster, make_pool, 2, PRODUCT)
-        fresh = replace(make_pool("q", "10.9.0.0/16"), per_node=(NodeBlock(Family.V4, 24),))
-        made.crash("c")
-        made.run(1)
-        number = made.ask("a", ChangePool("q", None, fresh, wait_s=20.0), wait_s=1)
-        assert number not in made.answers
-        start(made, "c", 1, PRODUCT)
-        made.run(5)
-
-        refusal = made.answers[number]
-        assert isinstance(refusal, Refusal)
-        assert "the release of c does not know" in refusal.detail
-        assert isinstance(made.answer("a", ChangePool("r", None, make_pool("r", "10.8.0.0/24"))), PoolChanged)
-        made.run(3)
-        for name in "abc":
-            assert ["p", "r"] == [pool.pool.name for pool in made.answer(name, GetPools()).pools]

@@ -461,7 +461,7 @@ class TestPackets:
     def test_bytes_are_stable(self) -> None:
         """Daemons of different builds understand each other."""
         expected = (
-            "01e2da95be"  # version, checksum,
+            "02e2da95be"  # version, checksum,
             "dc0002"  # an array of two
             "94c4080000000000000000"  # the header: the cluster id,
             "92a66e6f64652d31cf1000000000000000"  # the sender,
@@ -504,11 +504,11 @@ class TestNewerDaemons:
         with pytest.raises(PeerError, match="Ping is not an array of at least 3"):
             codec.decode_packet(packet(RAW_HEADER, RAW_PING[:-3]))
 
-    @pytest.mark.parametrize("version", [0, 3, 7, 0x91, 255])
+    @pytest.mark.parametrize("version", [0, 1, 4, 0x91, 255])
     def test_another_version_is_refused(self, version: int) -> None:
         """The error names this version and the supported ones."""
         with pytest.raises(
-            PeerError, match=f"^wire version {version} is not supported; this daemon supports 1 and 2$"
+            PeerError, match=f"^wire version {version} is not supported; this daemon supports 2 and 3$"
         ):
             codec.decode_packet(packet(RAW_HEADER, version=version))
 
@@ -656,13 +656,13 @@ class TestVersions:
         assert (HERE, (FRESH, PING)) == wire.decode_packet(wire.own.encode_packet(HERE, [FRESH, PING]))
 
     def test_missing_fields_of_a_version_have_defaults(self) -> None:
-        """Further entries in the bytes do not matter."""
+        """Further entries are read, as the version byte may be damaged."""
         told: Any = WIRES[3].decode_packet(WIRES[2].own.encode_packet(HERE, [FULL]))[1]
         later = packet(RAW_HEADER, [100, ["a", 1], [["b", 2]], ["d", 4], 8], version=2)
 
         assert (Grown(Inside("a"), (Inside("b"), Inside("c")), Inside("d"), 8),) == told
         told = WIRES[3].decode_packet(later)[1]
-        assert (Grown(Inside("a"), (Inside("b"),), Inside("d"), 8),) == told
+        assert (Grown(Inside("a", 1), (Inside("b", 2),), Inside("d", 4), 8),) == told
 
     def test_a_needed_field_is_not_left_out(self) -> None:
         """A message is not sent in a version that lacks a field which it needs."""
@@ -683,7 +683,6 @@ class TestVersions:
             assert raw == msgpack.unpackb(wire.own.encode_message(rumour))
             assert wire.common.encode_message(rumour) == b""
             assert (HERE, (rumour,)) == wire.decode_packet(packet(RAW_HEADER, raw, version=2))
-            assert (HERE, ()) == wire.decode_packet(packet(RAW_HEADER, raw, version=1))
 
     @pytest.mark.parametrize(("ours", "theirs"), [(1, 2), (1, 3), (2, 3), (3, 1), (4, 1), (4, 2)])
     def test_an_unsupported_version_has_a_sender(self, ours: int, theirs: int) -> None:
@@ -780,9 +779,12 @@ class TestHostilePackets:
     @pytest.mark.slow
     @given(PACKETS, st.data())
     def test_flipped_packets(self, whole: bytes, data: st.DataObject) -> None:
-        """A packet in which any one bit has changed is refused."""
+        """A packet in which any one bit has changed is refused. With the other version it says the same."""
         content = bytearray(whole)
         content[data.draw(st.integers(0, len(content) - 1))] ^= 1 << data.draw(st.integers(0, 7))
+        if content[0] == codec.WIRE.common.version:
+            assert codec.decode_packet(bytes(content)) == codec.decode_packet(whole)
+            return
         with pytest.raises(PeerError):
             codec.decode_packet(bytes(content))
 
@@ -936,6 +938,15 @@ class TestDigests:
         content = msgpack.packb([bytes(range(16)), [["node-1", 1 << 60]], []])
 
         assert blake2b(content, digest_size=8, person=b"birth").digest() == codec.cluster_id(birth)
+
+    def test_a_birth_with_pools_is_hashed_as_in_every_release(self) -> None:
+        """Otherwise a cluster would get another id with an upgrade."""
+        birth = Birth(bytes(16), (ME,), (Pool("p", "default", (PoolRange(Family.V4, Range(0, 256), 24),)),))
+
+        assert (codec.cluster_id(birth).hex(), codec.digest_key(birth).hex()[:16]) == (
+            "ee1fdae5cfcee6ec",
+            "7573f4bc36314f34",
+        )
 
     @pytest.mark.slow
     @settings(max_examples=25)

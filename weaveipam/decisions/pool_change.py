@@ -10,10 +10,8 @@ from collections.abc import Collection, Iterable
 from itertools import pairwise
 
 from ring.address import Range, format_range
-from ring.ring import Peer
 from weaveipam.decisions.ballot import DecisionRequest
 from weaveipam.protocol import nesting
-from weaveipam.protocol.codec import SINCE
 from weaveipam.protocol.decisions import ClusterConfig
 from weaveipam.protocol.nesting import Prefix
 from weaveipam.protocol.requests import Reason, Refusal
@@ -34,10 +32,6 @@ OVERLAPS_MAX = 20
 """Pairs of overlapping pools that are listed: one mistake can make thousands."""
 PROBLEMS_SHOWN = 3
 """Problems that a refusal lists."""
-BLOCK_KEYS = ("pod_cidr", "per_node", "block_size")
-"""Keys of pools that not all releases know."""
-BLOCK_KEYS_SINCE = max(SINCE[f"Pool.{key}"] for key in BLOCK_KEYS)
-"""The wire version of the first release that knows all `BLOCK_KEYS`."""
 
 
 def clashes(pools: Collection[Pool]) -> list[str]:
@@ -204,21 +198,3 @@ def _meanwhile(change: ChangePool, current: Pool | None) -> str:
     if change.base is None:
         return f"pool {change.name} exists already. To change it: weaveipam pool change {change.name}"
     return f"somebody else changed pool {change.name} at the same time. Look at it, and repeat your change."
-
-
-def unsupported(pools: Iterable[Pool], older: Collection[Peer]) -> str:
-    """
-    Which new pool needs a newer release on some members, in a sentence; empty if none does.
-
-    A member that does not know a key of a pool would give out addresses as if the pool did not have it.
-
-    Args:
-        pools: The pools that the cluster is about to get.
-        older: Members that speak a wire version before `BLOCK_KEYS_SINCE`.
-    """
-    new = next(((pool.name, key) for pool in pools for key in BLOCK_KEYS if getattr(pool, key)), None)
-    if new is None or not older:
-        return ""
-    name, key = new
-    names = ", ".join(sorted({peer.name for peer in older}))
-    return f"pool {name} has {key}, which the release of {names} does not know; upgrade all daemons first"

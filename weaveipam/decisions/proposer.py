@@ -18,7 +18,7 @@ from weaveipam.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.decisions.change_queue import CHANGES_MAX, ChangeQueue, in_use
 from weaveipam.decisions.housekeeping import Housekeeping
 from weaveipam.decisions.obstacles import ask_for_survivors, objection
-from weaveipam.decisions.pool_change import BLOCK_KEYS_SINCE, request_for, unsupported
+from weaveipam.decisions.pool_change import request_for
 from weaveipam.protocol.decisions import Ballot
 from weaveipam.protocol.effects import Reply, Step, Tell
 from weaveipam.protocol.messages import Header
@@ -121,10 +121,6 @@ class Proposer:
         request = request_for(change, self._acceptor.state.config)
         if isinstance(request, Refusal):
             return [Reply(request_id, request)]
-        older = [peer for peer in self._older_members if self._is_present(peer)]
-        problem = "" if request is None else unsupported(request.put, older)
-        if problem:
-            return [Reply(request_id, Refusal(Reason.CONFLICT, problem))]
         if len(self.changes) >= CHANGES_MAX:
             detail = f"{CHANGES_MAX} changes wait already; try again shortly"
             return [Reply(request_id, Refusal(Reason.OVERLOADED, detail))]
@@ -297,9 +293,6 @@ class Proposer:
             return self._ask_all(now)
         if proposal.is_blocked():
             return self._wait_for_users(now)
-        problem = unsupported(proposal.request.put, proposal.quorum & self._older_members)
-        if problem:
-            return self._refuse_change(Refusal(Reason.CONFLICT, problem), now)
         proposal = proposal.with_command(self._acceptor.rings)
         state, declined = self._acceptor.state.accept(proposal.accept(self._acceptor.me))
         if declined is not None:
@@ -446,10 +439,6 @@ class Proposer:
         """Members that have left while this ballot waits for them.  Only its proposer can remove them."""
         left = self.housekeeping.left(() if self.proposal is None else self.proposal.awaited)
         return left.difference(self._acceptor.heard_lately(left, now))
-
-    @property
-    def _older_members(self) -> set[Peer]:
-        return self._acceptor.speaking_before(BLOCK_KEYS_SINCE)
 
 
 def _round_of(ballot: Ballot | None) -> int:

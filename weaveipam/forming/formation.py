@@ -19,7 +19,6 @@ from weaveipam.forming.known_identities import KnownIdentities
 from weaveipam.forming.other_clusters import OtherClusters
 from weaveipam.forming.other_daemons import NOT_TO_FORM, Init, OtherDaemon, OtherDaemons
 from weaveipam.forming.seeds import Seeds
-from weaveipam.protocol.codec import SINCE
 from weaveipam.protocol.effects import Durability, Persist, Report, Tell
 from weaveipam.protocol.messages import UNFORMED, Header
 from weaveipam.protocol.messages.forming import Inquiry, InquiryReply
@@ -31,8 +30,6 @@ from weaveipam.state.settings import AllocationSettings
 
 GREETERS = 8
 """Members that contact the endpoint of a lost founder in each round, as it listens for them."""
-VOTES_SINCE = SINCE["InquiryReply.vote"]
-"""The wire version of the first release with this election."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -360,9 +357,7 @@ class Formation:
         init = self._options.init
         if init.consensus:
             why = self._why_no_vote() or self._election.why(self._votes())
-            older = [other.header.sender.name for other in self._alike() if other.header.speaks < VOTES_SINCE]
-            upgrade = f"; upgrade {', '.join(older)}, which cannot vote with this release" if older else ""
-            return f"{why}{upgrade}{self._others.unlike(init)}"
+            return f"{why}{self._others.unlike(init)}"
         if not init.seeds:
             endpoints = ", ".join(map(str, self.endpoints())) or "nobody: give --join"
             return f"waiting for a member of a cluster to answer; asking {endpoints}"

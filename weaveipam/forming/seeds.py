@@ -13,7 +13,6 @@ from collections.abc import Iterable, Sequence
 from random import Random
 
 from ring.ring import Peer
-from weaveipam.decisions.pool_change import BLOCK_KEYS_SINCE, unsupported
 from weaveipam.forming.other_daemons import Init, OtherDaemons
 from weaveipam.protocol.values import Birth, Endpoint, Pool
 
@@ -68,10 +67,6 @@ class Seeds:
                 return f"seed {name} was started with {other.init}"
             if other.init != self._init:
                 return f"seed {name} was started with other seeds ({','.join(other.init.seeds) or 'none'})"
-        seeds = (self._others.others[name].header for name in self._init.seeds if name != self._me.name)
-        problem = unsupported(self._pools, [seed.sender for seed in seeds if seed.speaks < BLOCK_KEYS_SINCE])
-        if problem:
-            return problem
         lost = self._others.earlier_identity()
         if lost:
             return (

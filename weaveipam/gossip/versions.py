@@ -16,8 +16,8 @@ from weaveipam.protocol.effects import Report
 from weaveipam.protocol.messages import Header
 from weaveipam.protocol.values import Endpoint
 
-FLUENT_MAX = 1 << 14
-"""Endpoints that are known to support this daemon's version. If there are more, the oldest is dropped."""
+KNOWN_MAX = 1 << 14
+"""Endpoints whose version is stored. If there are more, the oldest is dropped."""
 ANSWER_INTERVAL_S = 1.0
 """Seconds between two answers to one name."""
 ANSWERS_MAX = 64
@@ -33,24 +33,24 @@ class Versions:
 
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
-        self._fluent: dict[Endpoint, None] = {}
+        self._dialects: dict[Endpoint, Dialect] = {}
         self._may_answer = _quota(ANSWER_INTERVAL_S, ANSWERS_MAX)
         self._may_report = _quota(REPORT_INTERVAL_S, REPORTS_MAX)
 
     def dialect(self, target: Endpoint) -> Dialect:
         """The version for packets to this endpoint."""
-        return self._wire.own if target in self._fluent else self._wire.common
+        return self._dialects.get(target, self._wire.common)
+
+    def is_known(self, target: Endpoint) -> bool:
+        """Whether a packet from this endpoint has shown its version."""
+        return target in self._dialects
 
     def heard(self, header: Header) -> None:
         """Store the version of a packet's sender."""
-        if self._wire.own is self._wire.common:
-            return
-        if header.speaks < self._wire.own.version:
-            self._fluent.pop(header.endpoint, None)
-        elif header.endpoint not in self._fluent:
-            self._fluent[header.endpoint] = None
-            if len(self._fluent) > FLUENT_MAX:
-                del self._fluent[next(iter(self._fluent))]
+        wire = self._wire
+        self._dialects[header.endpoint] = wire.common if header.speaks < wire.own.version else wire.own
+        if len(self._dialects) > KNOWN_MAX:
+            del self._dialects[next(iter(self._dialects))]
 
     def not_understood(self, header: Header, now: float) -> tuple[bool, list[Report]]:
         """

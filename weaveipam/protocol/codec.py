@@ -9,7 +9,7 @@ To change a message, raise `WIRE_VERSION`, and list what is new in `SINCE`: a me
 fields with defaults after the other fields of a class. A `Wire` reads and writes this version and the one
 before, for which it leaves out what is new. If a value has another meaning without a new field, list that
 field in `NEEDED` too. A message with such a value is then not sent in the version before. The frame and the
-header never change, except for new last fields of the header. A `Birth` is always hashed as in version 1.
+header never change, except for new last fields of the header. List new fields of a `Birth` in `_UNHASHED`.
 
 To change a record, append a field with a default. The default then never changes, as last fields with their
 defaults are not written. Anything that the previous release cannot read, such as a new kind of record, is
@@ -59,40 +59,31 @@ from weaveipam.protocol.messages.membership import Rumour
 from weaveipam.protocol.records import Record
 from weaveipam.protocol.values import Birth, Endpoint, RingId
 
-WIRE_VERSION = 2
+WIRE_VERSION = 3
 """
 First byte of a packet's content, below 128 (see `gossip.seal`).
 
 Only this version and the one before are read.
 """
 
-SINCE: Mapping[str, int] = {
-    "Pool.per_node": 2,
-    "Pool.block_size": 2,
-    "Pool.pod_cidr": 2,
-    "Pool.keeps_families": 2,
-    "PoolRange.written": 2,
-    "Lent.request": 2,
-    "SpaceRequest.key": 2,
-    "SpaceRequest.durable": 2,
-    "SpaceRefusal.held": 2,
-    "InquiryReply.vote": 2,
-    "Allocation.since": 2,
-    "RemoteRequest": 2,
-    "RemoteAnswer": 2,
-}
+SINCE: Mapping[str, int] = {}
 """
-The version that brought a message (`Grant`) or a field of any class (`Peer.name`). 1 if it is not listed.
+The version that brought a message (`Grant`) or a field of any class (`Peer.name`).
 
-Entries that both supported versions have may be deleted.
+Both supported versions have all that is not listed.
 """
 
-NEEDED = frozenset(("Pool.per_node", "Pool.block_size", "Pool.pod_cidr"))
+NEEDED: frozenset[str] = frozenset()
 """
 Fields of `SINCE` that change the meaning of a value, unless they have their defaults.
 
 Otherwise two members could accept different pools in one decision, because one of them got fewer fields.
 """
+
+_UNHASHED = frozenset(
+    ("Pool.per_node", "Pool.block_size", "Pool.pod_cidr", "Pool.keeps_families", "PoolRange.written")
+)
+"""Fields in a `Birth` that came after version 1. Its hash leaves them out, or clusters would get new ids."""
 
 CHECKSUM_BYTES = 4
 """
@@ -367,8 +358,7 @@ class Wire:
         """For peers that are known to support it."""
         self.common = Dialect(schema, schema.version - 1) if schema.version > 1 else self.own
         """For all other peers: the version before, if there is one."""
-        self._dialects = {dialect.version: dialect for dialect in (self.own, self.common)}
-        self._versions = " and ".join(map(str, sorted(self._dialects)))
+        self._versions = sorted({self.common.version, self.own.version})
 
     def decode_packet(self, packet: bytes) -> tuple[Header, tuple[Message, ...]]:
         """As `decode_content`, for an unencrypted packet."""
@@ -387,16 +377,17 @@ class Wire:
         """
         if not 1 < len(content) <= STREAM_BYTES_MAX:
             raise PeerError(f"packet of {len(content)} bytes")
-        dialect = self._dialects.get(content[0])
         try:
             entries = _entries(content[1:])
-            if dialect is not None:
-                return dialect.decode_entries(entries)
+            if content[0] in self._versions:
+                # Both are read alike. No checksum covers the version, and a flipped bit must drop no field.
+                return self.own.decode_entries(entries)
             header = self.own.decode_header(entries[0])
         except (ValueError, msgpack.UnpackException) as error:
             raise PeerError(f"malformed packet: {error}") from error
+        supported = " and ".join(map(str, self._versions))
         raise VersionError(
-            f"wire version {content[0]} is not supported; this daemon supports {self._versions}", header
+            f"wire version {content[0]} is not supported; this daemon supports {supported}", header
         )
 
 
@@ -453,7 +444,7 @@ encode_packet = WIRE.own.encode_packet
 encode_content = WIRE.own.encode_content
 decode_packet = WIRE.decode_packet
 decode_content = WIRE.decode_content
-_BIRTH = codec_of(Birth, Style(SCHEMA.lacks(1)))
+_BIRTH = codec_of(Birth, Style(_UNHASHED))
 
 
 def encode_record(record: Record) -> bytes:

@@ -116,7 +116,7 @@ DEFECTS = (
     defect(
         "downgrade-unnoticed",
         "A peer that was downgraded is still sent messages of the newer version.",
-        Mutation(Versions.heard, "self._fluent.pop(..., ...)", "None"),
+        Mutation(Versions.heard, "wire.common", "self.dialect(header.endpoint)"),
         caught_by="convergence liveness",
         seed=38,
     ),

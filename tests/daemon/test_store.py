@@ -508,6 +508,53 @@ class TestDamage:
         assert believed, "most of the file is unused, so some flips must be harmless"
 
 
+class TestOptionalRecords:
+    """Kinds of records that only some releases know. Here `Cooling` stands for one."""
+
+    COOLING = RECORDS[-1]
+    KNOWN = frozenset({COOLING.record_key.kind})
+
+    def run(self, path: Path, known: frozenset[str], *persists: Persist) -> set[Record]:
+        """Runs a release that knows these kinds, and writes. Returns the records that it found."""
+        opened = Store.open(path, known)
+        for persist in persists:
+            opened.store.write([persist])
+        opened.store.close()
+        assert opened.set_aside is None
+        return set(opened.records)
+
+    def test_are_skipped_and_kept_by_other_releases(self, path: Path) -> None:
+        """They are back after a downgrade and an upgrade, and can be deleted."""
+        self.run(path, self.KNOWN, put(*RECORDS))
+        body = b"\x92\x63\x01"
+        value = f"x'01{(codec._record_digest(body) + body).hex()}'"
+        execute(f"INSERT INTO optional_records VALUES ('New', '', {value}, 'node-1 7')")(path)  # noqa: S608  # constants
+
+        assert self.run(path, frozenset(), put(Identity(ME, "host"), Identity(ME))) == set(RECORDS[:-1])
+        delete = Persist((), (self.COOLING.record_key,), Durability.HOST)
+        assert self.run(path, self.KNOWN, delete) == set(RECORDS)
+        assert self.run(path, self.KNOWN) == set(RECORDS[:-1])
+
+    def test_pass_to_a_new_identity_only_in_a_release_that_knows_them(self, path: Path) -> None:
+        """Another release could not delete those that belong to the old identity."""
+        second, third, fourth = (put(Identity(Peer(ME.name, number))) for number in (8, 9, 10))
+        self.run(path, self.KNOWN, put(*RECORDS), second)
+
+        assert self.COOLING in self.run(path, self.KNOWN)
+        self.run(path, frozenset(), third)
+        assert self.COOLING not in self.run(path, self.KNOWN, fourth)
+        assert self.COOLING not in self.run(path, self.KNOWN)
+
+    def test_are_checked_for_damage(self, path: Path) -> None:
+        """The store is set aside, as with other records."""
+        self.run(path, self.KNOWN, put(*RECORDS))
+        execute("UPDATE optional_records SET kind = 'x'")(path)
+        opened = Store.open(path, self.KNOWN)
+        opened.store.close()
+
+        assert opened.set_aside is not None
+
+
 class TestOtherReleases:
     """Stores that a later release has written."""
 

@@ -4,6 +4,10 @@ The daemon's records, in one SQLite file in WAL mode. Only this module imports s
 A store is read once, as a whole, when it is opened.  A damaged store is not repaired: it is renamed, so that
 an operator can examine it, and an empty one replaces it.  If another release has written the store in a
 format that this one cannot read, the store stays unchanged, and the daemon does not start.
+
+Records of `OPTIONAL_KINDS` are in a second table, where a release skips the kinds that it does not know.
+It cannot delete them when it takes a new identity. So each row names its identity, and is valid only
+while the store has that identity.
 """
 
 from __future__ import annotations
@@ -11,24 +15,30 @@ from __future__ import annotations
 import errno
 import os
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from weaveipam.daemon import durable
 from weaveipam.errors import DiskFullError, OtherReleaseError, StorageError
-from weaveipam.protocol.codec import decode_record, encode_record
+from weaveipam.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
 from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.records import Record, RecordKey
+from weaveipam.protocol.records import Identity, Record, RecordKey
 
 _APPLICATION_ID = 0x77697061
 """The application id in the file's header, `wipa`, which other programs that use SQLite do not have."""
 
 _SCHEMA_VERSION = 1
-"""SQLite's `user_version` in the file's header: the version of the table below."""
+"""SQLite's `user_version` in the file's header: the version of the tables below."""
 
 _TABLE = "CREATE TABLE records (kind TEXT, key TEXT, value BLOB, PRIMARY KEY (kind, key)) WITHOUT ROWID"
+
+_OPTIONAL_TABLE = (
+    "CREATE TABLE IF NOT EXISTS optional_records"
+    " (kind TEXT, key TEXT, value BLOB, identity TEXT, PRIMARY KEY (kind, key)) WITHOUT ROWID"
+)
+"""Created by the first write that needs it, as a store must also open on a full disk."""
 
 _SYNCHRONOUS = {Durability.PROCESS: "NORMAL", Durability.HOST: "FULL"}
 """
@@ -92,20 +102,31 @@ class Store:
     Any thread may use it, but only one at a time.  No other process can open the file meanwhile.
     """
 
-    def __init__(self, path: Path, connection: sqlite3.Connection) -> None:
+    def __init__(
+        self, path: Path, connection: sqlite3.Connection, optional: frozenset[str], identity: str
+    ) -> None:
         self._path = path
         self._connection = connection
+        self._optional = optional
+        self._identity = identity
+        """That of the stored `Identity`; empty if there is none."""
+        self._has_tidied = False
+        """Whether the table of optional records exists, and had no outdated rows after an earlier write."""
         self._durability: Durability | None = None
         self._failed = False
         self._was_full = False
         """Whether the last write failed because the disk was full."""
 
     @classmethod
-    def open(cls, path: Path) -> Opened:
+    def open(cls, path: Path, optional: frozenset[str] = OPTIONAL_KINDS) -> Opened:
         """
         Opens the store at `path`. Creates it, and its directory, if there is none.
 
         A damaged store is renamed to the first free name of `path` with `.corrupt-1`, `.corrupt-2`, ...
+
+        Args:
+            path: The database file.
+            optional: The kinds of optional records that this release knows.
 
         Raises:
             OtherReleaseError: another release has written it. Nothing was changed.
@@ -120,20 +141,21 @@ class Store:
             if path.exists():
                 _settle(path)
                 try:
-                    connection, records = _load(path)
-                    return Opened(cls(path, connection), records, None, cut=_is_cut(path, connection))
+                    connection, records = _load(path, optional)
+                    store = cls(path, connection, optional, _identity_in(records))
+                    return Opened(store, records, None, cut=_is_cut(path, connection))
                 except _DamagedError as error:
                     damage = str(error)
             set_aside = _set_aside(path)
             if set_aside and not damage:
                 damage = "the database is missing, and only its journal is there"
             _create(path)
-            connection, records = _load(path)
+            connection, records = _load(path, optional)
         except OtherReleaseError as error:
             raise OtherReleaseError(f"cannot open the store {path} ({error}): {_ADVICE_RELEASE}") from error
         except (OSError, sqlite3.Error, _DamagedError) as error:
             raise _storage_error("open", path, error) from error
-        return Opened(cls(path, connection), records, set_aside, damage)
+        return Opened(cls(path, connection, optional, ""), records, set_aside, damage)
 
     def write(self, persists: Sequence[Persist]) -> None:
         """
@@ -156,8 +178,9 @@ class Store:
         # Encoded first, so that an invalid record, which is a bug of the caller, changes nothing.
         puts, deletes = _last_words(persists)
         durability = max(persist.durability for persist in persists)
+        identity = _identity_in(record for persist in reversed(persists) for record in reversed(persist.put))
         try:
-            self._commit(puts, deletes, durability)
+            self._commit(puts, deletes, durability, identity or self._identity)
         except (OSError, sqlite3.Error) as error:
             # After a failed sync, another one may succeed although data was lost. So there is no second
             # attempt.
@@ -182,7 +205,7 @@ class Store:
         This takes as long as `open`.
         """
         try:
-            return _read(self._connection)
+            return _read(self._connection, self._optional)
         except (sqlite3.Error, _DamagedError) as error:
             raise _storage_error("read", self._path, error) from error
 
@@ -191,7 +214,11 @@ class Store:
         self._connection.close()
 
     def _commit(
-        self, puts: list[tuple[str, str, bytes]], deletes: list[RecordKey], durability: Durability
+        self,
+        puts: list[tuple[str, str, bytes]],
+        deletes: list[RecordKey],
+        durability: Durability,
+        identity: str,
     ) -> None:
         execute = self._connection.execute
         if durability is not self._durability:
@@ -200,12 +227,47 @@ class Store:
             self._durability = durability
         changes_before = self._connection.total_changes
         execute("BEGIN IMMEDIATE")
+        has_optional = identity != self._identity or any(
+            row[0] in self._optional for row in (*puts, *deletes)
+        )
+        if has_optional:
+            self._write_optional(puts, deletes, identity)
+            puts = [row for row in puts if row[0] not in self._optional]
         if deletes:
             self._connection.executemany("DELETE FROM records WHERE kind = ? AND key = ?", deletes)
         self._connection.executemany("REPLACE INTO records VALUES (?, ?, ?)", puts)
         execute("COMMIT")
+        self._identity = identity
+        self._has_tidied |= has_optional
         if durability is Durability.HOST and self._connection.total_changes == changes_before:
             _settle(self._path)  # in this mode SQLite syncs nothing, not even earlier commits
+
+    def _write_optional(
+        self, puts: list[tuple[str, str, bytes]], deletes: list[RecordKey], identity: str
+    ) -> None:
+        """Writes the optional records among these. Those of known kinds pass to a new identity."""
+        connection = self._connection
+        if not self._has_tidied:
+            connection.execute(_OPTIONAL_TABLE)
+            connection.execute("DELETE FROM optional_records WHERE identity != ?", (self._identity,))
+        if identity != self._identity:
+            known = [(identity, kind) for kind in sorted(self._optional)]
+            connection.executemany("UPDATE optional_records SET identity = ? WHERE kind = ?", known)
+        connection.executemany("DELETE FROM optional_records WHERE kind = ? AND key = ?", deletes)
+        rows = [(*row, identity) for row in puts if row[0] in self._optional]
+        connection.executemany("REPLACE INTO optional_records VALUES (?, ?, ?, ?)", rows)
+
+
+def _identity_in(records: Iterable[Record]) -> str:
+    """The peer of the first `Identity`, as text; empty if there is none."""
+    return next(
+        (
+            f"{record.peer.name} {record.peer.incarnation}"
+            for record in records
+            if isinstance(record, Identity)
+        ),
+        "",
+    )
 
 
 def _last_words(persists: Sequence[Persist]) -> tuple[list[tuple[str, str, bytes]], list[RecordKey]]:
@@ -227,7 +289,7 @@ def _connect(path: Path) -> sqlite3.Connection:
     return connection
 
 
-def _load(path: Path) -> tuple[sqlite3.Connection, tuple[Record, ...]]:
+def _load(path: Path, optional: frozenset[str]) -> tuple[sqlite3.Connection, tuple[Record, ...]]:
     """
     Opens an existing file, and reads and checks all of it.
 
@@ -245,7 +307,7 @@ def _load(path: Path) -> tuple[sqlite3.Connection, tuple[Record, ...]]:
         connection = _connect(path)
         unless_sound.callback(connection.close)
         try:
-            records = _read(connection)
+            records = _read(connection, optional)
         except sqlite3.Error as error:
             if _result_code(error) in _DAMAGE:
                 raise _DamagedError(f"SQLite says: {error}") from error
@@ -254,7 +316,7 @@ def _load(path: Path) -> tuple[sqlite3.Connection, tuple[Record, ...]]:
     return connection, records
 
 
-def _read(connection: sqlite3.Connection) -> tuple[Record, ...]:
+def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Record, ...]:
     """Checks the header, and returns all records."""
     for pragma, expected in (
         ("application_id", _APPLICATION_ID),
@@ -266,22 +328,46 @@ def _read(connection: sqlite3.Connection) -> tuple[Record, ...]:
             raise OtherReleaseError(f"version {found} of its table; this release reads {_SCHEMA_VERSION}")
         if found != expected:
             raise _DamagedError(f"{pragma} is {found!r} and should be {expected!r}")
-    records = []
-    for kind, key, value in connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key"):
-        try:
-            record = decode_record(value if type(value) is bytes else b"")
-        except OtherReleaseError:
-            raise
-        except StorageError as error:
-            raise _DamagedError(str(error)) from error
-        named = record.record_key
-        if kind != named.kind.encode() or key != named.key.encode():
-            raise _DamagedError(f"the record of {named} is stored under {kind!r} {key!r}")
-        records.append(record)
+    rows = connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key")
+    records = [_decoded(*row) for row in rows]
+    if more := list(_read_optional(connection, optional, _identity_in(records))):
+        records = sorted((*records, *more), key=lambda record: record.record_key)
     # Shows at the start, and not at the first write, whether the file can be written.
     connection.execute("BEGIN IMMEDIATE")
     connection.execute("ROLLBACK")
     return tuple(records)
+
+
+def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identity: str) -> Iterator[Record]:
+    """The optional records of these kinds that belong to this identity. The others are checked too."""
+    if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'optional_records'").fetchone():
+        return
+    kinds = {kind.encode() for kind in known}
+    for kind, key, value, owner in connection.execute(
+        "SELECT kind, key, value, identity FROM optional_records"
+    ):
+        try:
+            record = _decoded(kind, key, value)
+        except OtherReleaseError:
+            if kind in kinds:
+                raise
+            continue
+        if kind in kinds and owner == identity.encode():
+            yield record
+
+
+def _decoded(kind: object, key: object, value: object) -> Record:
+    """The record in a row. Raises as `_load`."""
+    try:
+        record = decode_record(value if type(value) is bytes else b"")
+    except OtherReleaseError:
+        raise
+    except StorageError as error:
+        raise _DamagedError(str(error)) from error
+    named = record.record_key
+    if kind != named.kind.encode() or key != named.key.encode():
+        raise _DamagedError(f"the record of {named} is stored under {kind!r} {key!r}")
+    return record
 
 
 def _is_cut(path: Path, connection: sqlite3.Connection) -> bool:

@@ -12,8 +12,9 @@ field in `NEEDED` too. A message with such a value is then not sent in the versi
 header never change, except for new last fields of the header. List new fields of a `Birth` in `_UNHASHED`.
 
 To change a record, append a field with a default. The default then never changes, as last fields with their
-defaults are not written. Anything that the previous release cannot read, such as a new kind of record, is
-written one release after the first one that reads it. So users can always go back by one release.
+defaults are not written. List a new kind of record in `OPTIONAL_KINDS`. Anything else that the previous
+release cannot read is written one release after the first one that reads it. So users can always go back by
+one release.
 
 Use arrays, integers, text, bytes, booleans and None. Maps and extension types are refused.
 """
@@ -183,6 +184,13 @@ _RECORDS: Mapping[int, type] = {
     42: records.Departing,
 }
 """Tags of records. A tag is never used again for another record."""
+
+OPTIONAL_KINDS: frozenset[str] = frozenset()
+"""
+Kinds of records, as in `RecordKey`, that a release may not know. A released kind never changes sides.
+
+The store keeps them apart. A release that does not know one starts without it, and leaves it as it is.
+"""
 
 
 def _tagged(classes: Mapping[int, type], style: Style) -> tuple[dict[type, int], dict[int, Codec]]:

@@ -330,7 +330,7 @@ class SimulatedStage:
         self.run(OVER * self.clients.ttl_s_max)  # nobody renews all of these
         self.clients.forget_names()
         # An owner that has missed the release of a lent address keeps it until the loan ends.
-        self._wait(self._lends_nothing, self.world.allocation.v1_loan_s, SLICE_S)
+        self._wait(self._lends_nothing, self.world.allocation.unrenewed_loan_s, SLICE_S)
         # On slow links, packets of machines that are gone may still be in flight.
         self.run(self._drains_s + quiet_s(self.world.allocation))
         # A commit or a grant may be in progress now; daemons that disagree are found below.

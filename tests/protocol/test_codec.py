@@ -272,10 +272,6 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
     transfer.LeaveNotice: st.builds(transfer.LeaveNotice, U64),
     transfer.LeaveNoticeAck: st.builds(transfer.LeaveNoticeAck, U64, st.booleans()),
     transfer.LeaveCancelled: st.builds(transfer.LeaveCancelled, U64),
-    transfer.LoanNotice: st.builds(transfer.LoanNotice, some(LOAN)),
-    transfer.LoanNoticeAck: st.builds(
-        transfer.LoanNoticeAck, some(LOAN), some(st.builds(transfer.LoanConflict, LOAN, TEXT, PEER))
-    ),
     transfer.PieceSurvey: FAMILY.flatmap(
         lambda f: st.builds(
             transfer.PieceSurvey,

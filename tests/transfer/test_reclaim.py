@@ -16,9 +16,6 @@ from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.membership import Rumour
 from weaveipam.protocol.messages.transfer import (
     Grant,
-    LoanConflict,
-    LoanNotice,
-    LoanNoticeAck,
     Need,
     RefusalReason,
     SpaceRefusal,
@@ -178,46 +175,19 @@ def test_a_key_transferred_before_a_disk_restore_is_released_here() -> None:
     assert not user.local.leases
 
 
-def test_daemons_of_wire_version_1_keep_their_users_addresses() -> None:
-    """Their `LoanNotice` is answered only by owners, and names other keys with the address."""
-    _, owner, _ = lost()
-    owner.use("db", 4)
-    loans = tuple(Loan(V4, Range(at, at + 1), f"k{at}") for at in (3, 4))
-    steps = owner.reclaimer.adopt(Side(A).header, LoanNotice(loans), 0.0)
-    assert messages(steps) == [LoanNoticeAck(loans, (LoanConflict(loans[1], "db", B),))]
-    assert Leasing(owner.local).take(BLUE, 1, [Range(3, 4)], cooling=True) is None
-    assert owner.reclaimer.wake_at >= SETTINGS.v1_loan_s
-
-    assert Side(B).reclaimer.adopt(Side(A).header, LoanNotice(loans), 0.0) == []
-
-
 @pytest.mark.parametrize("state", [MemberState.DEAD, MemberState.LEFT, MemberState.ALIVE])
 def test_a_reservation_outlasts_the_daemon_of_its_user(state: MemberState) -> None:
     """A daemon that is down cannot renew it, and its pods still run. One that has left has no pods."""
-    _, owner, _ = lost()
-    owner.reclaimer.adopt(Side(A).header, LoanNotice((Loan(V4, Range(3, 4), "web"),)), 0.0)
+    user, owner, _ = lost()
+    user.readiness.admitted = False
+    (asked,) = messages(user.reclaimer.wake(0.0))
+    assert isinstance(asked, SpaceRequest)
+    owner.reclaimer.answer(user.header, asked, 0.0)
     owner.members.hear(Rumour(A, Endpoint("a", 1), state, 0), 1.0)
     for now in range(20, 200, 20):
         owner.reclaimer.wake(float(now))
 
     assert bool(owner.local.loans.of(V4)) == (state is MemberState.DEAD)
-
-
-def test_owners_of_wire_version_1_get_a_loan_notice() -> None:
-    """They refuse an address that they reserve for the same key. After the notice, the key may use it."""
-    user, owner, _ = lost()
-    loan = Loan(V4, Range(3, 4), "web")
-    (asked,) = messages(user.reclaimer.wake(0.0))
-    assert isinstance(asked, SpaceRequest)
-    refusal = SpaceRefusal(asked.request, RefusalReason.TAKEN)
-    assert messages(user.reclaimer.refused(owner.header, refusal, 0.0) or ()) == [LoanNotice((loan,))]
-    assert not user.reclaimer.may_use(loan, B)
-    assert user.reclaimer.adopted(owner.header, LoanNoticeAck((loan,), ())) == []
-    assert user.reclaimer.may_use(loan, B)
-    (report,) = user.reclaimer.adopted(owner.header, LoanNoticeAck((loan,), (LoanConflict(loan, "db", B),)))
-
-    assert isinstance(report, Report)
-    assert not user.reclaimer.may_use(loan, B)
 
 
 def test_a_release_ends_the_reservation() -> None:

@@ -284,5 +284,5 @@ def _silent(member: SilentMember) -> dict[str, Any]:
         **peer_document(member.peer),
         "state": member.state.name.lower(),
         "seconds_in_state": round(member.since_s, 3),
-        "why": "it did not answer. Daemons of the first release never do",
+        "why": "it did not answer",
     }

@@ -148,8 +148,6 @@ _MESSAGES: Mapping[int, type] = {
     32: identity.DuplicateNotice,
     33: identity.PresenceQuery,
     34: identity.PresenceReply,
-    35: transfer.LoanNotice,
-    36: transfer.LoanNoticeAck,
     40: transfer.LeaveNotice,
     41: transfer.LeaveNoticeAck,
     42: transfer.LeaveCancelled,
@@ -159,7 +157,7 @@ _MESSAGES: Mapping[int, type] = {
 """
 Tags of messages. A tag is never used again for another message.
 
-Version 1 also has 20 to 23, 37 to 39 and 60, which need no answer.
+Version 1 also had 20 to 23, 35 to 39 and 60.
 """
 
 _RECORDS: Mapping[int, type] = {

@@ -173,7 +173,7 @@ class Lent:
     holder: Peer
     """The daemon that last asked to protect them."""
     request: int = 0
-    """The number of its `SpaceRequest`. 0: it has protocol version 1, and sent none."""
+    """The number of its `SpaceRequest`. 0: an earlier release wrote the record."""
 
     @property
     def record_key(self) -> RecordKey:

@@ -24,8 +24,6 @@ from weaveipam.protocol.messages.transfer import (
     LeaveCancelled,
     LeaveNotice,
     LeaveNoticeAck,
-    LoanNotice,
-    LoanNoticeAck,
     PieceFindings,
     PieceRequest,
     PieceSurvey,
@@ -247,9 +245,7 @@ class Allocator:
             self.giver.defragment_timer.start(now)
         return self.local.announce(change, now)
 
-    def receive(  # noqa: C901 - a case for each kind of message
-        self, header: Header, message: TransferMessage, now: float
-    ) -> list[Step]:
+    def receive(self, header: Header, message: TransferMessage, now: float) -> list[Step]:
         """Handle a message of another member about its addresses or those of this node."""
         match message:
             case SpaceRequest():
@@ -267,10 +263,6 @@ class Allocator:
                 return self.giver.give_piece(header, message, now)
             case PieceFindings():
                 return [*self._peer_requests.receive(header.sender, message, now), *self._retry(now)]
-            case LoanNotice():
-                return self.reclaimer.adopt(header, message, now)
-            case LoanNoticeAck():
-                return [*self.reclaimer.adopted(header, message), *self.clients.retry_unconfirmed(now)]
             case LeaveNotice() | LeaveNoticeAck() | LeaveCancelled():
                 return self._hear_of_leaving(header, message, now)
 
@@ -312,7 +304,7 @@ class Allocator:
         if grant.leases:
             self.rollback.note_allocation(now)
         others = (lent for lent in grant.lent if lent.holder.name != self.local.me.name)
-        steps += self.local.lend(others, now + self.local.settings.v1_loan_s)
+        steps += self.local.lend(others, now + self.local.settings.unrenewed_loan_s)
         steps.append(Tell(header.endpoint, GrantAck(grant.grant)))
         steps += [step for change in changes for step in self._announce(change, now)]
         steps += self._peer_requests.receive(header.sender, grant, now)  # marks queries for `_retry`

@@ -106,11 +106,6 @@ class ClusterKeys:
                 allocation.key,
             ):
                 continue
-            if request.durable and not allocation.durable and not client.asked_again:
-                # The first packet to a member has the older wire version, which lacks `durable`.
-                client.asked_again = True
-                client.asked.clear()
-                continue
             self._waiting.drop(client.request_id)
             replies.append(Reply(client.request_id, _answer(request, allocation, holder, self._local.pools)))
         return replies

@@ -100,7 +100,7 @@ class LocalState:
         for record in leased:
             self.leases.add(record.allocation, record.boot, record.containers)
         for lent in (record for record in records if isinstance(record, Lent)):
-            self.loans.keep(lent, now + self.settings.v1_loan_s)
+            self.loans.keep(lent, now + self.settings.unrenewed_loan_s)
         self._fill_spaces()
         self.cooldowns.restore(record for record in records if isinstance(record, Cooling))
         frozen = [record for record in records if isinstance(record, Frozen)]  # of an earlier release

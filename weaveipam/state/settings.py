@@ -62,11 +62,11 @@ class AllocationSettings:
     """
     member_check_s: float = 10.0
     """How often an elector looks for missing electors, and asks leaving members whether they still leave."""
-    v1_loan_s: float = 150.0
+    unrenewed_loan_s: float = 150.0
     """
-    How long addresses stay reserved that a daemon of wire version 1 has reported as in use.
+    How long addresses stay reserved for a key at another daemon, if that daemon could not renew this yet.
 
-    It repeats the report every minute.
+    That is so after a start, after a grant, and while that daemon is down.
     """
     watermark_min: int = 4
     """In addresses. With fewer free ones in a pool, a daemon requests more before it needs them."""
@@ -130,6 +130,6 @@ class AllocationSettings:
                 defragment_pause_s=0.5,
                 recently_heard_s=1.5,
                 member_check_s=2.0,
-                v1_loan_s=10.0,
+                unrenewed_loan_s=10.0,
             ),
         }[name]

@@ -14,9 +14,6 @@ an old snapshot. And while a virtual machine migrates, containers on two hosts u
 If a key at the owner has them too, two pods use one address. Both daemons list this (`conflicts`) until one
 of the keys is released. Only containers of one virtual machine may share addresses. The sticky name that has
 them is transferred as a whole when no container at the owner uses it (`sharing`).
-
-Daemons of wire version 1 ask with `LoanNotice`, and are asked with it too. It grants nothing: as users they
-may not be admitted yet, and as owners they do not grant addresses that they reserve for a key.
 """
 
 from __future__ import annotations
@@ -30,15 +27,7 @@ from ring.ring import Peer
 from weaveipam.protocol.effects import Level, Report, Step, Tell
 from weaveipam.protocol.keys import is_shared
 from weaveipam.protocol.messages import Header
-from weaveipam.protocol.messages.transfer import (
-    LoanConflict,
-    LoanNotice,
-    LoanNoticeAck,
-    Need,
-    RefusalReason,
-    SpaceRefusal,
-    SpaceRequest,
-)
+from weaveipam.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
 from weaveipam.protocol.records import Lent
 from weaveipam.protocol.requests.conflicts import Holder, UsedTwice
 from weaveipam.protocol.values import Allocation, CoolingRange, Loan, MemberState
@@ -153,8 +142,6 @@ class Reclaimer:
         if wanted is None or wanted[1] != header.sender:
             return None
         loan = wanted[0]
-        if refusal.held is None and refusal.reason is RefusalReason.TAKEN:  # version 1 does not say by whom
-            return [Tell(header.endpoint, LoanNotice((loan,)))]
         key = "" if refusal.held is None else refusal.held.key
         allocation = self._local.leases.get(loan.ring.network, loan.key)
         is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
@@ -163,15 +150,6 @@ class Reclaimer:
         if allocation is not None and is_copy:  # it was transferred, and then an old disk was restored here
             return Leasing(self._local).release([allocation], now)
         return self._note_answer(wanted, key)
-
-    def adopted(self, header: Header, answer: LoanNoticeAck) -> list[Step]:
-        """Handle the answer of an owner with wire version 1."""
-        others = {twice.loan: twice.key for twice in answer.twice}
-        steps: list[Step] = []
-        for loan in answer.loans:
-            if (loan, header.sender) in self._asked.values():
-                steps += self._note_answer((loan, header.sender), others.get(loan, loan.key))
-        return steps
 
     def _note_answer(self, wanted: _Wanted, key: str) -> list[Step]:
         before, self._answers[wanted] = self.conflicting_key(*wanted), key
@@ -215,20 +193,7 @@ class Reclaimer:
             runs = user is not None and user.present
             left = self._neighbours.state_of(lent.holder) is MemberState.LEFT
             if not (runs or left or self._local.trust.is_removed(lent.holder)):
-                self._local.loans.keep(lent, now + self._local.settings.v1_loan_s)
-
-    def adopt(self, header: Header, notice: LoanNotice, now: float) -> list[Step]:
-        """As `answer`, for a daemon of wire version 1. It only answers for addresses of this daemon."""
-        owned = [loan for loan in notice.loans if self._local.rings.owns(loan.ring, loan.range)]
-        twice: list[LoanConflict] = []
-        steps: list[Step] = []
-        for loan in owned:
-            allocation = self._local_user(loan)
-            twice += [] if allocation is None else [LoanConflict(loan, allocation.key, self._local.me)]
-            steps += self._reserve(
-                Lent(loan, header.sender), allocation, now + self._local.settings.v1_loan_s
-            )
-        return [*steps, Tell(header.endpoint, LoanNoticeAck(tuple(owned), tuple(twice)))] if owned else []
+                self._local.loans.keep(lent, now + self._local.settings.unrenewed_loan_s)
 
     def _local_user(self, loan: Loan) -> Allocation | None:
         return next(iter(self._local.leases.within(loan.ring, loan.range)), None)

@@ -31,8 +31,6 @@ class WaitingClient:
 
     Only their answers say what is true for this client. An earlier one may be from before a release.
     """
-    asked_again: bool = False
-    """Whether an owner has ignored once that its cluster-wide key is to be durable."""
     unconfirmed: bool = False
     """Whether it waits for the owner of an address that the key has already."""
     late: bool = False

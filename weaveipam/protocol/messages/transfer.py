@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 from ring.address import Range
-from ring.ring import Peer, Run
+from ring.ring import Run
 from weaveipam.protocol.records import Lent
-from weaveipam.protocol.values import Allocation, CoolingRange, Loan, RingId, RingRuns
+from weaveipam.protocol.values import Allocation, CoolingRange, RingId, RingRuns
 
 PIECES_MAX = 24
 """Ranges in a `PieceSurvey`. More IPv6 ranges might not fit into a datagram."""
@@ -146,34 +146,6 @@ class PieceRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class LoanNotice:
-    """
-    Only sent by wire version 1: addresses that the receiver owns, and keys at the sender use.
-
-    The sender repeats it until `LoanNoticeAck` answers, and then every minute.
-    """
-
-    loans: tuple[Loan, ...]
-
-
-class LoanConflict(NamedTuple):
-    """Another key that uses addresses of a loan."""
-
-    loan: Loan
-    key: str
-    holder: Peer
-
-
-@dataclass(frozen=True, slots=True)
-class LoanNoticeAck:
-    """These loans are on the sender's stable storage."""
-
-    loans: tuple[Loan, ...]
-    twice: tuple[LoanConflict, ...]
-    """Loans of which another key uses addresses as well."""
-
-
-@dataclass(frozen=True, slots=True)
 class LeaveNotice:
     """
     The sender leaves. The receiver must give it nothing any more.
@@ -215,8 +187,6 @@ TransferMessage: TypeAlias = (
     | PieceSurvey
     | PieceFindings
     | PieceRequest
-    | LoanNotice
-    | LoanNoticeAck
     | LeaveNotice
     | LeaveNoticeAck
     | LeaveCancelled

@@ -325,6 +325,22 @@ def _leave(trouble: Trouble, rng: Random) -> str:
     return f"one every {mean_s:g} s; {regret:.0%} are told to stay, {long_s:g} s later"
 
 
+def _cordon(trouble: Trouble, rng: Random) -> str:
+    mean_s, long_s, everybody = rng.choice((3.0, 10.0)), rng.choice((2.0, 15.0)), rng.random() < 1 / 5
+    world = trouble.world
+
+    def cordon(machine: Machine) -> None:
+        """Clients still come, as the pods of DaemonSets do."""
+        seconds = rng.expovariate(1 / long_s)
+        for victim in world.running() if everybody else [machine]:
+            trouble.observer.mark("phase", f"{victim.name} is cordoned", [victim.name])
+            trouble.cordon(victim)
+            world.timeline.after(seconds, trouble.uncordon, victim)
+
+    trouble.strike(mean_s, rng, cordon)
+    return f"{'of all' if everybody else 'of one'} for {long_s:g} s, every {mean_s:g} s"
+
+
 def _slow_machine(trouble: Trouble, rng: Random) -> str:
     machine = rng.choice(list(trouble.world.machines.values()))
     machine.work_s = rng.choice((0.001, 0.02))
@@ -527,6 +543,7 @@ FAULTS: dict[str, Fault] = {
     "power-cut": Fault(0.25, _power_cut),
     "pause": Fault(0.3, _pause),
     "leave": Fault(0.3, _leave),
+    "cordon": Fault(0.3, _cordon),
     "slow-machine": Fault(0.2, _slow_machine),
     "join": Fault(0.4, _join),
     "remove": Fault(0.35, _remove),
@@ -566,3 +583,4 @@ def end(trouble: Trouble) -> None:
         if machine.paused:
             machine.resume()
         trouble.tell_to_stay(machine)
+        trouble.uncordon(machine)

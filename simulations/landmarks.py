@@ -17,6 +17,7 @@ LANDMARKS: Mapping[str, str] = {
     "block-given-up": "the parts of a block were returned, because one was missing",
     "left": "a daemon transferred all its addresses and left",
     "space-bequeathed": "a leaving daemon transferred addresses",
+    "space-spared": "a cordoned daemon transferred addresses that it did not use",
     "staying": "a leaving daemon was told to stay",
     "followed": "a key had its addresses at another daemon than the one that allocated them",
     "restart-leaving": "a daemon crashed while leaving, and continued to leave after its restart",

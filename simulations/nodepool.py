@@ -42,10 +42,11 @@ class NodePool:
         self._look()
 
     def drain(self, names: Collection[str]) -> None:
-        """Remove the pods of these machines, and send no new ones there."""
+        """Cordon these machines: remove their pods, and send no new ones there."""
         self._register()
         for name in names:
             self._nodes[name] = self._nodes[name]._replace(is_leaving=True)
+            self._trouble.cordon(self._world.machines[name])
             self._trouble.clients.drain(self._world.machines[name])
 
     def delete(self, names: Collection[str]) -> None:

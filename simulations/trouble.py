@@ -20,11 +20,14 @@ from weaveipam.protocol.requests import Answer, Refusal
 from weaveipam.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.protocol.requests.membership import Leave, Stay
 from weaveipam.protocol.requests.pools import ChangeNetwork, ChangePool, NetworkChanged, PoolChanged
+from weaveipam.protocol.requests.settings import SetCordoned
 from weaveipam.protocol.requests.status import GetStatus, Status
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
 LEAVE_S = 0.5
 """Seconds until a daemon that cannot leave yet is asked again."""
+CORDON_S = 1.0
+"""Seconds until a daemon is told again that it is cordoned, as a restart forgets it."""
 RETURN_S = 3.0
 """Mean time between the removal of a lost machine and its return, if it returns."""
 RETURN_WAIT_S = 86_400.0
@@ -67,6 +70,8 @@ class Trouble:
     """Machines whose daemon has left, and is not started again."""
     wishes: dict[str, Peer] = field(default_factory=dict)
     """By machine: the identity that is to leave."""
+    cordons: set[str] = field(default_factory=set)
+    """Machines whose daemons are told that they may go soon."""
     counts: dict[str, int] = field(default_factory=dict)
     """Landmarks that only faults can see."""
 
@@ -263,6 +268,31 @@ class Trouble:
         self.clients.cordoned.discard(machine.name)
         if machine.running and not machine.paused:
             machine.ask(self.world.next_request(), Stay(), lambda _answered: None)
+
+    def cordon(self, machine: Machine) -> None:
+        """Tell a daemon that its host may go soon, also after its restarts, until `uncordon`."""
+        if machine.name not in self.cordons:
+            self.cordons.add(machine.name)
+            self._tell_cordon(machine)
+
+    def uncordon(self, machine: Machine) -> None:
+        """End a cordon. The daemon hears of it a moment later."""
+        self.cordons.discard(machine.name)
+
+    def _tell_cordon(self, machine: Machine) -> None:
+        cordoned = machine.name in self.cordons
+        if machine.name in self.gone:
+            self.uncordon(machine)
+            return
+
+        def heard(answered: Answered | None) -> None:
+            if cordoned or answered is None or isinstance(answered.answer, Refusal):
+                self.world.timeline.after(CORDON_S, self._tell_cordon, machine)
+
+        if machine.running:
+            machine.ask(self.world.next_request(), SetCordoned(cordoned), heard)
+        elif cordoned:
+            heard(None)
 
     def leaving(self, machine: Machine) -> bool:
         """Whether a daemon shows that it is leaving, or shows nothing."""

@@ -76,6 +76,7 @@ from weaveipam.protocol.requests.pools import ChangeNetwork, ChangePool
 from weaveipam.protocol.requests.remote import AskMembers, MemberReport, MemberRequest
 from weaveipam.protocol.requests.settings import (
     GetKeyring,
+    SetCordoned,
     SetEndpoint,
     SetKeyring,
     SetNodeLabels,
@@ -329,6 +330,8 @@ class Node:
             steps += self._allocator.follow_pod_cidrs(request.ranges, now)
         elif isinstance(request, SetNodeLabels):
             steps += self._allocator.follow_labels(request.labels, now)
+        elif isinstance(request, SetCordoned):
+            steps += self._allocator.follow_cordon(now, cordoned=request.cordoned)
         else:
             self._formation.reconfigure(request, now)
             steps += self._joining.try_to_form(now)

@@ -140,6 +140,7 @@ TESTED_THROUGH = {
     "weaveipam.state.arriving_names": "tests/node/test_names.py",
     "weaveipam.state.gateways": "tests/node/test_gateways.py",
     "weaveipam.state.neighbours": "tests/requests/test_clients.py",
+    "weaveipam.transfer.cordon": "tests/node/test_cordon.py",
     "weaveipam.transfer.leave": "tests/node/test_leaving.py",
     "weaveipam.transfer.node_block_claims": "tests/node/test_blocks_of_nodes.py",
     "weaveipam.transfer.search": "tests/requests/test_clients.py",

@@ -13,7 +13,7 @@ from weaveipam.kube.labels import follow_labels, with_labels
 from weaveipam.node_settings import NodeSettings
 from weaveipam.protocol.requests import Answer, Request
 from weaveipam.protocol.requests.allocation import Allocations
-from weaveipam.protocol.requests.settings import SetNodeLabels
+from weaveipam.protocol.requests.settings import SetCordoned, SetNodeLabels
 from weaveipam.protocol.values import Endpoint
 
 
@@ -23,7 +23,8 @@ async def test_a_daemon_knows_the_labels_of_its_node(any_kubeconfig: Path, tmp_p
     access, asked = from_kubeconfig([any_kubeconfig]), asyncio.Queue[Request]()
 
     async def ask(request: Request) -> Answer:
-        await asked.put(request)
+        if not isinstance(request, SetCordoned):
+            await asked.put(request)
         return Allocations(())
 
     async with asyncio.timeout(30), Client(access) as client:
@@ -40,6 +41,38 @@ async def test_a_daemon_knows_the_labels_of_its_node(any_kubeconfig: Path, tmp_p
 
     settings = with_labels(NodeSettings(endpoint=Endpoint("127.0.0.1", 6783)), tmp_path)
     assert (("disk", "ssd"),) == settings.allocation.object_labels
+
+
+@pytest.mark.slow
+async def test_a_daemon_knows_whether_its_node_is_cordoned(any_kubeconfig: Path, tmp_path: Path) -> None:
+    """A node that an autoscaler only considers for deletion is not."""
+    access, asked = from_kubeconfig([any_kubeconfig]), asyncio.Queue[bool]()
+
+    async def ask(request: Request) -> Answer:
+        if isinstance(request, SetCordoned):
+            await asked.put(request.cordoned)
+        return Allocations(())
+
+    def tainted(key: str, effect: str = "NoSchedule") -> dict[str, object]:
+        return {"unschedulable": None, "taints": [{"key": key, "effect": effect}]}
+
+    async with asyncio.timeout(30), Client(access) as client:
+        await client.create(NODES, {"metadata": {"name": "node-12"}})
+        following = asyncio.ensure_future(follow_labels("node-12", tmp_path, access, ask, lambda _: None))
+        found = [await asked.get()]
+        for spec in (
+            {"unschedulable": True},
+            tainted("DeletionCandidateOfClusterAutoscaler", "PreferNoSchedule"),
+            tainted("ToBeDeletedByClusterAutoscaler"),
+            tainted("karpenter.sh/disrupted"),
+            {"taints": None},
+        ):
+            await client.patch(NODES, "node-12", {"spec": spec})
+            found.append(await asked.get())
+        following.cancel()
+        await client.delete(NODES, "node-12")
+
+    assert [False, True, False, True, True, False] == found
 
 
 def test_a_damaged_file_is_ignored(tmp_path: Path) -> None:

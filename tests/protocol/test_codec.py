@@ -272,6 +272,8 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
     transfer.LeaveNotice: st.builds(transfer.LeaveNotice, U64),
     transfer.LeaveNoticeAck: st.builds(transfer.LeaveNoticeAck, U64, st.booleans()),
     transfer.LeaveCancelled: st.builds(transfer.LeaveCancelled, U64),
+    transfer.CordonNotice: st.builds(transfer.CordonNotice, st.booleans()),
+    transfer.CordonNoticeAck: st.builds(transfer.CordonNoticeAck, st.booleans()),
     transfer.PieceSurvey: FAMILY.flatmap(
         lambda f: st.builds(
             transfer.PieceSurvey,

@@ -9,11 +9,12 @@ import pytest
 from simulations.nodepool import NodePool
 from simulations.simulated import SimulatedStage
 from weaveipam.protocol.requests.membership import DecisionProgress, GetDecisionProgress
+from weaveipam.protocol.requests.status import GetStatus, Status
 
 
 @pytest.mark.slow
 def test_a_node_is_drained_and_deleted(stage_of: Callable[..., SimulatedStage]) -> None:
-    """The cluster elects another elector before the node is deleted, and removes the daemon afterwards."""
+    """The cluster elects another elector and gets the node's addresses. It removes the daemon afterwards."""
     stage = stage_of(4)
     pool = NodePool(stage.trouble)
     pool.drain(["n1"])
@@ -22,6 +23,10 @@ def test_a_node_is_drained_and_deleted(stage_of: Callable[..., SimulatedStage]) 
 
     assert isinstance(view, DecisionProgress)
     assert ["n2", "n3", "n4"] == [peer.name for peer in view.electors]
+
+    status = stage.world.machines["n1"].show(GetStatus())
+    assert isinstance(status, Status)
+    assert {0} == {usage.owned for usage in status.pools}
 
     pool.delete(["n1"])
 

@@ -27,6 +27,7 @@ from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, ApiError, Client, ConflictError, Object
 from weaveipam.kube.discovery import Discovery
 from weaveipam.kube.formation import Entry
+from weaveipam.kube.node import is_cordoned, taints_of
 from weaveipam.kube.watch import watch
 
 LOOK_S = 5.0
@@ -37,9 +38,6 @@ RESIGN_S = 30.0
 
 OFF = "node.kubernetes.io/out-of-service"
 """The taint with which an operator says that a host is off."""
-
-LEAVING = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
-"""Taints with which autoscalers announce that they will delete a node."""
 
 
 class Keeper:
@@ -201,16 +199,13 @@ def members_of(rows: Collection[Mapping[str, Any]]) -> list[Member]:
 
 def node_of(item: Object) -> Node:
     """Converts a Node object."""
-    about, spec = item["metadata"], item.get("spec") or {}
-    taints = {taint["key"] for taint in spec.get("taints") or ()}
+    about = item["metadata"]
     return Node(
         about["name"],
         about["uid"],
         datetime.fromisoformat(about["creationTimestamp"]).timestamp(),
-        is_leaving=bool(
-            spec.get("unschedulable") or about.get("deletionTimestamp") or taints.intersection(LEAVING)
-        ),
-        is_off=OFF in taints,
+        is_leaving=is_cordoned(item),
+        is_off=OFF in taints_of(item),
     )
 
 

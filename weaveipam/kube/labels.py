@@ -1,4 +1,4 @@
-"""Tells a daemon the labels of its Node object, by which pools select nodes."""
+"""Tells a daemon the labels of its Node object, by which pools select nodes, and whether it is cordoned."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pathlib import Path
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Object
-from weaveipam.kube.node import tell
+from weaveipam.kube.node import is_cordoned, tell, tell_until_accepted
 from weaveipam.kube.watch import watch
 from weaveipam.node_settings import NodeSettings
 from weaveipam.protocol.effects import Report
 from weaveipam.protocol.requests import Ask
-from weaveipam.protocol.requests.settings import SetNodeLabels
+from weaveipam.protocol.requests.settings import SetCordoned, SetNodeLabels
 
 LABELS_NAME = "node-labels"
 """Name of the file in the data directory with the labels, as a JSON object."""
@@ -29,6 +29,9 @@ async def follow_labels(
 ) -> None:
     """
     Tells a daemon the labels of its Node, and stores them for `with_labels`. Runs until it is cancelled.
+
+    It also tells whether the Node is cordoned. That is not stored: a daemon that starts without the API
+    server should have addresses.
 
     Args:
         name: Of the Node.
@@ -55,6 +58,8 @@ async def follow_labels(
                     known = labels
                     text = json.dumps(dict(labels))
                     await tell(SetNodeLabels(labels), ask, data_dir / LABELS_NAME, text)
+                # At each change of the Node, as a daemon that takes a new identity forgets it.
+                await tell_until_accepted(SetCordoned(is_cordoned(node)), ask)
 
 
 def with_labels(settings: NodeSettings, data_dir: Path) -> NodeSettings:
@@ -67,7 +72,8 @@ def with_labels(settings: NodeSettings, data_dir: Path) -> NodeSettings:
 
 
 def _reduced(node: Object) -> Object:
-    """A Node with only its labels."""
+    """A Node with only its labels, and what `is_cordoned` reads."""
     about = node["metadata"]
-    kept = {key: about[key] for key in ("uid", "resourceVersion")}
-    return {"metadata": {**kept, "labels": about.get("labels") or {}}}
+    kept = {key: about.get(key) for key in ("uid", "resourceVersion", "deletionTimestamp")}
+    spec = {key: (node.get("spec") or {}).get(key) for key in ("unschedulable", "taints")}
+    return {"metadata": {**kept, "labels": about.get("labels") or {}}, "spec": spec}

@@ -1,4 +1,4 @@
-"""What a daemon learns from its Node object: whether it was created again, and its `podCIDRs`."""
+"""What a daemon learns from its Node: whether it was created again or is cordoned, and its `podCIDRs`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from weaveipam.kube.watch import Backoff
 from weaveipam.node_settings import NodeSettings
 from weaveipam.protocol.effects import Report
 from weaveipam.protocol.requests import Ask, Refusal
-from weaveipam.protocol.requests.settings import Join, SetNodeLabels, SetPodCidrs
+from weaveipam.protocol.requests.settings import Join, SetNodeLabels, SetPodCidrs, Setting
 
 FILE_NAME = "node-uid"
 """Name of the file in the data directory with the UID of the Node."""
@@ -25,6 +25,19 @@ POD_CIDRS_NAME = "pod-cidrs"
 """Name of the file in the data directory with the `podCIDRs`, one a line."""
 FIRST_S, LONGEST_S = 5.0, 300.0
 """Seconds between attempts to read the Node, at first and later."""
+DELETION_TAINTS = frozenset(("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"))
+"""Taints with which autoscalers announce that they will drain and delete a node."""
+
+
+def taints_of(node: Object) -> set[str]:
+    """The keys of the taints of a Node."""
+    return {taint["key"] for taint in (node.get("spec") or {}).get("taints") or ()}
+
+
+def is_cordoned(node: Object) -> bool:
+    """Whether a Node may go soon: it is unschedulable, chosen by an autoscaler, or being deleted."""
+    is_closed = (node.get("spec") or {}).get("unschedulable") or node["metadata"].get("deletionTimestamp")
+    return bool(is_closed or taints_of(node) & DELETION_TAINTS)
 
 
 async def notice_new_node(
@@ -85,6 +98,11 @@ async def tell(
     It refuses all requests while its disk is full. `pause_s` is the time between two requests.
     """
     await _store(file, text)
+    await tell_until_accepted(request, ask, pause_s)
+
+
+async def tell_until_accepted(request: Setting, ask: Ask, pause_s: float = FIRST_S) -> None:
+    """As `tell`, for a setting that is not stored."""
     while True:
         if not isinstance(await ask(request), Refusal):
             return

@@ -67,7 +67,10 @@ First byte of a packet's content, below 128 (see `gossip.seal`).
 Only this version and the one before are read.
 """
 
-SINCE: Mapping[str, int] = {}
+SINCE: Mapping[str, int] = {
+    "CordonNotice": 3,
+    "CordonNoticeAck": 3,
+}
 """
 The version that brought a message (`Grant`) or a field of any class (`Peer.name`).
 
@@ -151,6 +154,8 @@ _MESSAGES: Mapping[int, type] = {
     40: transfer.LeaveNotice,
     41: transfer.LeaveNoticeAck,
     42: transfer.LeaveCancelled,
+    43: transfer.CordonNotice,
+    44: transfer.CordonNoticeAck,
     70: remote.RemoteRequest,
     71: remote.RemoteAnswer,
 }

@@ -19,6 +19,8 @@ from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.anti_entropy import Ownership
 from weaveipam.protocol.messages.membership import FreeHint
 from weaveipam.protocol.messages.transfer import (
+    CordonNotice,
+    CordonNoticeAck,
     Grant,
     GrantAck,
     LeaveCancelled,
@@ -46,6 +48,7 @@ from weaveipam.state.neighbours import Neighbours
 from weaveipam.state.rings import RingChange
 from weaveipam.state.settings import AllocationSettings
 from weaveipam.state.sticky_names import is_name_address
+from weaveipam.transfer.cordon import Cordon
 from weaveipam.transfer.donor_choice import DonorChoice
 from weaveipam.transfer.gateway_claims import GatewayClaims
 from weaveipam.transfer.give import Giver, persisted
@@ -74,6 +77,7 @@ class Allocator:
         self.rollback = RollbackWitness(me, settings, neighbours, process)
         self.reclaimer = Reclaimer(neighbours, rng, self.local, self.giver)
         self.leaver = Leaver(neighbours, rng, self.local, self.giver)
+        self._cordon = Cordon(neighbours, rng, self.local, self.giver, self.leaver)
         self._peer_requests = PeerRequests(neighbours, rng, self.local)
         self._claims = NodeBlockClaims(neighbours, rng, self.local, self.leaver, self._peer_requests)
         self._known_blocks = self._claims.state
@@ -152,6 +156,11 @@ class Allocator:
         self.local.set_object_labels(labels)
         self.giver.defragment_timer.start(now)
         return self._retry_all(now) if self.serving else []
+
+    def follow_cordon(self, now: float, *, cordoned: bool) -> list[Step]:
+        """Give free addresses away from now on, or refill again."""
+        steps = self._cordon.change(now, cordoned=cordoned)
+        return [*steps, *self._searches.refill_all(now)] if self.serving else steps
 
     def _retry_all(self, now: float) -> list[Step]:
         """Try all waiting requests again, and ask for all addresses that this node needs."""
@@ -235,7 +244,11 @@ class Allocator:
             ]
         for addresses in change.gained:
             # It may belong to a name, whose own address is in another ring and not known here yet.
-            if addresses.size == 1 and self.clients.may_bring_names(now):
+            is_of_name = addresses.size == 1 and self.clients.may_bring_names(now)
+            # A cordoned member also gives names and cooling addresses. Only its grant says which they are.
+            if is_of_name or any(
+                self.local.cordons.has(run.author, now) for run in trusted.within(addresses)
+            ):
                 self.local.start_cooldown(ownership.ring, addresses, now)
         steps = [*persisted(change), *self._arriving.heard(change, now)]
         return [*steps, *self._announce(change, now), *self._retry(now, [change])]
@@ -265,6 +278,8 @@ class Allocator:
                 return [*self._peer_requests.receive(header.sender, message, now), *self._retry(now)]
             case LeaveNotice() | LeaveNoticeAck() | LeaveCancelled():
                 return self._hear_of_leaving(header, message, now)
+            case CordonNotice() | CordonNoticeAck():
+                return self._cordon.hear(header, message, now)
 
     def _give(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """Grant addresses to a member that asks, or refuse."""
@@ -355,6 +370,7 @@ class Allocator:
         if self.serving:  # `wake` does nothing about these before
             due += (
                 self.local.coalesce_at,
+                self._cordon.wake_at,
                 self.giver.defragment_timer.wake_at,
                 self.local.leases.expirations.wake_at,
             )
@@ -382,7 +398,8 @@ class Allocator:
             steps += self._claims.wake(now)
             steps += self._retry(now)
             busy = bool(self.waiting) or self._searches.busy or self.leaver.leaving
-            steps += self.giver.defragment(now, busy=busy)
+            steps += self.giver.defragment(now, busy=busy or self.local.cordons.here)
+            steps += self._cordon.wake(now, busy=busy)
             steps += self.rollback.wake(now)
             steps += self.reclaimer.wake(now)
             steps += self._gateway_claims.wake(now)

@@ -26,6 +26,7 @@ from weaveipam.protocol.requests.conflicts import ReportVanished
 from weaveipam.protocol.values import NAMES, Allocation, Assigned, Birth, Pool, RingId, RingRuns
 from weaveipam.state.coalescing import Coalescing
 from weaveipam.state.cooldown import CooldownRecords
+from weaveipam.state.cordons import Cordons
 from weaveipam.state.extent import merge_spans
 from weaveipam.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.state.grants import Grants
@@ -54,6 +55,7 @@ class LocalState:
         self.foreign = ForeignAllocations(me)
         self.departing: dict[Peer, int] = {}
         """Members that are leaving, and the number of the attempt; stored."""
+        self.cordons = Cordons(settings)
         self.vanished = ReportVanished(())
         """The last comparison with the pods of this node. Its keys may have been released since."""
         self.node_labels: Mapping[str, str] = {}

@@ -11,7 +11,7 @@ range away at the same moment. That is rare, because the moments are random. In 
 new borders, and a daemon that gave islands away asks for none before it has used some of what it kept.
 
 *What stays fragmented* are the islands that are kept, ranges with addresses in use, home ranges, blocks of
-nodes, and islands without a reachable neighbour.
+nodes, and islands whose neighbours are unreachable or cordoned.
 """
 
 from __future__ import annotations
@@ -48,9 +48,12 @@ class Timer:
         self.wake_at = math.inf
         """Seconds on the monotonic clock. Infinity: there is nothing to give."""
         self._since = -math.inf
+        self.starts = 0
+        """How often there may have been new free addresses."""
 
     def start(self, now: float) -> None:
         """There may be new islands."""
+        self.starts += 1
         if self.wake_at == math.inf:
             self.restart(now)
 
@@ -96,7 +99,7 @@ def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) 
     found: list[Island] = []
     for ring in local.pools.rings():
         runs = local.rings[ring]
-        pinned = union((*home_ranges.inside(ring), *_own_blocks(local, ring)))
+        pinned = union((*home_ranges.inside(ring), *own_blocks(local, ring)))
         unused: list[Range] = []
         by_pool: defaultdict[str, list[tuple[int, int, Range]]] = defaultdict(list)
         for addresses in union(Range(run.start, run.stop) for run in runs.owned_by(local.me)):
@@ -129,7 +132,7 @@ def _count_kept(local: LocalState, pool: Pool) -> int:
     return ISLANDS_KEPT - 1 if selects_node(pool.node_selector, local.node_labels) else 0
 
 
-def _own_blocks(local: LocalState, ring: RingId) -> list[Range]:
+def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
     """This node's blocks in pools with `per_node` that select it."""
     found = [
         block_of(local.me, local.rings[ring], ranges_of(pool, ring.family), size)

@@ -1,5 +1,5 @@
 """
-Gives addresses to other daemons: on request, when this daemon leaves, and to defragment the ring.
+Gives addresses to other daemons: on request, when this daemon leaves or is cordoned, and to defragment.
 
 `range_to_give` chooses the addresses, and `defragment` the free islands.
 """
@@ -277,7 +277,7 @@ class Giver:
 
         Args:
             now: Seconds on the monotonic clock.
-            busy: Whether clients here wait for addresses, or this daemon leaves. Then nothing is given.
+            busy: Whether clients here wait, or this daemon leaves or is cordoned. Then nothing is given.
         """
         if now < self.defragment_timer.wake_at:
             return []
@@ -285,7 +285,8 @@ class Giver:
         if busy:
             return []
         alive = (neighbour.peer for neighbour in self._neighbours.alive())
-        there = [peer for peer in alive if not self._is_leaving_or_removed(peer)]
+        staying = (peer for peer in alive if not self._local.cordons.has(peer, now))
+        there = [peer for peer in staying if not self._is_leaving_or_removed(peer)]
         found = islands(self._local, there, self.home_ranges)
         if not found:
             self.defragment_timer.stop()

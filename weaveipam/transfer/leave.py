@@ -106,6 +106,12 @@ class Leaver:
         """
         return self._left_identity is not None
 
+    @property
+    def wants_ranges(self) -> bool:
+        """Whether this daemon takes addresses that no client here waits for."""
+        goes = self.leaving or self.is_back or self._local.cordons.here
+        return self._local.readiness.admitted and not goes
+
     def restore(self, records: Iterable[Record], now: float) -> None:
         """Continue with the state on disk."""
         for record in records:
@@ -225,8 +231,8 @@ class Leaver:
             if self._unheard():
                 return "waits for members to confirm the leave"
             return (
-                "no member accepts this daemon's ranges: all are unreachable, leave too, or are back from a"
-                " leave and have allocated nothing since"
+                "no member accepts this daemon's ranges: all are unreachable, are cordoned, leave too, or"
+                " are back from a leave and have allocated nothing since"
             )
         why = why_not_give(self._local) if owned(self._local) else why_not_end(self._local)
         if why:
@@ -342,8 +348,7 @@ class Leaver:
         if self._giver.grants.has_grant_to(peer):
             return []  # the member asks again
         attempt = self._local.departing[peer]
-        takes = self._local.readiness.admitted and not self.leaving and not self.is_back
-        return [Tell(endpoint, LeaveNoticeAck(attempt, takes))]
+        return [Tell(endpoint, LeaveNoticeAck(attempt, self.wants_ranges))]
 
     def _confirmed(self, header: Header, answer: LeaveNoticeAck, now: float) -> list[Step]:
         if not self.leaving:

@@ -47,8 +47,9 @@ class Refiller:
 
     def queries(self, pool_slice: PoolSlice) -> list[SpaceQuery]:
         """The queries for one pool slice; none if it has enough."""
-        may_ask = self._local.readiness.admitted and not self._leaver.leaving and not self._leaver.is_back
-        if pool_slice.reserved or not may_ask:  # reserved addresses are asked for one by one
+        if (
+            pool_slice.reserved or not self._leaver.wants_ranges
+        ):  # reserved addresses are asked for one by one
             return []
         queries = [SpaceQuery(pool_slice, (), 1)] if self._is_low(pool_slice) else []
         home = self._home_ranges.of(pool_slice)

@@ -169,7 +169,7 @@ class LeaveNoticeAck:
 
     attempt: int
     takes: bool
-    """Whether the sender accepts addresses: it serves clients, and does not leave itself."""
+    """Whether the sender accepts addresses: it serves clients, and is neither cordoned nor leaving."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,6 +177,22 @@ class LeaveCancelled:
     """Answers `LeaveNoticeAck`: the sender stays, and no grant of that attempt is under way."""
 
     attempt: int
+
+
+@dataclass(frozen=True, slots=True)
+class CordonNotice:
+    """The sender's host may go soon. It wants no addresses that it has not asked for, and gives its own."""
+
+    cordoned: bool = True
+    """False: this is over. Such a notice is not answered."""
+
+
+@dataclass(frozen=True, slots=True)
+class CordonNoticeAck:
+    """Answers `CordonNotice`. It promises nothing."""
+
+    takes: bool
+    """Whether the sender accepts addresses: it serves clients, and is neither cordoned nor leaving."""
 
 
 TransferMessage: TypeAlias = (
@@ -190,4 +206,6 @@ TransferMessage: TypeAlias = (
     | LeaveNotice
     | LeaveNoticeAck
     | LeaveCancelled
+    | CordonNotice
+    | CordonNoticeAck
 )

@@ -85,12 +85,27 @@ class SetNodeLabels:
 
 
 @dataclass(frozen=True, slots=True)
+class SetCordoned:
+    """Says whether this host may go soon. The daemon then gives free addresses away. `Status` answers it."""
+
+    cordoned: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Join:
     """Rejoins the cluster after a leave. `Status` answers it. It has no effect on a member."""
 
 
 Setting: TypeAlias = (
-    SetKeyring | SetJoin | SetEndpoint | SetInit | SetWaitReason | SetPodCidrs | SetNodeLabels | Join
+    SetKeyring
+    | SetJoin
+    | SetEndpoint
+    | SetInit
+    | SetWaitReason
+    | SetPodCidrs
+    | SetNodeLabels
+    | SetCordoned
+    | Join
 )
 """Requests that change a setting."""
 

@@ -55,12 +55,12 @@ from weaveipam.protocol.effects import (
     Tell,
 )
 from weaveipam.protocol.messages import Header, Message
-from weaveipam.protocol.messages.anti_entropy import Ownership, ReconcileMessage
+from weaveipam.protocol.messages.anti_entropy import Ownership, ReconcileMessage, RingShare
 from weaveipam.protocol.messages.forming import FormingMessage
 from weaveipam.protocol.messages.identity import PresenceMessage, PresenceQuery, PresenceReply, WitnessMessage
 from weaveipam.protocol.messages.membership import ProbeMessage, Rumour
 from weaveipam.protocol.messages.remote import RemoteMessage
-from weaveipam.protocol.messages.transfer import TransferMessage
+from weaveipam.protocol.messages.transfer import Grant, TransferMessage
 from weaveipam.protocol.records import Born, Identity, Leased, Record
 from weaveipam.protocol.requests import Refusal, Request
 from weaveipam.protocol.requests.allocation import Allocate, Collect, Release
@@ -132,7 +132,7 @@ class Node:
         self._allocator = allocator = Allocator(me, settings.allocation, members, rng, process)
         self._local, readiness = allocator.local, allocator.readiness
         self._decisions = decisions = DecisionMember(
-            me, settings.allocation, members, self._local, rng, readiness
+            me, settings.allocation, members, self._local, rng, readiness, settings.wire.own.version
         )
         self._follower = follower = DecisionFollower(decisions, allocator)
         self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, allocator, decisions, rng)
@@ -280,6 +280,10 @@ class Node:
             return self._anti_entropy.follow(self._gossip.receive_rumour(header, message, now))
         if isinstance(message, PresenceMessage):
             return self._gossip.duplicates.receive(header, message, now)
+        if isinstance(message, Ownership | RingShare | Grant) and not self._decisions.learns_from(
+            header.sender
+        ):
+            return ()
         if isinstance(message, ReconcileMessage | WitnessMessage):
             return self._startup.hear(header, message, now)
         if isinstance(message, Ownership):

@@ -118,7 +118,7 @@ class Queries:
             case _ if not self._cluster_id:
                 return Refusal(Reason.NOT_READY, self._formation.why())
             case GetDecisionProgress():
-                return self._decision_view(query)
+                return self._decision_view(query, now)
             case GetRing():
                 return views.ring_view(self._local, query)
             case Lookup():
@@ -198,9 +198,9 @@ class Queries:
             if not {removal.peer.name, str(removal.peer)}.isdisjoint(names)
         )
 
-    def _decision_view(self, query: GetDecisionProgress) -> DecisionProgress:
+    def _decision_view(self, query: GetDecisionProgress, now: float) -> DecisionProgress:
         removed = tuple(self._removed(query.names))
-        view = replace(self._decisions.view(), removed=removed)
+        view = replace(self._decisions.view(now), removed=removed)
         left = [peer for name in query.names for peer in self._left_over(name, removed, view.fenced)]
         if not left:
             return view

@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from ring.ring import Peer, Run
-from weaveipam.protocol.decisions import RingRanges, Vote
+from weaveipam.protocol.decisions import SURVIVORS_SKIP, RingRanges, Vote
+from weaveipam.protocol.values import RingRuns
 
 
 class Rules:
@@ -103,6 +104,52 @@ class Rules:
         The proposer may ask again for other addresses, and its earlier call may arrive last.
         """
         return same_ballot
+
+    # Decisions of a majority
+
+    def is_majority(self, electors: Collection[Peer], answered: Collection[Peer]) -> bool:
+        """`majority`: more than half of the electors must answer, or the half with the first elector."""
+        return self.electors_suffice(set(electors).difference(answered), electors)
+
+    def has_roster(self, electors: Collection[Peer], accepted: Collection[Peer]) -> bool:
+        """`new-electors`: a majority of the next electors must accept too, and so gets the roster."""
+        return self.is_majority(electors, accepted)
+
+    def may_free(self, *, all_promised: bool) -> bool:
+        """`closed`: the addresses of a closed member are taken only if all others have promised."""
+        return all_promised
+
+    def owners_suffice(self, unconfirmed: Collection[RingRanges]) -> bool:
+        """`owners`: without some members, a pool only loses addresses that the others own and withhold."""
+        return not unconfirmed
+
+    def withholds_until_decided(self) -> bool:
+        """
+        `withheld`: a member withholds such addresses until it knows the decision, also in later ballots.
+
+        The electors may have made the decision without it.
+        """
+        return True
+
+    def missed_statements(self, statements: tuple[RingRuns, ...]) -> tuple[RingRuns, ...]:
+        """`caught-up`: a member learns a decision that it has missed together with the owners it names."""
+        return statements
+
+    def is_own_vote(self, *, same_ballot: bool) -> bool:
+        """`own-ballot`: a member takes its vote for the decision only if that very ballot was complete."""
+        return same_ballot
+
+    def learns_from(self, sender: Peer, fenced: Collection[Peer]) -> bool:
+        """
+        `lost-majority`: a member learns neither decisions nor owners from fenced members.
+
+        If these were most electors, they may have made decisions that the survivors make differently.
+        """
+        return sender not in fenced
+
+    def skips(self) -> int:
+        """`skips`: survivors give their decision a number above all that the lost electors have used."""
+        return SURVIVORS_SKIP
 
     # Admission of new members
 

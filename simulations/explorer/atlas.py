@@ -233,7 +233,122 @@ _MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, clai
 _APART = World(seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=Claim.APART)
 _FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=Claim.FORCED)
 
-WORLDS: Mapping[str, World] = MappingProxyType(
+
+def _by_majority(world: World) -> World:
+    """The same world, in which a majority of the electors decides."""
+    return replace(world, by_majority=True, mixed=(False,))
+
+
+_QUIET = _by_majority(World(seeds="abc", owners="a", crashes_max=0, grants_max=0, decisions_max=1))
+
+_TWO_POOLS = replace(_QUIET, proposers="ab", extents=(Range(0, 2),))
+"""Two members propose themselves as the owner of a new address."""
+
+_OUTVOTED = replace(
+    _TWO_POOLS,
+    beginning=("a proposes a pool", *_promised("a", "c"), "a waits no longer", "b proposes a pool"),
+)
+"""Only the proposer has accepted its proposal, and another member has begun a higher ballot."""
+
+_OWNER_AWAY = replace(_QUIET, owners="c", users="c", proposers="ab", extents=(None,), idle_decisions_max=1)
+"""A majority wants to delete the pool, whose only address another member owns."""
+
+_OWNER_LEFT_OUT = replace(
+    _OWNER_AWAY, beginning=("a proposes no pool", *_promised("a", "bc"), "b hears from a: accept")
+)
+"""A majority has accepted the deletion of the pool. The owner may receive another ballot first."""
+
+_NEW_ELECTORS = _by_majority(
+    World(
+        seeds="a",
+        newcomers="bcn",
+        owners="a",
+        crashing="a",
+        crashes_max=1,
+        grants_max=0,
+        idle_decisions_max=1,
+        beginning=(
+            *(f"{name} asks to be admitted" for name in "bcn"),
+            SETTLE,
+            "a proposes a decision",
+            *_promised("a", "bc"),
+        ),
+    )
+)
+"""The only elector is about to choose two more, which do not know a fourth member."""
+
+_MISSED = _by_majority(
+    World(
+        seeds="abc",
+        owners="a",
+        proposers="a",
+        receivers="b",
+        extents=(None, Range(0, 1)),
+        crashes_max=0,
+        grants_max=1,
+        beginning=(
+            "a grants 0 to b",
+            "b hears from a: 0",
+            "a proposes no pool",
+            *_promised("a", "bc"),
+            "c hears from a: accept",
+            "a hears from c: I have accepted",
+            "c hears from a: decision 1",
+            "a proposes a pool",
+        ),
+    )
+)
+"""The pool is deleted and created again, and the former owner of its address knows neither decision."""
+
+_LOST_MAJORITY = _by_majority(
+    World(
+        seeds="abc",
+        newcomers="n",
+        owners="a",
+        users="c",
+        crashing="ab",
+        proposers="bcn",
+        grants_max=0,
+        extents=(Range(0, 2),),
+        beginning=(
+            "n asks to be admitted",
+            SETTLE,
+            "c proposes a pool",
+            *_promised("c", "b"),
+            "c waits no longer",
+            "b hears from c: accept",
+            "b proposes a pool",
+            *_promised("b", "a"),
+            "b waits no longer",
+            "a hears from b: accept",
+            "b hears from a: I have accepted",
+            "c hears from b: decision 1",
+            "b hears from c: decision 0",
+            "a crashes",
+            "b crashes",
+            "n proposes the removal of a and b",
+            *_promised("n", "c"),
+            "c hears from n: accept",
+        ),
+    )
+)
+"""Two of three electors have given a new address to the third one, and crash before it hears of that."""
+
+_UNHEARD_OF = replace(
+    _TWO_POOLS,
+    proposers="ac",
+    crashes_max=2,
+    beginning=(
+        "a proposes a pool",
+        *_promised("a", "b"),
+        "a waits no longer",
+        "b hears from a: accept",
+        "a hears from b: I have accepted",
+    ),
+)
+"""Two of three electors have made a decision, of which the third one knows nothing."""
+
+_UNANIMOUS: Mapping[str, World] = MappingProxyType(
     {
         "three": World(seeds="abx", owners="bxa", decisions_max=2, grants_max=2, coalesces=True),
         "four": World(seeds="abcx", owners="cxa", grants_max=1),
@@ -318,6 +433,38 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         "given-up": _GIVEN_UP,
     }
 )
+"""Worlds in which all members decide, as while some run an earlier release."""
+
+WORLDS: Mapping[str, World] = MappingProxyType(
+    {
+        **_UNANIMOUS,
+        **{
+            f"{name}-majority": _by_majority(world)
+            for name, world in _UNANIMOUS.items()
+            if name
+            not in {"both-grow", "given-up", "unenrolled"}  # a majority decides within their beginnings
+        },
+        "two-pools": _TWO_POOLS,
+        "outvoted": _OUTVOTED,
+        "owner-away": _OWNER_AWAY,
+        "owner-left-out": _OWNER_LEFT_OUT,
+        "new-electors": _NEW_ELECTORS,
+        "missed": _MISSED,
+        "lost-majority": _LOST_MAJORITY,
+        "unheard-of": _UNHEARD_OF,
+        "upgrade": World(
+            seeds="abx",
+            owners="xa",
+            crashing="x",
+            crashes_max=1,
+            grants_max=1,
+            decisions_max=3,
+            idle_decisions_max=3,
+            extents=(Range(0, 3),),
+            mixed=(False, True),
+        ),
+    }
+)
 """Worlds in which nothing fails under all rules."""
 
 CASES: Mapping[str, Case] = MappingProxyType(
@@ -344,6 +491,15 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "answer-stands": Case(left_out.AnswerStands(), _GROWING),
         "passed-over": Case(left_out.TakesItForMade(), _PASSED_OVER, (Invariant.AGREEMENT,)),
         "admits": Case(left_out.AdmitsAll(), _UNKNOWN_NEWCOMER, (Invariant.ADMITTED,)),
+        "majority": Case(left_out.AnyElector(), _TWO_POOLS),
+        "new-electors": Case(left_out.ElectsSilently(), _NEW_ELECTORS, (Invariant.ADMITTED,)),
+        "closed": Case(left_out.FreesAtOnce(), _by_majority(_UNSEEN)),
+        "owners": Case(left_out.AsksNoOwner(), _OWNER_AWAY, _POOLS),
+        "withheld": Case(left_out.FollowsLastBallot(), _OWNER_LEFT_OUT, _POOLS),
+        "caught-up": Case(left_out.LearnsOwnersLater(), _MISSED),
+        "own-ballot": Case(left_out.AnyBallot(), _OUTVOTED),
+        "lost-majority": Case(left_out.HearsFenced(), _LOST_MAJORITY, _POOLS),
+        "skips": Case(left_out.CountsOn(), _UNHEARD_OF, (Invariant.LATEST,)),
     }
 )
 """By the rule that is left out. `docs/design/safety.md` has the same names."""

@@ -13,8 +13,10 @@ from simulations.explorer.member import POOL, Member, Step
 from simulations.explorer.shell import Shell
 from simulations.explorer.words import names, pools
 from simulations.explorer.worlds import Claim, World, pool
+from weaveipam.decisions.acceptor import AcceptorState
 from weaveipam.decisions.ballot import DecisionRequest
 from weaveipam.decisions.pool_change import request_for
+from weaveipam.protocol.decisions import SURVIVORS_SKIP
 from weaveipam.protocol.requests.pools import ChangePool
 
 Choice: TypeAlias = tuple[str, Callable[[], Step | None]]
@@ -43,7 +45,7 @@ def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterato
         yield f"{me} coalesces its runs", partial(shell.coalesce, member)
     if me in world.newcomers:
         yield f"{me} asks to be admitted", partial(shell.request_admission, member)
-    if member.acceptor.config.number < world.decisions_max and me in (world.proposers or me):
+    if member.acceptor.config.number % SURVIVORS_SKIP < world.decisions_max and me in (world.proposers or me):
         yield from _calls(world, shell, member, scene)
 
 
@@ -72,7 +74,7 @@ def _gives(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator
 
 def _calls(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
     me, acceptor = member.me.name, member.acceptor
-    over = {removed.peer for removed in acceptor.config.removed} | {member.me}
+    over = acceptor.config.former_peers | {member.me}
     if world.claim is Claim.TRUE:
         over |= scene.running
     named = [peer for peer in world.peers if peer not in over]
@@ -82,22 +84,35 @@ def _calls(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator
                 yield f"{me} is told that {names(more)} is gone too", partial(shell.widen, member, more)
         if member.proposal.asked < world.calls_max:
             yield f"{me} asks again", partial(shell.call_again, member)
+        yield f"{me} waits no longer", partial(shell.go_on, member)
     if acceptor.promised is not None and acceptor.promised.round >= world.rounds_max:
         return
-    for victims in _subsets(named, at_least=int(acceptor.config.number >= world.idle_decisions_max)):
+    away = acceptor.electors - scene.running if acceptor.config.by_majority else frozenset()
+    for what, wanted in _requests(world, acceptor, scene, named):
+        for mixed in world.mixed:
+            text = (
+                f"{me} proposes {what}{' among earlier releases' if mixed and len(world.mixed) > 1 else ''}"
+            )
+            yield text, partial(shell.begin, member, replace(wanted, mixed=mixed, away=away))
+
+
+def _requests(
+    world: World, acceptor: AcceptorState, scene: Scene, named: Sequence[Peer]
+) -> Iterator[tuple[str, DecisionRequest]]:
+    """All that a member may propose, each with its text. `named` are the members that it may remove."""
+    is_idle = acceptor.config.number < world.idle_decisions_max or bool(acceptor.config.closed)
+    for victims in _subsets(named, at_least=int(not is_idle)):
         wanted = DecisionRequest(
             removes=frozenset(victims),
             forced=frozenset(victims) if world.claim is Claim.FORCED else frozenset(),
             survivors=None if world.claim is Claim.APART else _names(scene.there.difference(victims)),
         )
-        what = f"the removal of {names(victims)}" if victims else "a decision"
-        yield f"{me} proposes {what}", partial(shell.begin, member, wanted)
+        yield f"the removal of {names(victims)}" if victims else "a decision", wanted
     for extent in world.extents:
         after = None if extent is None else pool(extent)
         change = request_for(ChangePool(POOL, next(iter(acceptor.pools), None), after), acceptor.config)
         if isinstance(change, DecisionRequest):
-            wanted = replace(change, survivors=_names(scene.there))
-            yield f"{me} proposes {pools(wanted.put)}", partial(shell.begin, member, wanted)
+            yield pools(change.put), replace(change, survivors=_names(scene.there))
 
 
 def _names(peers: Collection[Peer]) -> frozenset[str]:

@@ -11,6 +11,7 @@ from ring.ring import EMPTY, Token
 from simulations.explorer.graph import Graph, State
 from simulations.explorer.member import RING, Member, indexed
 from simulations.explorer.worlds import Claim
+from weaveipam.protocol.decisions import SURVIVORS_SKIP
 from weaveipam.rules import RULES
 
 
@@ -18,7 +19,7 @@ class Invariant(Enum):
     """What must hold."""
 
     ONE_OWNER = "one owner"
-    """No two running members own the same address."""
+    """No two running members own the same address, apart from one that withholds it."""
     NOTHING_LOST = "nothing lost"
     """When all crashed members are removed, running members own all addresses of the pool."""
     INSIDE = "inside"
@@ -27,6 +28,8 @@ class Invariant(Enum):
     """If two rings have the same token for an address, they have the same owner."""
     AGREEMENT = "agreement"
     """Members that know the same number of decisions know the same ones."""
+    LATEST = "latest"
+    """A removed member knows no decision with a number as high as that of its removal, unless it is that."""
     ADMITTED = "enrolled"
     """Every admitted member takes part in all decisions for which no operator names the survivors."""
     CALLED_GONE = "called gone"
@@ -50,6 +53,7 @@ class Checker:
             Invariant.INSIDE: self._outside,
             Invariant.ONE_TOKEN: self._two_meanings,
             Invariant.AGREEMENT: self._disagreement,
+            Invariant.LATEST: self._outranked,
             Invariant.ADMITTED: self._passed_over,
             Invariant.CALLED_GONE: self._stopped,
         }
@@ -80,6 +84,8 @@ class Checker:
             if self._forced and not member.is_notified and self._fenced(member, members):
                 continue  # it was removed by force, and has not heard of it yet
             for address in member.owned():
+                if member.withholds(address) and address not in member.used:
+                    continue  # it does nothing with the address until it knows the decision
                 if address in owners:
                     return f"{address} has two owners: {owners[address].me.name} and {member.me.name}"
                 owners[address] = member
@@ -126,7 +132,7 @@ class Checker:
 
     def _two_meanings(self, members: Sequence[Member]) -> str:
         said: dict[tuple[int, Token], Member] = {}
-        for member in members:
+        for member in _in_one_history(members):
             for run in member.ring:
                 for address in range(run.start, run.stop):
                     other = said.setdefault((address, run.token), member)
@@ -137,11 +143,23 @@ class Checker:
         return ""
 
     def _disagreement(self, members: Sequence[Member]) -> str:
+        members = _in_one_history(members)
         configs = {member.acceptor.config.number: member for member in members}
         for member in members:
             other = configs[member.acceptor.config.number]
             if member.acceptor.config != other.acceptor.config:
                 return f"{member.me.name} and {other.me.name} disagree about what was decided"
+        return ""
+
+    def _outranked(self, members: Sequence[Member]) -> str:
+        """If a removed daemon comes back, the cluster must not take its decisions for later ones."""
+        configs = {member.me: member.acceptor.config for member in members}
+        for member in members:
+            for number, peer in member.acceptor.config.removed:
+                if member.acts and configs[peer].number >= number and peer not in configs[peer].former_peers:
+                    return (
+                        f"{member.me.name} and the removed {peer.name} disagree about what was decided last"
+                    )
         return ""
 
     def _passed_over(self, members: Sequence[Member]) -> str:
@@ -167,10 +185,15 @@ class Checker:
 
     def _fenced(self, suspect: Member, members: Sequence[Member]) -> bool:
         return any(
-            suspect.me in member.acceptor.fenced
-            or suspect.me in {past.peer for past in member.acceptor.config.removed}
+            suspect.me in member.acceptor.fenced or suspect.me in member.acceptor.config.former_peers
             for member in members
         )
+
+
+def _in_one_history(members: Sequence[Member]) -> Sequence[Member]:
+    """All members, or only the running ones if survivors have replaced the decisions of lost electors."""
+    has_skipped = any(member.acceptor.config.number > SURVIVORS_SKIP for member in members)
+    return [member for member in members if member.acts] if has_skipped else members
 
 
 def _latest(members: Sequence[Member]) -> Member:

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable
 
 from ring.ring import Peer, Run
 from weaveipam.protocol.decisions import RingRanges, Vote
+from weaveipam.protocol.values import RingRuns
 from weaveipam.rules import Rules
 
 
@@ -149,3 +150,66 @@ class OneElector(Rules):
 
     def is_admitted(self, electors: Collection[Peer], admitted_by: Collection[Peer]) -> bool:
         return bool(set(electors).intersection(admitted_by))
+
+
+class AnyElector(Rules):
+    """One elector is enough for a decision."""
+
+    def is_majority(self, electors: Collection[Peer], answered: Collection[Peer]) -> bool:
+        return bool(set(electors).intersection(answered))
+
+
+class ElectsSilently(Rules):
+    """A decision is complete before the new electors have the roster."""
+
+    def has_roster(self, electors: Collection[Peer], accepted: Collection[Peer]) -> bool:
+        return True
+
+
+class FreesAtOnce(Rules):
+    """A majority takes the addresses of the members that it closes."""
+
+    def may_free(self, *, all_promised: bool) -> bool:
+        return True
+
+
+class AsksNoOwner(Rules):
+    """A majority takes addresses from a pool without their owners."""
+
+    def owners_suffice(self, unconfirmed: Collection[RingRanges]) -> bool:
+        return True
+
+
+class FollowsLastBallot(Rules):
+    """A later ballot ends the withholding, although a majority decides."""
+
+    def withholds_until_decided(self) -> bool:
+        return False
+
+
+class LearnsOwnersLater(Rules):
+    """A member that has missed a decision gets its statements only by gossip."""
+
+    def missed_statements(self, statements: tuple[RingRuns, ...]) -> tuple[RingRuns, ...]:
+        return ()
+
+
+class AnyBallot(Rules):
+    """A member takes its vote for the decision with the same number."""
+
+    def is_own_vote(self, *, same_ballot: bool) -> bool:
+        return True
+
+
+class HearsFenced(Rules):
+    """A member learns decisions and owners from fenced members."""
+
+    def learns_from(self, sender: Peer, fenced: Collection[Peer]) -> bool:
+        return True
+
+
+class CountsOn(Rules):
+    """Survivors give their decision the next number."""
+
+    def skips(self) -> int:
+        return 0

@@ -15,9 +15,9 @@ from ring.changes import coalesce, grant
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run
 from simulations.explorer.member import RING, Member, SentMessage, Step, digest, indexed, statements
-from weaveipam.decisions.acceptor import promise_reply
+from weaveipam.decisions.acceptor import promise_reply, still_running
 from weaveipam.decisions.ballot import DecisionRequest, Proposal
-from weaveipam.protocol.decisions import ClusterConfig, Command
+from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, RingRanges
 from weaveipam.protocol.messages.anti_entropy import Ownership
 from weaveipam.protocol.messages.transfer import Grant, GrantAck
 from weaveipam.protocol.messages.voting import (
@@ -34,8 +34,9 @@ from weaveipam.protocol.messages.voting import (
     Promise,
     RemovalNotice,
 )
-from weaveipam.protocol.values import Pool
+from weaveipam.protocol.values import Pool, RingRuns
 from weaveipam.rules import Rules
+from weaveipam.state.extent import merge_spans
 from weaveipam.state.grants import UNSOLICITED
 
 
@@ -81,12 +82,14 @@ class Shell:
 
     def _has(self, member: Member, address: int) -> bool:
         """Whether a member may use an address, which it neither withholds nor waits for."""
+        may_own = member.acts and member.acceptor.admitted
+        return may_own and self._has_received(member, address) and not member.withholds(address)
+
+    def _has_received(self, member: Member, address: int) -> bool:
         run = member.ring.at(address)
-        if not member.acts or not member.acceptor.admitted or run is None or run.owner != member.me:
+        if run is None or run.owner != member.me:
             return False
-        return not member.withholds(address) and (
-            run.author == member.me or run.author.name not in self.leavers
-        )
+        return run.author == member.me or run.author.name not in self.leavers
 
     def release(self, member: Member, address: int) -> Step | None:
         """A client releases an address."""
@@ -139,14 +142,25 @@ class Shell:
         proposal = member.proposal
         if not member.acts or proposal is None or not proposal.is_promised(self.rules):
             return None
-        return self._call(member, proposal.again()) if proposal.is_blocked(self.rules) else None
+        waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
+        return self._call(member, proposal.again()) if waits else None
+
+    def go_on(self, member: Member) -> Step | None:
+        """Stops waiting for the promises of all members, if a majority is enough."""
+        proposal = member.proposal
+        if not member.acts or proposal is None or not proposal.is_promised(self.rules):
+            return None
+        return self._continue(member, proposal, is_patient=False)
 
     # With a message
 
-    def receive(self, member: Member, message: SentMessage) -> Step:  # noqa: C901 - a case for each message
+    def receive(self, member: Member, message: SentMessage) -> Step:  # noqa: C901, PLR0912 - by message
         """Processes a message."""
         sender, content = message.sender, message.content
+        is_deaf = member.acceptor.config.by_majority and not self.rules.learns_from(sender, _removed(member))
         match content:
+            case Ownership() | Grant() | Decided() | ConfigShare() if is_deaf:
+                pass
             case Ownership() | Grant() | GrantAck():
                 return self._receive_space(member, sender, content)
             case Prepare():
@@ -160,8 +174,8 @@ class Shell:
             case Accepted() if member.proposal is not None and member.proposal.ballot == content.ballot:
                 if member.proposal.number == content.number:
                     return self._continue(member, member.proposal.add_accepted(sender))
-            case Decided(number):
-                return self._learn_number(member, sender, number)
+            case Decided():
+                return self._learn_number(member, sender, content)
             case AdmissionRequest(number):
                 return self._admit(member, sender, number)
             case AdmissionVote(number, newcomer) if newcomer == member.me:
@@ -216,7 +230,19 @@ class Shell:
         closures = (
             SentMessage(member.me, fenced, RemovalNotice(content.fenced)) for fenced in content.fenced
         )
-        return member, (*messages, SentMessage(member.me, sender, _promise(member, content)), *closures)
+        return member, (*messages, SentMessage(member.me, sender, self._answer(member, content)), *closures)
+
+    def _answer(self, member: Member, asked: Prepare) -> Promise:
+        vacated = {
+            at for span in asked.vacates for part in span.ranges for at in range(part.start, part.stop)
+        }
+        uses = [AddressUse("client", RING, Range(at, at + 1)) for at in sorted(member.in_use & vacated)]
+        reply = promise_reply(member.acceptor, {RING: member.ring}, asked, digest, uses)
+        if not member.acceptor.config.by_majority:
+            return reply
+        owned = (Range(at, at + 1) for at in vacated if self._has_received(member, at))
+        heard = still_running(self.reachable & member.acceptor.ignored, asked, self.rules)
+        return replace(reply, owned=merge_spans([RingRanges(RING, tuple(owned))]), heard=heard)
 
     def _decline(self, member: Member, sender: Peer, declined: Declined) -> tuple[SentMessage, ...]:
         message = SentMessage(member.me, sender, declined)
@@ -243,26 +269,30 @@ class Shell:
         member, messages = self._accepted(replace(member, acceptor=acceptor), content.command)
         return member, (*messages, SentMessage(member.me, sender, Accepted(content.number, content.ballot)))
 
-    def _learn_number(self, member: Member, sender: Peer, number: int) -> Step:
-        acceptor = member.acceptor
+    def _learn_number(self, member: Member, sender: Peer, decided: Decided) -> Step:
+        acceptor, number = member.acceptor, decided.number
         if number < acceptor.config.number:
             return member, (SentMessage(member.me, sender, ConfigShare(acceptor.config)),)
-        if acceptor.has_accepted(number, rules=self.rules):
+        if acceptor.has_accepted(number, rules=self.rules, ballot=decided.ballot):
             return self._complete(member)
         if number > acceptor.config.number:
             return member, (SentMessage(member.me, sender, Decided(acceptor.config.number)),)
         return member, ()
 
     def _learn_config(self, member: Member, config: ClusterConfig) -> Step:
-        if member.me in {gone.peer for gone in config.removed}:
+        if member.me in config.former_peers:
             return self._notify(member, (member.me,)), ()
         if member.acceptor.has_accepted(config.number, config, self.rules):
             return self._complete(member)
-        if member.acceptor.admitted:
-            return self._notify(member, (member.me,)), ()  # all but the fenced accept every decision
+        if not member.acceptor.may_miss_decisions:
+            return self._notify(member, (member.me,)), ()
         ring = _confined(member.ring, config.pools)
-        after = replace(member, acceptor=member.acceptor.adopt(config), ring=ring, admitted_by=frozenset())
-        return self.request_admission(after) or (member, ())
+        member = replace(
+            member, acceptor=member.acceptor.adopt(config), ring=ring, admitted_by=frozenset(), proposal=None
+        )
+        member, messages = self._install(member, self.rules.missed_statements(config.statements))
+        _, requests = self.request_admission(member) or (member, ())
+        return member, (*messages, *requests)
 
     def _admit(self, member: Member, sender: Peer, number: int) -> Step:
         config = member.acceptor.config
@@ -300,28 +330,26 @@ class Shell:
         if declined is not None:
             return replace(member, proposal=None), ()
         member = replace(member, acceptor=acceptor)
-        return self._continue(member, proposal.add_promise(member.me, _promise(member, call)))
+        return self._continue(member, proposal.add_promise(member.me, self._answer(member, call)))
 
-    def _continue(self, member: Member, proposal: Proposal) -> Step:
-        """Takes the next step of a proposal after an answer."""
-        if proposal.number != member.acceptor.config.number + 1:
-            return replace(member, proposal=None), ()  # another member has completed it
-        if proposal.is_promised(self.rules):
-            more = (
-                proposal.with_more_spans()
-                or proposal.with_vacated_of_vote(self.rules)
-                or proposal.without_failed_vote(self.rules)
-            )
+    def _continue(self, member: Member, proposal: Proposal, *, is_patient: bool = True) -> Step:
+        """Takes the next step of a proposal. A patient proposer first waits for the promises of all."""
+        if proposal.number != member.acceptor.config.number + 1 or proposal.is_overtaken(member.acceptor):
+            return replace(member, proposal=None), ()  # another member has completed it, or goes on with it
+        if proposal.is_promised(self.rules) and (not is_patient or proposal.all_promised(self.rules)):
+            more = proposal.with_next_question(self.rules)
             if more is not None:
                 return self._call(member, more)
-            if not proposal.survivors_problem(self.rules) and not proposal.is_blocked(self.rules):
+            waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
+            if not proposal.survivors_problem(self.rules) and not waits:
                 return self._propose(member, proposal.with_command({RING: member.ring}, self.rules))
         if proposal.is_decided(self.rules):
-            return self._complete(replace(member, proposal=None))
+            return self._complete(member, proposal.ballot if member.acceptor.config.by_majority else None)
         member = replace(member, proposal=proposal)
-        others = sorted(proposal.quorum - {member.me})
         if proposal.command is None:
+            others = sorted(proposal.quorum - {member.me})
             return member, tuple(SentMessage(member.me, other, proposal.prepare(digest)) for other in others)
+        others = sorted(proposal.asked_to_accept - {member.me})
         return member, tuple(SentMessage(member.me, other, proposal.accept(other)) for other in others)
 
     def _propose(self, member: Member, proposal: Proposal) -> Step:
@@ -336,9 +364,9 @@ class Shell:
     # Decisions
 
     def _accepted(self, member: Member, command: Command) -> Step:
-        return self._install(member, command) if self.rules.takes_effect(complete=False) else (member, ())
+        return self._install(member, command.statements if self.rules.takes_effect(complete=False) else ())
 
-    def _complete(self, member: Member) -> Step:
+    def _complete(self, member: Member, ballot: Ballot | None = None) -> Step:
         if member.acceptor.vote is None:
             return member, ()
         command = member.acceptor.vote.command
@@ -347,23 +375,23 @@ class Shell:
             member, acceptor=acceptor, ring=_confined(member.ring, acceptor.pools), proposal=None
         )
         messages: tuple[SentMessage, ...] = (
-            SentMessage(member.me, None, Decided(member.acceptor.config.number)),
+            SentMessage(member.me, None, Decided(member.acceptor.config.number, ballot)),
         )
         if self.rules.takes_effect(complete=True):
-            member, more = self._install(member, command)
+            member, more = self._install(member, command.statements)
             messages += more
         return member, messages
 
-    def _install(self, member: Member, command: Command) -> Step:
+    def _install(self, member: Member, decided: Iterable[RingRuns]) -> Step:
         messages: tuple[SentMessage, ...] = ()
-        for received in command.statements:
+        for received in decided:
             content = _confined(Ring.of(received.runs), member.acceptor.pools)
             member = replace(member, ring=merge(member.ring, content).ring)
             messages += statements(member.me, content)
         return member, messages
 
     def _merge(self, member: Member, runs: Iterable[Run]) -> Member:
-        closed, decided = member.acceptor.fenced, member.acceptor.config.number
+        closed, decided = member.acceptor.ignored, member.acceptor.config.number
         believed = [run for run in runs if self.rules.trusts(run, closed, decided)]
         change = merge(member.ring, _confined(Ring.of(believed), member.acceptor.pools))
         return replace(member, ring=change.ring) if change.won else member
@@ -374,17 +402,7 @@ class Shell:
 
 def _removed(member: Member) -> frozenset[Peer]:
     """The members that are removed, or being removed, as far as a member knows."""
-    return member.acceptor.fenced.union(past.peer for past in member.acceptor.config.removed)
-
-
-def _promise(member: Member, asked: Prepare) -> Promise:
-    vacated = [addresses for span in asked.vacates for addresses in span.ranges]
-    uses = [
-        AddressUse("client", RING, Range(address, address + 1))
-        for address in sorted(member.in_use)
-        if any(address in addresses for addresses in vacated)
-    ]
-    return promise_reply(member.acceptor, {RING: member.ring}, asked, digest, uses)
+    return member.acceptor.fenced | member.acceptor.config.former_peers
 
 
 def _confined(ring: Ring, pools: tuple[Pool, ...]) -> Ring:

@@ -75,7 +75,7 @@ def _content_text(message: SentMessage) -> str:  # noqa: C901 - a case for each 
             kept = f", keep back {_spans(spans)}" if spans else ""
             ask = f"promise ballot {_ballot(ballot)} of decision {number}"
             return f"{ask} without {names(fenced)}{again}{kept}"
-        case Promise(number, ballot, _, _, statements, vote, roster, uses):
+        case Promise(number, ballot, _, _, statements, vote, roster, uses, owned=kept_here):
             known = "; ".join(owned(statement.runs) for statement in statements) or "what you know"
             accepted = (
                 "" if vote is None else f", have accepted in {_ballot(vote.ballot)}: {_command(vote.command)}"
@@ -84,17 +84,17 @@ def _content_text(message: SentMessage) -> str:  # noqa: C901 - a case for each 
             used = (
                 f", {', '.join(_range(address_use.range) for address_use in uses)} is in use" if uses else ""
             )
-            return (
-                f"I promise ballot {_ballot(ballot)} of decision {number}, know {known}{on}{used}{accepted}"
-            )
+            own = f", own {_spans(kept_here)}" if kept_here else ""
+            said = f"know {known}{on}{used}{own}{accepted}"
+            return f"I promise ballot {_ballot(ballot)} of decision {number}, {said}"
         case Declined(number, ballot, why):
             return f"not ballot {_ballot(ballot)} of decision {number}: {why.name.lower()}"
         case Accept(number, ballot, command):
             return f"accept in ballot {_ballot(ballot)} as decision {number}: {_command(command)}"
         case Accepted(number, ballot):
             return f"I have accepted ballot {_ballot(ballot)} of decision {number}"
-        case Decided(number):
-            return f"decision {number} is made"
+        case Decided(number, made_by):
+            return f"decision {number} is made" + (f" by ballot {_ballot(made_by)}" if made_by else "")
         case AdmissionRequest(number):
             return f"admit me, as of decision {number}"
         case AdmissionVote(number):
@@ -122,7 +122,9 @@ def _ballot(ballot: Ballot) -> str:
 def _command(command: Command) -> str:
     taken = "; ".join(owned(statement.runs) for statement in command.statements) or "all owners stay"
     changed = f", {pools(command.put)}" if command.put or command.drop else ""
-    return f"without {names(command.removes)}, {taken}{changed}"
+    closed = f", closing {names(command.closes)}" if command.closes else ""
+    electors = f", with the electors {names(command.electors)}" if command.by_majority else ""
+    return f"without {names(command.removes)}, {taken}{changed}{closed}{electors}"
 
 
 def _spans(spans: Iterable[RingRanges]) -> str:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from ring.address import Range
 from ring.ring import Peer, Ring, Run, Token
 from simulations.explorer.member import POOL, RING, Member
 from weaveipam.decisions.acceptor import AcceptorState
+from weaveipam.protocol.decisions import first_config
 from weaveipam.protocol.values import Birth, Pool, PoolRange
 
 
@@ -61,6 +62,10 @@ class World:
     """Members that may transfer addresses in use."""
     calls_max: int = 1
     """Limit for the calls of one ballot, which is repeated while addresses are in use."""
+    by_majority: bool = False
+    """Whether a majority of the electors makes the first decision."""
+    mixed: tuple[bool, ...] = (True,)
+    """The values of `DecisionRequest.mixed` that proposers may use."""
     beginning: tuple[str, ...] = ()
     """The beginnings of the texts of the first steps. `SETTLE` delivers all messages."""
 
@@ -75,7 +80,10 @@ class World:
         birth = Birth(b"", tuple(Peer(name, 1) for name in sorted(self.seeds)), pools)
         owners = [Peer(name, 1) for name in self.owners]
         ring = Ring.of(Run(at, at + 1, Token(0, 0), peer, peer) for at, peer in enumerate(owners))
-        return tuple(Member(AcceptorState.new(peer, birth), ring) for peer in self.peers)
+        config = replace(first_config(birth), by_majority=self.by_majority)
+        return tuple(
+            Member(replace(AcceptorState.new(peer, birth), config=config), ring) for peer in self.peers
+        )
 
 
 SETTLE = "everything arrives"

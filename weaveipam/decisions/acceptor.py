@@ -13,12 +13,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Self, TypeAlias
 
 from ring.address import Range, union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.protocol.codec import WIRE_VERSION, digest_key, run_digests
-from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, RingRanges, Vote, first_config
+from weaveipam.protocol.decisions import Ballot, ClusterConfig, RingRanges, Vote, first_config
 from weaveipam.protocol.effects import Durability, Persist, Publish, Report, Step
 from weaveipam.protocol.messages.voting import Accept, AddressUse, Declined, Objection, Prepare, Promise
 from weaveipam.protocol.records import Admitted, ConfigRecord, Promised, Record, RecordKey, RosterEntry, Voted
@@ -55,7 +56,7 @@ class AcceptorState:
     promised: Ballot | None = None
     """The highest ballot in which it takes part, for the next decision."""
     fenced: frozenset[Peer] = frozenset()
-    """Members that it ignores since its promise, as they are being removed."""
+    """Members that it ignores since a promise, as they are being removed. They are not closed yet."""
     roster_grew: bool = False
     """Whether it has admitted a member since its promise."""
     withholds: tuple[RingRanges, ...] = ()
@@ -122,6 +123,16 @@ class AcceptorState:
         """The members that admit new ones."""
         return frozenset(self.config.electors)
 
+    @property
+    def ignored(self) -> frozenset[Peer]:
+        """
+        The members whose statements this one ignores, as the next decision may take their addresses.
+
+        Closed members count only during a ballot. It may take weeks until their addresses are taken, and new
+        members must learn their statements meanwhile.
+        """
+        return self.fenced if self.promised is None else self.fenced.union(self.config.closed)
+
     # Paxos
 
     def promise(
@@ -133,24 +144,25 @@ class AcceptorState:
         Args:
             request: The message of the proposer.
             heard: Members that the ballot would remove, and that this member has heard from lately.
+                If a majority decides, only the proposer refuses. Others name them in their promise.
             rules: The explorer leaves out single ones.
         """
         declined = self._wrong_number(request.number, request.ballot)
         if declined is not None:
             return self, declined
-        if not self.fenced.issubset(request.fenced):
+        if not self.fenced.issubset((*request.fenced, *self.config.closed)):
             return self, self._declined(request, Objection.CLOSED)
         if self.promised is not None and request.ballot < self.promised:
             return self, self._declined(request, Objection.BALLOT)
-        heard = [peer for peer in heard if rules.refuses_removal([peer], forced=peer in request.forced)]
-        if heard:
-            names = tuple(sorted(heard))
-            return self, Declined(request.number, request.ballot, Objection.HEARD, self.promised, names)
+        running = still_running(heard, request, rules)
+        if running and (not self.config.by_majority or request.ballot.proposer == self.me):
+            return self, Declined(request.number, request.ballot, Objection.HEARD, self.promised, running)
         fenced = self.fenced.union(request.fenced)
         same = request.ballot == self.promised
         roster_grew = self.roster_grew and same  # an earlier answer in this ballot may still be under way
         withholds = request.vacates
-        if self.withholds and rules.keeps_withholding(same_ballot=same):
+        lasting = self.config.by_majority and rules.withholds_until_decided()
+        if self.withholds and (lasting or rules.keeps_withholding(same_ballot=same)):
             withholds = merge_spans((*self.withholds, *withholds))
         after = replace(
             self, promised=request.ballot, fenced=fenced, roster_grew=roster_grew, withholds=withholds
@@ -169,7 +181,13 @@ class AcceptorState:
         roster = self.roster.union(request.roster) if request.roster else self.roster
         return replace(self, vote=Vote(request.ballot, request.command), roster=roster), None
 
-    def has_accepted(self, number: int, config: ClusterConfig | None = None, rules: Rules = RULES) -> bool:
+    def has_accepted(
+        self,
+        number: int,
+        config: ClusterConfig | None = None,
+        rules: Rules = RULES,
+        ballot: Ballot | None = None,
+    ) -> bool:
         """
         Whether a complete decision is the proposal that this member has accepted.
 
@@ -177,15 +195,27 @@ class AcceptorState:
             number: The number of the decision.
             config: Its result, if that is known.
             rules: The explorer leaves out single ones.
+            ballot: The ballot that made it, if that is known.
         """
-        if self.vote is None or number != self.accepted_number:
+        if self.vote is None or number != self.accepted_number + self.vote.command.skips:
             return False
-        same = config == self.config.after(self.vote.command)
-        return rules.may_complete(admitted=self.admitted, same=same)
+        if self.config.by_majority:
+            return rules.is_own_vote(same_ballot=ballot == self.vote.ballot)
+        return rules.may_complete(admitted=self.admitted, same=self.leads_to(config))
+
+    def leads_to(self, config: ClusterConfig | None) -> bool:
+        """Whether this member has accepted a proposal with this result."""
+        return self.vote is not None and config == self.config.after(self.vote.command)
+
+    @property
+    def may_miss_decisions(self) -> bool:
+        """Whether members can have made decisions without this one, and without removing it."""
+        voted = self.vote is not None and self.vote.command.by_majority
+        return not self.admitted or self.config.by_majority or voted
 
     def complete(self, rules: Rules = RULES) -> AcceptorState:
         """The state after the decision that this member has accepted is complete."""
-        assert self.vote is not None, "every member that is not fenced has accepted the decision"
+        assert self.vote is not None, "only an accepted decision can be complete"
         command = self.vote.command
         config = self.config.after(command)
         elector = self.me in config.electors
@@ -193,15 +223,20 @@ class AcceptorState:
         owners = {run.owner for statement in command.statements for run in statement.runs} if elector else ()
         return replace(
             self._without_ballot(config),
-            roster=self.roster.union(owners).difference(command.removes),
+            roster=self.roster.union(owners).difference(command.removes, config.closed),
             admitted=self.admitted or rules.decision_admits(elector=elector),
-            fenced=self.fenced.difference(command.removes),
+            fenced=self.fenced.difference(command.removes, config.closed),
         )
 
     def adopt(self, config: ClusterConfig) -> AcceptorState:
-        """The state of a new member that learns the result of decisions in which it took no part."""
-        fenced = self.fenced - config.removed_peers
-        return replace(self._without_ballot(config), roster=frozenset(), fenced=fenced)
+        """The state after this member has learned the result of decisions from another one."""
+        former, elector = config.former_peers, self.me in config.electors
+        return replace(
+            self._without_ballot(config),
+            roster=self.roster - former if elector else frozenset(),
+            admitted=self.admitted or elector,
+            fenced=self.fenced - former,
+        )
 
     def _without_ballot(self, config: ClusterConfig) -> AcceptorState:
         return replace(self, config=config, promised=None, roster_grew=False, withholds=(), vote=None)
@@ -264,6 +299,12 @@ class AcceptorState:
         return Declined(request.number, request.ballot, why, self.promised, tuple(sorted(self.fenced)))
 
 
+def still_running(heard: Iterable[Peer], request: Prepare, rules: Rules = RULES) -> tuple[Peer, ...]:
+    """The members whose removal must wait because they were heard from lately, sorted."""
+    waiting = (peer for peer in heard if rules.refuses_removal([peer], forced=peer in request.forced))
+    return tuple(sorted(waiting))
+
+
 def statements_about(
     known: Known, fenced: Collection[Peer], spans: Iterable[RingRanges]
 ) -> tuple[RingRuns, ...]:
@@ -293,7 +334,7 @@ def promise_reply(
     foreign_uses: tuple[RingRanges, ...] = (),
 ) -> Promise:
     """The answer of a member that has promised, with all that it knows about the addresses in question."""
-    statements = statements_about(known, request.fenced, request.spans)
+    statements = statements_about(known, {*request.fenced, *state.config.closed}, request.spans)
     same = sum(map(digest, statements)) % TOTALS == request.digest
     elector = state.me in state.config.electors
     return Promise(
@@ -304,7 +345,7 @@ def promise_reply(
         () if same else statements,
         state.vote,
         tuple(sorted(state.roster)) if elector else (),
-        tuple(uses)[:USES_MAX],
+        tuple(islice(uses, USES_MAX)),
         foreign_uses,
     )
 
@@ -342,20 +383,36 @@ class Acceptor:
         """Apply the decision that this member has accepted, with its effects on rings, in one write."""
         vote = self.state.vote
         assert vote is not None, "only an accepted decision can be complete"
-        pools_before = {pool.name for pool in self.state.config.pools}
+        return self._apply(self.state.complete(), vote.command.statements, vote.command.removes, now)
+
+    def adopt(self, config: ClusterConfig, now: float) -> list[Step]:
+        """As `complete`, for the result of decisions that another member has sent."""
+        removed = [removal.peer for removal in config.removed if removal.peer not in self._removed]
+        return self._apply(self.state.adopt(config), RULES.missed_statements(config.statements), removed, now)
+
+    def _apply(
+        self, state: AcceptorState, statements: Iterable[RingRuns], removed: Sequence[Peer], now: float
+    ) -> list[Step]:
+        before = self.state
         writes: list[Persist | None] = [*self._local.grants.acknowledge_restated(self._local.rings)]
-        writes.append(self._change_state(self.state.complete(), now))
+        writes.append(self._change_state(state, now))
         after: list[Step] = []
-        for statement in vote.command.statements:
+        for statement in statements:
             change = self._local.apply_decision(statement, now)
             writes.append(change.persist)
             # No gossip: members that know the decision have the statements, and others would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
-        for peer in vote.command.removes:
+        donors = {run.author for _, run in self._local.rings.owned()}.union(self._local.departing)
+        for peer in sorted(donors.intersection(removed)):
             after += forget_departed(self._local, peer, now)
         writes += [step for step in after if isinstance(step, Persist)]  # nothing repeats them after a crash
         others = [step for step in after if not isinstance(step, Persist)]
-        return [combine(*writes), *others, _report(self.state.config.number, vote.command, pools_before)]
+        is_news = before.admitted or before.vote is not None
+        return [
+            combine(*writes),
+            *others,
+            *([_report(before.config, state.config, removed)] if is_news else ()),
+        ]
 
     def digest(self, statement: RingRuns) -> int:
         """The sum of the digests of all runs."""
@@ -374,13 +431,21 @@ class Acceptor:
     def heard_lately(self, peers: Collection[Peer], now: float) -> list[Peer]:
         """Those of some members that this one has heard within `recently_heard_s`, sorted."""
         since = now - self._settings.recently_heard_s
-        return sorted(peer for peer in peers if self._heard.get(peer, (-math.inf, 0))[0] > since)
+        return sorted(peer for peer in peers if self.heard_at(peer) > since)
 
-    def answer(self, request: Prepare) -> Promise:
+    def heard_at(self, peer: Peer) -> float:
+        """Seconds on the monotonic clock: when the last packet of a member came."""
+        return self._heard.get(peer, (-math.inf, 0))[0]
+
+    def answer(self, request: Prepare, now: float) -> Promise:
         """The answer to a proposer after this member has promised."""
         uses = self._local.uses(request.vacates)
         foreign_uses = self._local.foreign_uses(request.spans)
-        return promise_reply(self.state, self.rings, request, self.digest, uses, foreign_uses)
+        reply = promise_reply(self.state, self.rings, request, self.digest, uses, foreign_uses)
+        if not self.state.config.by_majority:
+            return reply
+        heard = still_running(self.heard_lately(self.state.ignored, now), request)
+        return replace(reply, owned=self._local.received(request.vacates), heard=heard)
 
     def _change_state(self, state: AcceptorState, now: float) -> Persist:
         before = self.state
@@ -396,18 +461,19 @@ class Acceptor:
         if state.config is not self.state.config:  # electors change the state often, but rarely this part
             self._removed = state.config.removed_peers
         self.state = state
-        self._local.trust.update(state.fenced, self._removed, state.config.number)
+        self._local.trust.update(state.ignored, state.config.closed, self._removed, state.config.number)
 
 
-def _report(number: int, command: Command, pools_before: Collection[str]) -> Report:
-    """Report a decision, with the names of removed members and of pools."""
-    put = [pool.name for pool in command.put]
+def _report(before: ClusterConfig, after: ClusterConfig, removed: Iterable[Peer]) -> Report:
+    """Report what decisions have changed, with the names of members and of pools."""
+    old, new = ({pool.name: pool for pool in config.pools} for config in (before, after))
     names = {
-        "created": [name for name in put if name not in pools_before],
-        "changed": [name for name in put if name in pools_before],
-        "deleted": command.drop,
+        "closed": [peer.name for peer in sorted(set(after.closed).difference(before.closed))],
+        "created": [name for name in new if name not in old],
+        "changed": [name for name in new if name in old and not is_identical([old[name]], [new[name]])],
+        "deleted": [name for name in old if name not in new],
     }
-    pools = {field: ",".join(found) for field, found in names.items() if found}
+    changes = {field: ",".join(found) for field, found in names.items() if found}
     return Report.info(
-        "decided", number=number, removed=",".join(peer.name for peer in command.removes), **pools
+        "decided", number=after.number, removed=",".join(peer.name for peer in removed), **changes
     )

@@ -2,8 +2,9 @@
 One ballot from its proposer's side.
 
 A `Proposal` is a value: each method returns the next state of the ballot.  The proposer collects promises,
-chooses a `Command`, and collects acceptances.  Unlike in Paxos, the quorum is every admitted member that is
-not fenced, so it can grow with each promise.
+chooses a `Command`, and collects acceptances.  It asks every member that is not fenced, and learns of more
+members with each promise.  A majority of the electors is enough to decide, but the command may take addresses
+only from members that have promised, or from fenced members if all others have.
 
 Nothing here is on disk.  After a restart the proposer begins another ballot.
 """
@@ -12,9 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
-from typing import Self
+from typing import Any, Self
 
-from ring.address import subtract
 from ring.merge import merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.decisions.acceptor import AcceptorState, Digest, Known, statements_about
@@ -25,7 +25,7 @@ from weaveipam.protocol.decisions import Ballot, Command, RingRanges, Vote
 from weaveipam.protocol.messages.voting import Accept, AddressUse, Prepare, Promise
 from weaveipam.protocol.values import Pool, RingId, RingRuns
 from weaveipam.rules import RULES, Rules
-from weaveipam.state.extent import merge_spans, removed_ranges, without_owner
+from weaveipam.state.extent import merge_spans, removed_ranges, subtract_spans, without_owner
 
 FIRST_OWNERS_MAX = 5
 """Among how many members the addresses of a new manual pool are divided."""
@@ -44,6 +44,10 @@ class DecisionRequest:
     """Members that are to be no electors any more."""
     leaving_soon: frozenset[str] = frozenset()
     """Names of daemons whose hosts will be gone soon.  They become electors last."""
+    away: frozenset[Peer] = frozenset()
+    """Electors that have been unreachable for a while.  Others replace them, unless they promise."""
+    mixed: bool = False
+    """Whether a daemon of an earlier release takes part.  Then this decision and the next need all."""
     put: tuple[Pool, ...] = ()
     drop: tuple[str, ...] = ()
     open: tuple[str, ...] = ()
@@ -75,7 +79,7 @@ class Proposal:
     request: DecisionRequest
     ballot: Ballot
     fenced: frozenset[Peer]
-    """The members that the decision removes.  If there are more, it needs another ballot."""
+    """The members to remove, besides the closed ones.  If there are more, it needs another ballot."""
     known: dict[RingId, Ring]
     """All statements about addresses of fenced members, merged from the promises."""
     spans: tuple[RingRanges, ...]
@@ -86,11 +90,15 @@ class Proposal:
     these can still be allocated from an earlier pool.
     """
     quorum: frozenset[Peer]
-    """The members that must answer."""
+    """All members that remain, as far as they are known."""
     asked: int = 1
     """How often the proposer has asked for promises in this ballot."""
     promised: frozenset[Peer] = frozenset()
     """Members that have promised since it asked last."""
+    heard: frozenset[tuple[Peer, Peer]] = frozenset()
+    """Those of them that have just heard from a member to remove, each with that member."""
+    withheld: tuple[RingRanges, ...] = ()
+    """The addresses of `vacates` that they own."""
     differs: bool = False
     """Whether a promise contained statements that the proposer did not know."""
     votes: tuple[Vote, ...] = ()
@@ -126,20 +134,22 @@ class Proposal:
             ballot_round: Higher than in each ballot that the proposer began or promised.
             more: Fenced members that others have named.
         """
-        fenced = request.removes.union(state.fenced, more)
-        gone = fenced.union(state.config.removed_peers)
-        statements = statements_about(known, fenced, owned_by(gone, known))
+        ignored = request.removes.union(state.fenced, more, state.config.closed)
+        # An earlier release does not know closed members.
+        fenced = ignored if request.mixed else ignored.difference(state.config.closed)
+        gone = ignored.union(state.config.removed_peers)
+        statements = statements_about(known, ignored, owned_by(gone, known))
         mine = {statement.ring: Ring.of(statement.runs) for statement in statements}
         without = without_owner(state.pools, known)
         return cls(
             state=state,
             request=request,
-            ballot=Ballot(len(fenced), ballot_round, state.me),
+            ballot=Ballot(len(ignored), ballot_round, state.me),
             fenced=fenced,
             known=mine,
             spans=merge_spans((*owned_by(gone, mine), *without, *request.new_space)),
             vacates=request.vacates,
-            quorum=state.roster.union(state.electors, (state.me,)) - fenced,
+            quorum=state.roster.union(state.electors, (state.me,)) - ignored,
         )
 
     def with_survivors(self, survivors: Iterable[Peer]) -> Proposal:
@@ -152,22 +162,27 @@ class Proposal:
 
     @property
     def number(self) -> int:
-        """The number of the decision."""
+        """The number of the decision, unless it skips some."""
         return self.state.config.number + 1
+
+    @property
+    def ignored(self) -> frozenset[Peer]:
+        """The members whose statements are ignored after a promise: fenced and closed ones."""
+        return self.fenced.union(self.state.config.closed)
 
     @property
     def gone(self) -> frozenset[Peer]:
         """
-        The members whose addresses the decision takes: fenced ones, and those removed before.
+        The members whose addresses the decision may take: ignored ones, and those removed before.
 
         A new member may not know who got the addresses of an earlier removal.  If no remaining member knows
         it, the decision gives them to other members.
         """
-        return self.fenced.union(self.state.config.removed_peers)
+        return self.ignored.union(self.state.config.removed_peers)
 
     def prepare(self, digest: Digest) -> Prepare:
         """The request for promises."""
-        statements = statements_about(self.known, self.fenced, self.spans)
+        statements = statements_about(self.known, self.ignored, self.spans)
         return Prepare(
             self.number,
             self.ballot,
@@ -189,11 +204,16 @@ class Proposal:
             known[statement.ring] = merge(known.get(statement.ring, EMPTY), Ring.of(statement.runs)).ring
         uses = {member: promise.uses} if promise.uses else {}
         foreign_uses = {member: promise.foreign_uses} if promise.foreign_uses else {}
+        # A majority of the next electors must accept a repeated proposal, so they are asked too.
+        chosen = promise.vote.command.electors if promise.vote and self.state.config.by_majority else ()
+        heard = {pair for pair in self.heard if pair[0] != member}
         return replace(
             self,
             known=known,
-            quorum=self.quorum.union(promise.roster) - self.fenced,
+            quorum=self.quorum | {*promise.roster, *chosen}.difference(self.fenced, self.state.config.closed),
             promised=self.promised | {member},
+            heard=frozenset(heard.union((member, peer) for peer in promise.heard)),
+            withheld=merge_spans((*self.withheld, *promise.owned)),
             differs=self.differs or not promise.same,
             votes=self.votes if promise.vote is None else (*self.votes, promise.vote),
             uses=self.uses | uses,
@@ -202,17 +222,47 @@ class Proposal:
 
     @property
     def awaited(self) -> frozenset[Peer]:
-        """The members whose answers are missing."""
-        return self.quorum - (self.promised if self.command is None else self.accepted)
+        """The members whose answers are missing, or that must answer once more."""
+        if self.command is None:
+            return self.quorum - self._unreserved
+        return self.asked_to_accept - self.accepted
+
+    @property
+    def asked_to_accept(self) -> frozenset[Peer]:
+        """The members that get the command.  The roster that comes with it has all that they admitted."""
+        return self.quorum & self.promised if self.state.config.by_majority else self.quorum
+
+    @property
+    def _unreserved(self) -> frozenset[Peer]:
+        """The members that have promised, and have not heard from a member to remove."""
+        return self.promised.difference(member for member, _ in self.heard) if self.heard else self.promised
+
+    def needs_all(self, rules: Rules = RULES) -> bool:
+        """Whether every remaining member must promise and accept."""
+        if not self.state.config.by_majority or self.request.mixed or self._needs_survivors(rules):
+            return True
+        vote = self._vote(rules)
+        return vote is not None and not vote.command.by_majority
+
+    def all_promised(self, rules: Rules = RULES) -> bool:
+        """Whether every remaining member has promised."""
+        return rules.is_quorum(self.quorum, self._unreserved)
 
     def is_promised(self, rules: Rules = RULES) -> bool:
-        """Whether the whole quorum has promised, and no command is chosen yet."""
-        return self.command is None and rules.is_quorum(self.quorum, self.promised)
+        """Whether enough members have promised for a decision, and no command is chosen yet."""
+        if self.command is not None or self.needs_all(rules):
+            return self.command is None and self.all_promised(rules)
+        vote = self._vote(rules)
+        can_finish = vote is None or rules.has_roster(vote.command.electors, self.promised)
+        return can_finish and rules.is_majority(self.state.electors, self.promised)
+
+    def _needs_survivors(self, rules: Rules) -> bool:
+        electorates = [self.state.config.electors, *(vote.command.electors for vote in self.votes)]
+        return not all(rules.electors_suffice(self.fenced, electorate) for electorate in electorates)
 
     def survivors_problem(self, rules: Rules = RULES) -> str:
         """Why an operator must name the survivors, or which names are wrong; empty if all is well."""
-        electorates = [self.state.config.electors, *(vote.command.electors for vote in self.votes)]
-        if all(rules.electors_suffice(self.fenced, electorate) for electorate in electorates):
+        if not self._needs_survivors(rules):
             return ""
         known = {peer.name for peer in self.quorum}
         if self.request.survivors is None:
@@ -224,19 +274,19 @@ class Proposal:
 
     # Reasons to ask for promises again, in the same ballot
 
+    def with_next_question(self, rules: Rules = RULES) -> Proposal | None:
+        """The ballot with what the members must be asked next; None if their promises say enough."""
+        more = self.with_more_spans() if self._frees(rules) else None
+        if more is not None or self.state.config.by_majority:
+            return more  # members withhold until the decision, so an earlier proposal needs no new promises
+        return self.with_vacated_of_vote(rules) or self.without_failed_vote(rules)
+
     def with_more_spans(self) -> Proposal | None:
         """Ask also about addresses that fenced members own by what was learned; None if there are none."""
         spans = owned_by(self.gone, self.known)
-        before = {span.ring: span.ranges for span in self.spans}
-        if all(not subtract(span.ranges, before.get(span.ring, ())) for span in spans):
+        if not subtract_spans(spans, self.spans):
             return None
-        return replace(
-            self,
-            spans=merge_spans((*self.spans, *spans)),
-            asked=self.asked + 1,
-            promised=frozenset(),
-            differs=False,
-        )
+        return replace(self.again(), spans=merge_spans((*self.spans, *spans)))
 
     def with_vacated_of_vote(self, rules: Rules = RULES) -> Proposal | None:
         """
@@ -264,66 +314,118 @@ class Proposal:
 
     def again(self) -> Proposal:
         """Ask all members for their promises once more."""
-        return replace(self, asked=self.asked + 1, promised=frozenset(), differs=False, uses={})
+        nobody: frozenset[Any] = frozenset()
+        return replace(
+            self, asked=self.asked + 1, promised=nobody, heard=nobody, withheld=(), differs=False, uses={}
+        )
 
     # The proposal
 
     def is_blocked(self, rules: Rules = RULES) -> bool:
         """Whether the proposal would remove addresses from pools that are in use."""
-        return not rules.may_vacate(in_use=bool(self.uses))
+        repeats = self.state.config.by_majority and self._vote(rules) is not None
+        return not repeats and not rules.may_vacate(in_use=bool(self.uses))
+
+    def lacks_owners(self, rules: Rules = RULES) -> bool:
+        """Whether it would remove addresses from pools that a member may own which has not promised."""
+        if self._vote(rules) is not None or self.all_promised(rules):
+            return False
+        return not rules.owners_suffice(subtract_spans(self.vacates, self.withheld))
 
     def with_command(self, rings: Known, rules: Rules = RULES) -> Proposal:
         """Choose the command to propose.  `rings` are those of the proposer."""
         vote = self._vote(rules)
-        return replace(self, command=self._new_command(rings) if vote is None else vote.command)
+        return replace(self, command=self._new_command(rings, rules) if vote is None else vote.command)
 
     def accept(self, member: Peer) -> Accept:
         """The request to one member to accept the command.  Electors also get the whole roster."""
         assert self.command is not None, "promises come first"
         elector = member in self.command.electors or member in self.state.config.electors
-        roster = tuple(sorted(self.quorum)) if elector else ()
-        return Accept(self.number, self.ballot, self.command, roster)
+        if not elector:
+            return Accept(self.number, self.ballot, self.command, ())
+        # A repeated command may name owners that no elector of this ballot knew.
+        statements = self.command.statements if self.command.by_majority else ()
+        roster = self.quorum.union(run.owner for statement in statements for run in statement.runs)
+        return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)))
 
     def add_accepted(self, member: Peer) -> Proposal:
         """Count a member that has accepted."""
         return replace(self, accepted=self.accepted | {member})
 
     def is_decided(self, rules: Rules = RULES) -> bool:
-        """Whether the whole quorum has accepted."""
-        return self.command is not None and rules.is_quorum(self.quorum, self.accepted)
+        """Whether enough members have accepted."""
+        if self.command is None or self.needs_all(rules):
+            return self.command is not None and rules.is_quorum(self.quorum, self.accepted)
+        old, new = self.state.electors, self.command.electors
+        return rules.is_majority(old, self.accepted) and rules.has_roster(new, self.accepted)
+
+    def is_overtaken(self, state: AcceptorState) -> bool:
+        """Whether the proposer must not complete the ballot, as it has promised another one since."""
+        return state.config.by_majority and state.promised != self.ballot
 
     def _vote(self, rules: Rules) -> Vote | None:
-        return None if self.votes_failed else rules.vote_to_repeat(self.votes)
+        votes = () if self.votes_failed else self.votes
+        if votes and self._skips(rules):
+            # No survivor has completed a ballot of the lost electors, and after its promise none will.
+            votes = tuple(vote for vote in votes if vote.command.skips)
+        return rules.vote_to_repeat(votes)
 
-    def _new_command(self, rings: Known) -> Command:
-        request = self.request
+    def _skips(self, rules: Rules) -> int:
+        is_needed = self.state.config.by_majority and not self.request.mixed and self._needs_survivors(rules)
+        return rules.skips() if is_needed else 0
+
+    def _frees(self, rules: Rules) -> bool:
+        return rules.may_free(all_promised=self.all_promised(rules))
+
+    def _new_command(self, rings: Known, rules: Rules) -> Command:
+        request, frees, skips = self.request, self._frees(rules), self._skips(rules)
+        takeover = Takeover(
+            number=self.number + skips,
+            removed=self.gone,
+            remaining=self.asked_to_accept,
+            foreign_uses=self.foreign_uses,
+        )
+        statements = [*(self._freed(takeover, rings) if frees else ()), *self._new_space(takeover)]
         return Command(
-            removes=tuple(sorted(self.fenced)),
-            statements=tuple(statement for statement in self._new_owners(rings) if statement.runs),
-            electors=choose_electors(self.state.electors, self.quorum, request.retired, request.leaving_soon),
+            removes=tuple(sorted(self.ignored)) if frees else (),
+            statements=tuple(statement for statement in statements if statement.runs),
+            electors=self._next_electors(),
             put=request.put,
             drop=request.drop,
             open=request.open,
             close=request.close,
+            by_majority=not request.mixed,
+            closes=() if frees else tuple(sorted(self.fenced)),
+            all_promised=self.all_promised(rules) and not request.mixed,
+            skips=skips,
         )
 
-    def _new_owners(self, rings: Known) -> Iterable[RingRuns]:
-        takeover = Takeover(
-            number=self.number, removed=self.gone, remaining=self.quorum, foreign_uses=self.foreign_uses
-        )
+    def _next_electors(self) -> tuple[Peer, ...]:
+        """Electors that have not promised stay, unless the others would be no majority."""
+        current, request, answering = self.state.electors, self.request, self.asked_to_accept
+        members, away = answering | (current - self.fenced), request.away - answering
+        chosen = choose_electors(current, members, request.retired, request.leaving_soon, away)
+        if RULES.is_majority(chosen, answering):
+            return chosen
+        return choose_electors(current, answering, request.retired, request.leaving_soon)
+
+    def _freed(self, takeover: Takeover, rings: Known) -> Iterable[RingRuns]:
+        ignored, gone = self.ignored, self.gone
         merged = {
             ring: merge(rings.get(ring, EMPTY), self.known.get(ring, EMPTY)).ring
             for ring in rings.keys() | self.known.keys()
         }
-        for ring, owners in sorted(with_lost_owners(merged, self.state.pools, self.gone).items()):
+        for ring, owners in sorted(with_lost_owners(merged, self.state.pools, gone).items()):
             taken = takeover.removed_space(ring, owners)
             if self.differs:
                 # Not all members know what the fenced ones transferred last, and from now on all ignore
                 # these.
                 runs = self.known.get(ring, EMPTY)
-                last = (run for run in runs if run.author in self.fenced and run.owner not in self.gone)
+                last = (run for run in runs if run.author in ignored and run.owner not in gone)
                 taken = merge(Ring.of(last), taken).ring
             yield RingRuns(ring, tuple(taken))
+
+    def _new_space(self, takeover: Takeover) -> Iterable[RingRuns]:
         for span in self.request.new_space:
             yield RingRuns(span.ring, tuple(takeover.new_space(span, self._first_owners())))
 
@@ -337,4 +439,4 @@ class Proposal:
         me, put = self.state.me, self.request.put
         if not put or not all(pool.manual for pool in put):
             return [me]
-        return [me, *sorted(peer for peer in self.quorum if peer != me)][:FIRST_OWNERS_MAX]
+        return [me, *sorted(self.asked_to_accept - {me})][:FIRST_OWNERS_MAX]

@@ -1,4 +1,8 @@
-"""Changes of pools and networks that clients wait for.  They are decided in the order of their requests."""
+"""
+Changes of pools and networks that clients wait for.
+
+They are decided in the order of their requests, but a change that waits for a member lets the others pass.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +12,16 @@ from dataclasses import dataclass
 
 from ring.address import format_range
 from ring.ring import Peer
-from weaveipam.decisions.ballot import DecisionRequest
+from weaveipam.decisions.ballot import DecisionRequest, Proposal
+from weaveipam.decisions.obstacles import owners_away
 from weaveipam.decisions.pool_change import request_for
-from weaveipam.protocol.decisions import ClusterConfig
+from weaveipam.protocol.decisions import ClusterConfig, RingRanges
 from weaveipam.protocol.effects import Reply
 from weaveipam.protocol.messages.voting import AddressUse
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.pools import Change, ChangeNetwork, ChangePool, NetworkChanged, PoolChanged
 from weaveipam.protocol.suggesting import listed
+from weaveipam.state.neighbours import Neighbours, display_name
 
 CHANGES_MAX = 64
 """Changes that may wait.  Further ones are refused."""
@@ -73,15 +79,38 @@ class ChangeQueue:
         request = self._queue[0].request(config) if self._queue else None
         return request if isinstance(request, DecisionRequest) else DecisionRequest()
 
+    def postpone_first(self) -> None:
+        """Move the first change to the end."""
+        self._queue = [*self._queue[1:], *self._queue[:1]]
+
+    def advance(self, config: ClusterConfig, can_begin: Callable[[DecisionRequest], bool]) -> bool:
+        """Move the first change that can begin to the front, and return whether there is one."""
+        for index, queued in enumerate(self._queue):
+            request = queued.request(config)
+            if not isinstance(request, DecisionRequest) or can_begin(request):
+                self._queue.insert(0, self._queue.pop(index))
+                return True
+        return False
+
+    def requests(self, config: ClusterConfig) -> list[DecisionRequest]:
+        """What to decide for each change."""
+        requests = (queued.request(config) for queued in self._queue)
+        return [request for request in requests if isinstance(request, DecisionRequest)]
+
     def answered(
-        self, config: ClusterConfig, why_late: Callable[[], str], now: float, *, besides: int | None
+        self,
+        config: ClusterConfig,
+        explain: Callable[[DecisionRequest], str],
+        now: float,
+        *,
+        besides: int | None,
     ) -> list[Reply]:
         """
         Remove the changes that are made, impossible or late, and return the replies to their clients.
 
         Args:
             config: The current configuration of the cluster.
-            why_late: Returns why a change is not decided yet.
+            explain: Returns why a change is not decided yet.
             now: Seconds on the monotonic clock.
             besides: A request that goes on after its deadline, as it may still be decided.
         """
@@ -93,7 +122,7 @@ class ChangeQueue:
             elif isinstance(request, Refusal):
                 replies.append(Reply(queued.request_id, request))
             elif queued.deadline <= now and queued.request_id != besides:
-                detail = f"not done: {why_late()}"
+                detail = f"not done: {explain(request)}"
                 replies.append(Reply(queued.request_id, Refusal(Reason.NOT_READY, detail)))
             else:
                 kept.append(queued)
@@ -109,6 +138,30 @@ def _result(change: Change, config: ClusterConfig) -> PoolChanged | NetworkChang
     if isinstance(change, ChangeNetwork):
         return NetworkChanged(change.name, change.exists)
     return PoolChanged(next((pool for pool in config.pools if pool.name == change.name), None))
+
+
+def why_late(
+    proposal: Proposal | None, owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Neighbours
+) -> str:
+    """
+    The members or addresses for which a change waits, and what to do; empty if it waits for neither.
+
+    Args:
+        proposal: The ballot under way.
+        owners: The absent members that may own addresses which the change takes, each with these.
+        neighbours: The members that this daemon knows.
+    """
+    if owners:
+        names = " ".join(display_name(owner, neighbours) for owner in sorted(owners))
+        advice = f"start these daemons again, or if they are gone for good run weaveipam peer remove {names}"
+        return f"{owners_away(owners, neighbours)}; {advice}"
+    if proposal is not None and proposal.uses:
+        return f"{in_use(proposal.uses)}; release them, or wait longer"
+    if proposal is None or not proposal.awaited:
+        return ""
+    waits = ", ".join(display_name(peer, neighbours) for peer in sorted(proposal.awaited))
+    who = "all members" if proposal.needs_all() else "most electors"
+    return f"waiting for {waits}; {who} must agree, so start these again, or remove them"
 
 
 def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:

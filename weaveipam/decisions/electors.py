@@ -24,24 +24,27 @@ def choose_electors(
     members: Collection[Peer],
     retired: Collection[Peer],
     leaving_soon: Collection[str],
+    away: Collection[Peer] = (),
 ) -> tuple[Peer, ...]:
     """
     The electors after a decision, sorted.
 
     Args:
         current: The electors before it.  They stay, but for the retired ones.
-        members: All members that remain.
+        members: The members that can be chosen, and the electors that remain.
         retired: Members that are to be no electors any more.
         leaving_soon: Names of daemons whose hosts will be gone soon.  They are chosen last.
+        away: Electors that do not answer.  They stay only if no other member can take their place.
     """
     able = set(members).difference(retired) or set(members)
     staying = sorted(able.intersection(current))
     # Without retired members no place may stay free: the next decision could choose a retired member for it.
-    count = min(ELECTORS_MAX, len(able)) if retired else elector_count(len(able))
+    count = min(ELECTORS_MAX, len(able)) if retired else elector_count(len(able.difference(away)))
     ranked = [*staying, *sorted(able.difference(staying))]
     if leaving_soon:
         # More nodes may be replaced soon, so prefer the members that came last.
         ranked.sort(key=lambda member: (member.name in leaving_soon, -member.incarnation))
+    ranked.sort(key=lambda member: member in away)
     return tuple(sorted(ranked[: max(count, len(staying))]))
 
 
@@ -59,7 +62,7 @@ def electors_to_replace(
     known = state.roster.union(state.electors, present)
     leaving = frozenset(member for member in known if member.name in names)
     needed = state.roster.union(state.electors) - state.config.removed_peers
-    if leaving.isdisjoint(state.electors) or not needed <= set(present):
+    if leaving.isdisjoint(state.electors) or not (state.config.by_majority or needed <= set(present)):
         return frozenset()  # a decision would wait for the missing members, and delay new ones
     staying = set(present) - leaving
     replaced = len(staying) >= len(state.electors)

@@ -1,5 +1,5 @@
 """
-Decisions that no client asks for: unfinished ballots, members that have left, and missing electors.
+Decisions that no client asks for: unfinished ballots and removals, members that have left, and electors.
 
 Any member may finish a ballot that another one began.  So that mostly one of them does, each waits until it
 has seen the same unfinished ballot several times:
@@ -11,6 +11,9 @@ has seen the same unfinished ballot several times:
 A member that has left needs no operator.  The first elector proposes its removal, or another elector later.
 If a daemon takes a new identity seconds after it left, maybe no elector has heard that it left.  So the new
 identity proposes the removal too, and names the earlier one when it asks the electors to admit it.
+
+The first elector that is present also proposes a decision if electors are missing or away, if the addresses
+of closed members can be taken, and if the releases of the members allow another way to decide.
 """
 
 from __future__ import annotations
@@ -19,23 +22,28 @@ from collections.abc import Collection
 
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import Acceptor, AcceptorState
+from weaveipam.decisions.attendance import Attendance
 from weaveipam.decisions.ballot import DecisionRequest
 from weaveipam.decisions.electors import elector_count
 from weaveipam.protocol.decisions import Ballot
 from weaveipam.protocol.values import MemberState
+from weaveipam.rules import RULES
 from weaveipam.state.neighbours import Neighbours
 
 LOOKS_OF_PROPOSER = 1
 LOOKS_OF_FIRST_ELECTOR = 2
 LOOKS_OF_ANYBODY = 6
 """How often a member sees the same unfinished ballot before it finishes it."""
+LOOKS_AT_AWAY = 2
+"""How often an elector is seen to be away before it is replaced.  A restart takes less time."""
 
 
 class Housekeeping:
     """What this member proposes without a request."""
 
-    def __init__(self, acceptor: Acceptor, neighbours: Neighbours) -> None:
+    def __init__(self, acceptor: Acceptor, neighbours: Neighbours, attendance: Attendance) -> None:
         self._acceptor = acceptor
+        self._attendance = attendance
         self._neighbours = neighbours
         self.own_earlier: Peer | None = None
         """The identity of this daemon that left last, by its own disk."""
@@ -47,12 +55,19 @@ class Housekeeping:
         """How often in a row it was the same."""
         self._looks_at_left = 0
         """How often in a row there was a member that has left and is not removed."""
+        self._looks_at_away: dict[Peer, int] = {}
+        """How often in a row each elector was away."""
+
+    @property
+    def away(self) -> frozenset[Peer]:
+        """The electors that have been away for so long that others should replace them."""
+        return frozenset(peer for peer, looks in self._looks_at_away.items() if looks >= LOOKS_AT_AWAY)
 
     def look(self, *, busy: bool) -> DecisionRequest | None:
         """
         What to propose now; None if there is nothing.
 
-        Mostly only if all other members seem to be present.  Otherwise the ballot would wait for them, and
+        Mostly only if enough members seem to be present.  Otherwise the ballot would wait for them, and
         delay new members.  The proposer of an unfinished ballot goes on in any case, as it would without its
         restart.
 
@@ -61,20 +76,30 @@ class Housekeeping:
         """
         state = self._acceptor.state
         self._count(state)
+        away = (elector for elector in state.config.electors if not self._attendance.is_present(elector))
+        self._looks_at_away = {elector: self._looks_at_away.get(elector, 0) + 1 for elector in away}
         if busy or not state.admitted:
             return None
         if self._looks >= LOOKS_OF_PROPOSER and self._proposer == self._acceptor.me:
             return DecisionRequest()
-        present = {self._acceptor.me, *(member.peer for member in self._neighbours.alive())}
+        present = self._attendance.present()
         first = self._acceptor.me == min(state.electors & present, default=None)
         left = self._left_members(state, present, first=first) | self.unremoved(state)
         finishes = self._looks >= self._looks_needed(present, first=first)
         if finishes and state.withholds:
             # This may wait for ever, but each member that promises gives out the withheld addresses again.
             return DecisionRequest()
-        if not (finishes or left or (first and self._lacks_electors(state, left))):
-            return None
-        return DecisionRequest(removes=left) if self._quorum(state) - left <= present else None
+        is_mixed = self._attendance.is_mixed
+        is_due = finishes or bool(left) or (first and self._lacks_electors(state, present))
+        if (
+            is_due
+            and state.config.by_majority
+            and not is_mixed
+            and RULES.is_majority(state.electors, present)
+        ):
+            return DecisionRequest(removes=left)
+        is_due = is_due or (first and (bool(state.config.closed) or state.config.by_majority == is_mixed))
+        return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
 
     def restart_count(self) -> None:
         """Begin to count again, as the proposer is still active: it may wait until addresses are released."""
@@ -96,21 +121,12 @@ class Housekeeping:
     def _looks_needed(self, present: Collection[Peer], *, first: bool) -> int:
         return LOOKS_OF_FIRST_ELECTOR if first or self._proposer not in present else LOOKS_OF_ANYBODY
 
-    def _quorum(self, state: AcceptorState) -> frozenset[Peer]:
-        """
-        The members that must answer, as far as this one knows: those on its roster, and all owners.
-
-        Cost: linear in the runs of all rings.
-        """
-        members = state.roster.union(state.electors, self._owners())
-        return members - state.fenced - state.config.removed_peers
-
-    def _owners(self) -> set[Peer]:
-        return {run.owner for ring in self._acceptor.rings.values() for run in ring}
-
-    def _lacks_electors(self, state: AcceptorState, left: Collection[Peer]) -> bool:
-        remaining = state.roster.difference(state.fenced, left)
-        return len(state.electors - state.fenced) < elector_count(len(remaining))
+    def _lacks_electors(self, state: AcceptorState, present: Collection[Peer]) -> bool:
+        """Whether there are too few electors, or members are present that can replace those that are away."""
+        able = state.roster.intersection(present) - state.fenced
+        if self.away & state.electors and able - state.electors:
+            return True
+        return len(state.electors - state.fenced) < elector_count(len(able))
 
     def _left_members(
         self, state: AcceptorState, present: Collection[Peer], *, first: bool
@@ -124,7 +140,7 @@ class Housekeeping:
     def left(self, members: Collection[Peer]) -> frozenset[Peer]:
         """Those of some members that have left by their own word, and own nothing."""
         left = [member for member in members if self._has_left(member)]
-        owners = self._owners() if left else ()
+        owners = self._attendance.owners() if left else ()
         return frozenset(peer for peer in left if peer not in owners)
 
     def _has_left(self, member: Peer) -> bool:
@@ -134,6 +150,6 @@ class Housekeeping:
     def unremoved(self, state: AcceptorState) -> frozenset[Peer]:
         """The earlier identity of this daemon, if it has left and is not removed yet."""
         earlier = self.own_earlier
-        if earlier is None or earlier in state.config.removed_peers or earlier in self._owners():
+        if earlier is None or earlier in state.config.former_peers or earlier in self._attendance.owners():
             return frozenset()
         return frozenset((earlier,))

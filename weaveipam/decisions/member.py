@@ -15,6 +15,8 @@ from weaveipam.decisions.acceptor import Acceptor
 from weaveipam.decisions.admission import Admission
 from weaveipam.decisions.electors import electors_to_replace
 from weaveipam.decisions.proposer import Proposer
+from weaveipam.protocol.codec import WIRE_VERSION
+from weaveipam.protocol.decisions import MAJORITY_SINCE
 from weaveipam.protocol.effects import Report, Step, TakeNewIdentity, Tell
 from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.voting import (
@@ -55,6 +57,7 @@ class DecisionMember:
         local: LocalState,
         rng: Random,
         readiness: Readiness,
+        wire_version: int = WIRE_VERSION,
     ) -> None:
         self._me = me
         self._settings = settings
@@ -63,6 +66,7 @@ class DecisionMember:
         self._readiness = readiness
         """Until the node serves, its disk may be older than its promises, so it takes no part."""
         self.acceptor = Acceptor(me, settings, local)
+        self.acceptor.hear(me, -math.inf, wire_version)
         self.admission = Admission(settings, neighbours)
         self.proposer = Proposer(self.acceptor, settings, neighbours, rng)
         self._told_at = -math.inf
@@ -122,18 +126,18 @@ class DecisionMember:
             return []  # a new member does not know yet where the electors are
         return [*self.admission.wake(self.acceptor.state, now), *self.proposer.wake(now)]
 
-    def view(self) -> DecisionProgress:
+    def view(self, now: float) -> DecisionProgress:
         """The progress of the decision that this member proposes."""
         proposal, request = self.proposer.proposal, self.proposer.request
         state = self.acceptor.state
-        fenced = state.fenced if proposal is None else proposal.fenced
+        fenced = state.fenced.union(state.config.closed, () if proposal is None else proposal.fenced)
         return DecisionProgress(
             number=state.config.number,
             busy=self.proposer.busy,
             fenced=tuple(sorted(fenced if request is None else fenced | request.removes)),
-            awaited=self.proposer.awaited,
+            awaited=self.proposer.awaited(now),
             agreed=proposal is not None and proposal.command is not None,
-            detail=self.proposer.obstacles,
+            detail=self.proposer.obstacles(now),
             electors=state.config.electors,
         )
 
@@ -170,12 +174,14 @@ class DecisionMember:
         match message:
             case Prepare() | Accept() | AdmissionRequest() if not self._readiness.serving:
                 return []  # the sender repeats it
+            case Prepare() if self.acceptor.state.config.by_majority and header.speaks < MAJORITY_SINCE:
+                return []  # it knows other rules, and asks again until `Housekeeping` has returned to them
             case Prepare():
                 return self._prepare(header, message, now)
             case Accept():
                 return self._accept(header, message, now)
             case Promise():
-                return self.proposer.promised(header.sender, message, now)
+                return self.proposer.promised(header, message, now)
             case Accepted():
                 return self.proposer.accepted(header.sender, message, now)
             case Declined():
@@ -187,6 +193,10 @@ class DecisionMember:
             case _:
                 return self._catch_up(header, message, now)
 
+    def learns_from(self, sender: Peer) -> bool:
+        """Whether the decisions and owners that a daemon tells of count."""
+        return not self.acceptor.state.config.by_majority or self._local.trust.learns_from(sender)
+
     def missing_config(self, header: Header, number: int) -> list[Tell]:
         """The configuration, for a member that knows fewer decisions than this one."""
         if number >= self.number:
@@ -197,8 +207,10 @@ class DecisionMember:
         self, header: Header, message: Decided | ConfigShare | RemovalNotice, now: float
     ) -> list[Step]:
         match message:
+            case Decided() | ConfigShare() if not self.learns_from(header.sender):
+                return []
             case Decided():
-                return self._receive_number(header, message.number, now)
+                return self._receive_number(header, message, now)
             case ConfigShare():
                 return self._receive_config(header, message, now)
             case RemovalNotice():
@@ -217,11 +229,12 @@ class DecisionMember:
         self._promised_at = now
         self.proposer.housekeeping.restart_count()
         steps += self.acceptor.save(after, now)
-        return [*steps, Tell(header.endpoint, self.acceptor.answer(request))]
+        return [*steps, Tell(header.endpoint, self.acceptor.answer(request, now))]
 
     def _accept(self, header: Header, request: Accept, now: float) -> list[Step]:
-        if RULES.must_stop(self._me, request.command.removes):
-            return self._stop(header.sender, request.command.removes)
+        removed = (*request.command.removes, *request.command.closes)
+        if RULES.must_stop(self._me, removed):
+            return self._stop(header.sender, removed)
         state = self.acceptor.state
         accepted = Tell(header.endpoint, Accepted(request.number, request.ballot))
         if (state.accepted_number, state.vote and state.vote.ballot) == (request.number, request.ballot):
@@ -267,11 +280,11 @@ class DecisionMember:
             return []
         return [*self.acceptor.save(state.admit(), now), Report.info("admitted")]
 
-    def _receive_number(self, header: Header, number: int, now: float) -> list[Step]:
-        state = self.acceptor.state
+    def _receive_number(self, header: Header, decided: Decided, now: float) -> list[Step]:
+        state, number = self.acceptor.state, decided.number
         if number < state.config.number:
             return [self._config_for(header)]
-        if state.has_accepted(number):
+        if state.has_accepted(number, ballot=decided.ballot):
             return self._complete(now)
         if number > state.config.number:
             return [Tell(header.endpoint, Decided(state.config.number))]
@@ -281,13 +294,16 @@ class DecisionMember:
         state, config = self.acceptor.state, message.config
         if config.number <= state.config.number:
             return []
-        if RULES.must_stop(self._me, config.removed_peers):
+        if RULES.must_stop(self._me, config.former_peers):
             return self._stop(header.sender, (self._me,))
         if state.has_accepted(config.number, config):
             return self._complete(now)
-        if not state.admitted:
-            return [*self.acceptor.save(state.adopt(config), now), *self.proposer.completed(now)]
-        # A decision needs every member that it does not remove.
+        if state.config.by_majority and header.speaks < MAJORITY_SINCE and not state.leads_to(config):
+            return []  # after a downgrade, the sender has only a part of its configuration
+        if state.may_miss_decisions and not (
+            state.admitted and config.has_forgotten_since(state.config.number)
+        ):
+            return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
         why = f"{header.sender.name} knows a decision that was made without this daemon"
         return [TakeNewIdentity(f"{why}: it was removed, or its disk went back in time")]
 

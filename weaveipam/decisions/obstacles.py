@@ -1,18 +1,22 @@
 """
 What keeps members from deciding, in sentences for operators, with the command that helps.
 
-Every decision needs the answer of each admitted identity, and new daemons need a majority of the electors.
+Decisions and new daemons need a majority of the electors, and addresses can be taken only with the answer of
+each identity that may own them.
 An identity that is gone never answers, so an operator must remove it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Mapping
 
+from ring.address import format_range
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import AcceptorState
+from weaveipam.protocol.decisions import RingRanges
 from weaveipam.protocol.messages.voting import Declined, Objection
 from weaveipam.protocol.requests.conflicts import Problem
+from weaveipam.protocol.suggesting import listed
 from weaveipam.protocol.values import MemberState
 from weaveipam.rules import RULES
 from weaveipam.state.neighbours import Neighbours, as_identity, display_name
@@ -23,7 +27,7 @@ def objection(member: Peer, declined: Declined) -> str:
     named = ", ".join(peer.name for peer in declined.fenced)
     match declined.why:
         case Objection.HEARD:
-            return f"{member.name} has heard from {named} just now, and is asked again until it agrees"
+            return has_heard(member, declined.fenced)
         case Objection.CLOSED:
             return f"{member.name} knows that {named} is to be removed too"
         case Objection.BALLOT:
@@ -32,6 +36,21 @@ def objection(member: Peer, declined: Declined) -> str:
             return f"{member.name} has admitted a new member meanwhile"
         case Objection.DECIDED | Objection.UNKNOWN:
             return f"{member.name} knows more or fewer decisions than this daemon"
+
+
+def has_heard(member: Peer, running: Iterable[Peer]) -> str:
+    """That a member delays a removal, as it has heard from the daemons to remove."""
+    named = ", ".join(peer.name for peer in running)
+    return f"{member.name} has heard from {named} just now, and is asked again until it agrees"
+
+
+def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Neighbours) -> str:
+    """Which addresses a change of pools cannot take because their owners are away; empty if none."""
+    sentences = []
+    for owner in sorted(owners):
+        ranges = [format_range(span.ring.family, part) for span in owners[owner] for part in span.ranges]
+        sentences.append(f"{display_name(owner, neighbours)} does not answer, and may use {listed(ranges)}")
+    return "; ".join(sentences)
 
 
 def ask_for_survivors(known: Collection[str]) -> str:

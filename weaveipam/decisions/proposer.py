@@ -3,6 +3,9 @@ The proposer of this daemon: it asks all members to decide something, and repeat
 
 It has at most one ballot under way.  If a member objects, it begins another ballot, or leaves the decision to
 the other proposer.
+
+If a majority of the electors decides, the proposer waits only a moment for other members.  It begins no
+ballot for a request that needs a member which is away, so that other requests pass.
 """
 
 from __future__ import annotations
@@ -10,16 +13,18 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import Acceptor
+from weaveipam.decisions.attendance import Attendance
 from weaveipam.decisions.ballot import DecisionRequest, Proposal
-from weaveipam.decisions.change_queue import CHANGES_MAX, ChangeQueue, in_use
+from weaveipam.decisions.change_queue import CHANGES_MAX, ChangeQueue, in_use, why_late
 from weaveipam.decisions.housekeeping import Housekeeping
-from weaveipam.decisions.obstacles import ask_for_survivors, objection
+from weaveipam.decisions.obstacles import ask_for_survivors, has_heard, objection, owners_away
 from weaveipam.decisions.pool_change import request_for
-from weaveipam.protocol.decisions import Ballot
+from weaveipam.protocol.decisions import MAJORITY_SINCE, Ballot, RingRanges
 from weaveipam.protocol.effects import Reply, Step, Tell
 from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.voting import Accepted, Decided, Declined, Objection, Promise
@@ -61,17 +66,33 @@ class Proposer:
         """The last objection of each member, in a sentence."""
         self._again_at = math.inf
         """When to ask again for missing answers, or to begin another ballot."""
+        self._patient_until = math.inf
+        """When to go on without the promises that a majority does not need; infinite after that."""
+        self._recheck_at = math.inf
+        """When to check whether the owners are back for which changes wait."""
         self._look_at = math.inf
         """When to ask `housekeeping` what to do."""
-        self.housekeeping = Housekeeping(acceptor, neighbours)
+        self._look_pause_s = settings.member_check_s
+        self._attendance = Attendance(acceptor, settings, neighbours)
+        self.housekeeping = Housekeeping(acceptor, neighbours, self._attendance)
         self._is_housekeeping = False
         """Whether `request` came from `housekeeping`, so that any other member can do it."""
         self._leaving_soon: frozenset[str] = frozenset()
         self._leaving_soon_until = -math.inf
 
     def start(self, now: float) -> None:
-        """Begin to look for decisions that others left unfinished."""
-        self._look_at = now + self._settings.member_check_s * self._rng.uniform(1, 2)
+        """
+        Begin to look for decisions that others left unfinished.
+
+        In a new cluster the first looks come sooner, as only its first decision needs all members.
+        """
+        is_new = self._acceptor.state.config.number == 0
+        self._look_pause_s = self._settings.repeat_s / 2 if is_new else self._settings.member_check_s
+        self._look_later(now)
+
+    def _look_later(self, now: float) -> None:
+        self._look_at = now + self._look_pause_s * self._rng.uniform(1, 2)
+        self._look_pause_s = min(2 * self._look_pause_s, self._settings.member_check_s)
 
     def member_joined(self, now: float) -> None:
         """
@@ -92,6 +113,9 @@ class Proposer:
         Unless it is forced, a removal does not begin while one of them seems to run, and the client must ask
         again.  Otherwise a mistake could remove a daemon that restarts a week later.
         """
+        is_closed = set(peers) <= set(self._acceptor.state.config.closed)
+        if is_closed and not self._can_free(now):
+            return []
         self._is_housekeeping = False
         before = self.request or DecisionRequest()
         request = DecisionRequest(
@@ -106,7 +130,7 @@ class Proposer:
         fenced = self._acceptor.state.fenced.union(request.removes)
         if request.survivors is None and not RULES.electors_suffice(fenced, self._acceptor.state.electors):
             # Fencing cannot be undone, so it waits for the list of survivors.
-            present = {self._acceptor.me, *(member.peer for member in self._neighbours.alive())} - fenced
+            present = self._attendance.present() - fenced
             self._objections[self._acceptor.me] = ask_for_survivors({peer.name for peer in present})
             return []
         self.request = request
@@ -127,7 +151,7 @@ class Proposer:
         self.changes.add(request_id, change, now)
         self._is_housekeeping = False
         steps = self._answer_changes(now)
-        return steps if self.busy else [*steps, *self._next(now)]
+        return [*steps, *(self._go_on(now) if self.busy else self._next(now))]
 
     def cancel(self, request_id: int, now: float) -> list[Step]:
         """Withdraw a change, as its client has gone.  If a member has accepted it, it may still be made."""
@@ -151,17 +175,18 @@ class Proposer:
         """Whether a request is not decided yet."""
         return self.proposal is not None or self.request is not None or self._again_at < math.inf
 
-    @property
-    def obstacles(self) -> str:
+    def obstacles(self, now: float) -> str:
         """What keeps the members from deciding; empty if nothing does."""
         objections = (self._objections[member] for member in sorted(self._objections))
-        return "; ".join(filter(None, (self._survivors_problem(), *objections)))
+        owners = owners_away(self._awaited_owners(now), self._neighbours)
+        return "; ".join(filter(None, (self._survivors_problem(), *objections, owners)))
 
-    @property
-    def awaited(self) -> tuple[str, ...]:
+    def awaited(self, now: float) -> tuple[str, ...]:
         """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
-        awaited = () if self.proposal is None else sorted(self.proposal.awaited)
-        return tuple(display_name(peer, self._neighbours) for peer in awaited)
+        awaited = {*self._awaited_owners(now), *(() if self.proposal is None else self.proposal.awaited)}
+        if self._acceptor.state.config.closed:
+            awaited |= self._attendance.absent()
+        return tuple(display_name(peer, self._neighbours) for peer in sorted(awaited))
 
     def _survivors_problem(self) -> str:
         proposal = self.proposal
@@ -172,7 +197,9 @@ class Proposer:
     def _answer_changes(self, now: float) -> list[Step]:
         """Reply to the clients whose change is made, has become impossible, or took too long."""
         config, first = self._acceptor.state.config, self.changes.first
-        replies = self.changes.answered(config, self._why_late, now, besides=self._accepted_change)
+        replies = self.changes.answered(
+            config, partial(self._why_late, now), now, besides=self._accepted_change
+        )
         return [*replies, *self._withdraw(first, now)]
 
     @property
@@ -183,16 +210,20 @@ class Proposer:
             return None
         return self.changes.first
 
-    def _why_late(self) -> str:
-        proposal = self.proposal
-        if proposal is None:
-            return self.obstacles or "the members decide something else first; try again shortly"
-        if proposal.uses:
-            return f"{in_use(proposal.uses)}; release them, or wait longer"
-        if self.awaited:
-            waits = f"waiting for {', '.join(self.awaited)}"
-            return f"{waits}; all members must agree, so start these again, or remove them"
-        return self.obstacles
+    def _awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
+        return self._attendance.awaited_owners(self.changes.requests(self._acceptor.state.config), now)
+
+    def _has_ready_change(self, now: float) -> bool:
+        requests = self.changes.requests(self._acceptor.state.config)
+        return any(self._is_ready(now, request) for request in requests)
+
+    def _is_ready(self, now: float, request: DecisionRequest) -> bool:
+        return not self._attendance.awaited_owners([request], now)
+
+    def _why_late(self, now: float, request: DecisionRequest) -> str:
+        owners = self._attendance.awaited_owners([request], now)
+        why = why_late(self.proposal, owners, self._neighbours) or self.obstacles(now)
+        return why or "the members decide something else first; try again shortly"
 
     def _refuse_change(self, refusal: Refusal, now: float) -> list[Step]:
         first = self.changes.first
@@ -214,17 +245,23 @@ class Proposer:
     # Phase 1: promises
 
     def _next(self, now: float) -> list[Step]:
-        """Begin a ballot for the first request, if there is one."""
-        if self.request is None and not self.changes:
-            self._again_at = math.inf
-            return []
-        return self._propose(now)
+        """Begin a ballot for the first request that needs no absent member, if there is one."""
+        state = self._acceptor.state
+        if self.request or self.changes.advance(state.config, partial(self._is_ready, now)):
+            return self._propose(now)
+        self._recheck_at = now + self._settings.inquiry_s if self.changes else math.inf
+        if state.withholds and state.promised is not None and state.promised.proposer == state.me:
+            self.request = DecisionRequest()  # members give these addresses out again after a decision
+            return self._propose(now)
+        self._again_at = math.inf
+        return []
 
     def _propose(self, now: float) -> list[Step]:
         """Begin a ballot that is higher than all that this member knows."""
         state = self._acceptor.state
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
+        request = replace(request, away=self.housekeeping.away, mixed=self._attendance.is_mixed)
         if now < self._leaving_soon_until:
             request = replace(request, leaving_soon=self._leaving_soon)
         proposal = Proposal.begin(state, self._acceptor.rings, request, ballot_round, self._also_fenced)
@@ -236,7 +273,7 @@ class Proposer:
         """Promise to take part, and ask all others for their promises."""
         assert self.proposal is not None, "there is something to ask"
         request = self.proposal.prepare(self._acceptor.digest)
-        heard = {*self._acceptor.heard_lately(self.proposal.fenced, now), *self._still_present()}
+        heard = {*self._acceptor.heard_lately(self._not_yet_fenced(), now), *self._still_present()}
         state, declined = self._acceptor.state.promise(request, heard)
         if declined is not None and declined.why is not Objection.HEARD:
             return self._later(now)  # this member has promised another ballot meanwhile
@@ -247,19 +284,36 @@ class Proposer:
         self._objections.pop(self._acceptor.me, None)
         self._round = self.proposal.ballot.round
         self._tries, self._again_at = 0, now + self._settings.repeat_s
+        self._patient_until = now + self._settings.donor_timeout_s
         steps = self._acceptor.save(state, now)
-        self.proposal = self.proposal.add_promise(self._acceptor.me, self._acceptor.answer(request))
+        self._add_promise(self._acceptor.me, self._acceptor.answer(request, now))
         return [*steps, *self._ask(self.proposal.awaited), *self._go_on(now)]
+
+    def _add_promise(self, member: Peer, promise: Promise) -> None:
+        assert self.proposal is not None, "promises are for a ballot"
+        self.proposal = self.proposal.add_promise(member, promise)
+        self._objections.pop(member, None)
+        if promise.heard:
+            self._objections[member] = has_heard(member, promise.heard)
+
+    def _not_yet_fenced(self) -> frozenset[Peer]:
+        """The members whose removal this proposer refuses if it has just heard from them."""
+        assert self.proposal is not None, "a ballot names the fenced members"
+        state = self._acceptor.state
+        if not state.config.by_majority:
+            return self.proposal.fenced
+        return self.proposal.request.removes.difference(state.fenced, state.config.closed)
 
     def _still_present(self) -> list[Peer]:
         """Members that an operator wants to remove, but that seem to run."""
         assert self.proposal is not None, "a ballot names the fenced members"
         request = self.proposal.request
-        named = self._reached(request.removes - request.forced - self._acceptor.state.fenced)
+        state = self._acceptor.state
+        named = self._reached(request.removes.difference(request.forced, state.fenced, state.config.closed))
         return [member.peer for member in named if member.present]
 
     def _ask(self, members: Collection[Peer]) -> list[Tell]:
-        proposal = self.proposal
+        proposal, members = self.proposal, set(members) - {self._acceptor.me}
         if proposal is None:
             return []
         if proposal.command is None:
@@ -271,28 +325,70 @@ class Proposer:
         found = (as_identity(member, self._neighbours) for member in sorted(members))
         return [member for member in found if member is not None]
 
-    def promised(self, sender: Peer, promise: Promise, now: float) -> list[Step]:
+    def promised(self, header: Header, promise: Promise, now: float) -> list[Step]:
         """A member has promised to take part."""
         if self.proposal is None:
             return []
         before = self.proposal
-        self.proposal = before.add_promise(sender, promise)
-        self._objections.pop(sender, None)
+        if header.speaks < MAJORITY_SINCE and not before.request.mixed:
+            return self._meet_earlier_release(now)
+        self._add_promise(header.sender, promise)
         return [*self._ask(self.proposal.quorum - before.quorum), *self._go_on(now)]
+
+    def _meet_earlier_release(self, now: float) -> list[Step]:
+        """Begin again with the rules that all members know, unless no client waits for the ballot."""
+        if self._is_housekeeping:
+            self._give_up()  # the next look finds what else there is to do
+            return []
+        return self._propose(now) if self._attendance.is_mixed else []
+
+    def _waits_for_more(self, proposal: Proposal, now: float) -> bool:
+        """Whether to wait for further promises, although there are enough for a decision."""
+        if proposal.all_promised():
+            return False
+        if self._only_frees(now):
+            return all(map(self._attendance.is_present, proposal.awaited))
+        is_patient = now < self._patient_until < math.inf
+        return is_patient and any(self._attendance.is_expected(member, now) for member in proposal.awaited)
+
+    def _only_frees(self, now: float) -> bool:
+        """Whether the ballot has no other purpose than to take the addresses of closed members."""
+        proposal, state = self.proposal, self._acceptor.state
+        if (
+            proposal is None
+            or not state.config.closed
+            or proposal.fenced
+            or proposal.votes
+            or state.withholds
+        ):
+            return False
+        request = proposal.request
+        return not (request.changes_pools or request.retired or request.away or self._has_ready_change(now))
+
+    def _can_free(self, now: float) -> bool:
+        """Whether a ballot for the addresses of closed members may succeed, and would delay no change."""
+        return not self._attendance.absent() and not self._has_ready_change(now)
 
     # Phase 2: acceptances
 
     def _go_on(self, now: float) -> list[Step]:
-        """Ask all members to accept, if all have promised and nothing needs another question."""
+        """Ask all members to accept, if enough have promised and nothing needs another question."""
         proposal = self.proposal
         if proposal is None or not proposal.is_promised() or proposal.survivors_problem():
             return []
-        more = proposal.with_more_spans() or proposal.with_vacated_of_vote() or proposal.without_failed_vote()
+        if self._waits_for_more(proposal, now):
+            return []
+        self._attendance.note(proposal, now)
+        more = proposal.with_next_question()
         if more is not None:
             self.proposal = more
             return self._ask_all(now)
         if proposal.is_blocked():
             return self._wait_for_users(now)
+        if proposal.lacks_owners():
+            self.changes.postpone_first()
+            self.proposal, self._again_at = None, now + self._settings.repeat_s
+            return []
         proposal = proposal.with_command(self._acceptor.rings)
         state, declined = self._acceptor.state.accept(proposal.accept(self._acceptor.me))
         if declined is not None:
@@ -320,25 +416,29 @@ class Proposer:
         return self._finish(now)
 
     def _finish(self, now: float) -> list[Step]:
-        """Tell all members of the decision, if all have accepted."""
+        """Tell all members of the decision, if enough have accepted."""
         proposal = self.proposal
         if proposal is None or not proposal.is_decided():
             return []
+        if proposal.is_overtaken(self._acceptor.state):
+            return self._later(now)
         steps = [*self._acceptor.complete(now), *self.completed(now)]
-        decided = Decided(self._acceptor.state.config.number)
+        decided = Decided(self._acceptor.state.config.number, proposal.ballot)
         others = self._reached(proposal.quorum - {self._acceptor.me})
         return [*steps, *(Tell(member.endpoint, decided) for member in others)]
 
     def completed(self, now: float) -> list[Step]:
         """A decision is complete, in any ballot: answer its clients, and go on with the next request."""
         state = self._acceptor.state
-        removed = state.config.removed_peers
+        removed, former = state.config.removed_peers, state.config.former_peers
         self.proposal = None
-        self._also_fenced = self._also_fenced - removed
+        self._also_fenced = self._also_fenced - former
         self._objections.clear()
-        if self.request is not None and self.request.removes <= removed and not state.fenced:
-            self.request = None
         steps = self._answer_changes(now)
+        if self.request is not None and self.request.removes <= former and not state.fenced:
+            left = self.request.removes - removed
+            goes_on = left and self._can_free(now)
+            self.request = DecisionRequest(removes=left, forced=self.request.forced) if goes_on else None
         more = self.request is not None or bool(self.changes)
         self._again_at = now + self._settings.repeat_s * self._rng.random() if more else math.inf
         return steps
@@ -367,11 +467,14 @@ class Proposer:
         """Leave a request of `housekeeping` to the proposer of a higher ballot, if that one is present."""
         if not self._is_housekeeping or higher is None or higher.proposer == self._acceptor.me:
             return False
-        if not self._is_present(higher.proposer):
+        if not self._attendance.is_present(higher.proposer):
             return False
+        self._give_up()
+        return True
+
+    def _give_up(self) -> None:
         self.request, self.proposal, self._again_at = None, None, math.inf
         self._objections.clear()
-        return True
 
     def _later(self, now: float) -> list[Step]:
         """Begin another ballot after a random time, so that two proposers do not keep blocking each other."""
@@ -386,34 +489,47 @@ class Proposer:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
-        return min(self._again_at, self._look_at, self.changes.late_at(self._accepted_change))
+        late_at = self.changes.late_at(self._accepted_change)
+        return min(self._again_at, self._patient_until, self._recheck_at, self._look_at, late_at)
 
     def wake(self, now: float) -> list[Step]:
         """Answer late clients, ask again for missing answers, and look for unfinished decisions."""
         steps: list[Step] = []
         if self.changes.late_at(self._accepted_change) <= now:
             steps += self._answer_changes(now)
+        if self._patient_until <= now:
+            self._patient_until = math.inf
+            steps += self._go_on(now)
+        if self._recheck_at <= now:
+            self._recheck_at = math.inf
+            steps += [] if self.busy else self._next(now)
         if self._again_at <= now:
             self._again_at = math.inf
-            if self.proposal is None:
-                steps += self._next(now)
-            elif self.proposal.uses and not self.proposal.awaited:
-                self.proposal = self.proposal.again()
-                steps += self._ask_all(now)
-            else:
-                self._tries = min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
-                self._again_at = now + self._settings.repeat_s * 2**self._tries
-                steps += self._ask(self.proposal.awaited)
+            steps += self._next(now) if self.proposal is None else self._repeat(self.proposal, now)
         if self._look_at <= now:
-            self._look_at = now + self._settings.member_check_s * self._rng.uniform(1, 2)
+            self._look_later(now)
             steps += self._look(now)
         return steps
+
+    def _repeat(self, proposal: Proposal, now: float) -> list[Step]:
+        """Ask again for what the ballot lacks."""
+        me, command = self._acceptor.me, proposal.command
+        if (proposal.is_blocked() and proposal.is_promised()) or (command is None and me in proposal.awaited):
+            self.proposal = proposal.again()  # an answer may be another one by now
+            return self._ask_all(now)
+        if command is not None and not proposal.needs_all():
+            electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
+            if not all(map(self._attendance.is_present, electors)):
+                return self._propose(now)  # only electors that have promised can take their place
+        self._tries = min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
+        self._again_at = now + self._settings.repeat_s * 2**self._tries
+        return [*self._ask(proposal.awaited), *self._go_on(now)]
 
     def _look(self, now: float) -> list[Step]:
         """Propose what `housekeeping` finds, and remove members that have left since the ballot began."""
         if not self.busy:
             self._objections.clear()
-        can_finish = self.busy and not self._is_stuck()
+        can_finish = self.busy and not self._is_stuck() and not self._only_frees(now)
         request, left = self.housekeeping.look(busy=can_finish), self._left_meanwhile(now)
         if request is None and not left:
             return []
@@ -429,11 +545,7 @@ class Proposer:
         promised = self._acceptor.state.promised
         if self.proposal is None or promised is None or promised.proposer == self._acceptor.me:
             return False
-        return not self._is_present(promised.proposer)
-
-    def _is_present(self, identity: Peer) -> bool:
-        member = as_identity(identity, self._neighbours)
-        return member is not None and member.present
+        return not self._attendance.is_present(promised.proposer)
 
     def _left_meanwhile(self, now: float) -> frozenset[Peer]:
         """Members that have left while this ballot waits for them.  Only its proposer can remove them."""

@@ -68,8 +68,16 @@ Only this version and the one before are read.
 """
 
 SINCE: Mapping[str, int] = {
-    "CordonNotice": 3,
-    "CordonNoticeAck": 3,
+    "Command.by_majority": 3,
+    "Command.closes": 3,
+    "Command.all_promised": 3,
+    "Command.skips": 3,
+    "ClusterConfig.by_majority": 3,
+    "ClusterConfig.closed": 3,
+    "ClusterConfig.statements": 3,
+    "Promise.owned": 3,
+    "Promise.heard": 3,
+    "Decided.ballot": 3,
 }
 """
 The version that brought a message (`Grant`) or a field of any class (`Peer.name`).
@@ -77,7 +85,7 @@ The version that brought a message (`Grant`) or a field of any class (`Peer.name
 Both supported versions have all that is not listed.
 """
 
-NEEDED: frozenset[str] = frozenset()
+NEEDED = frozenset(("Command.by_majority", "ClusterConfig.by_majority"))
 """
 Fields of `SINCE` that change the meaning of a value, unless they have their defaults.
 

@@ -6,11 +6,13 @@ Decisions are numbered from 1. `weaveipam.decisions` makes them, with Paxos.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ring.address import Range
-from ring.ring import Peer
+from ring.address import Range, union
+from ring.merge import merge
+from ring.ring import EMPTY, Peer, Ring
 from weaveipam.protocol.values import DEFAULT_NETWORK, Birth, Pool, RingId, RingRuns
 
 ELECTORS_MAX = 7
@@ -22,8 +24,14 @@ REMOVED_MAX = 10_000
 """
 Removals that a `ClusterConfig` lists.
 
-A daemon that was removed earlier learns it from the numbers of decisions.
+A daemon that has missed more of them takes a new identity, as it may be among them.
 """
+
+SURVIVORS_SKIP = 1_000_000
+"""Numbers that a decision of survivors skips: more than the lost electors can have used without them."""
+
+MAJORITY_SINCE = 3
+"""The wire version that all members must speak before a majority of the electors decides."""
 
 
 class Ballot(NamedTuple):
@@ -67,6 +75,14 @@ class Command:
     """Networks to create; sorted."""
     close: tuple[str, ...] = ()
     """Networks to delete, which have no pools; sorted."""
+    by_majority: bool = False
+    """As in `ClusterConfig`, from now on. The following fields are only used with it."""
+    closes: tuple[Peer, ...] = ()
+    """Members to remove, whose addresses a later decision takes; sorted."""
+    all_promised: bool = False
+    """Whether every remaining member has promised, and so has the statements of all earlier decisions."""
+    skips: int = 0
+    """Numbers to skip before that of this decision."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,11 +115,26 @@ class ClusterConfig:
     """The latest `REMOVED_MAX` removals, in the order of decisions."""
     networks: tuple[str, ...] = ()
     """All networks except `DEFAULT_NETWORK`; sorted."""
+    by_majority: bool = False
+    """Whether a majority of the electors makes the next decision. Otherwise it needs all members."""
+    closed: tuple[Peer, ...] = ()
+    """Identities that are no members any more, and whose addresses are not taken yet; sorted."""
+    statements: tuple[RingRuns, ...] = ()
+    """The owners that decisions have named, as far as a member that was away may lack them; by ring."""
 
     @property
     def removed_peers(self) -> frozenset[Peer]:
         """The identities in `removed`."""
         return frozenset(removal.peer for removal in self.removed)
+
+    @property
+    def former_peers(self) -> frozenset[Peer]:
+        """The identities that are removed or closed."""
+        return self.removed_peers.union(self.closed)
+
+    def has_forgotten_since(self, number: int) -> bool:
+        """Whether `removed` may lack members that were removed after the decision with this number."""
+        return len(self.removed) >= REMOVED_MAX and self.removed[0].number > number
 
     @property
     def all_networks(self) -> tuple[str, ...]:
@@ -114,11 +145,37 @@ class ClusterConfig:
         """The configuration after the next decision."""
         gone = {pool.name for pool in command.put}.union(command.drop)
         pools = (*(pool for pool in self.pools if pool.name not in gone), *command.put)
-        number = self.number + 1
+        number = self.number + 1 + command.skips
         removed = (*self.removed, *(Removal(number, peer) for peer in command.removes))
         by_name = sorted(pools, key=lambda pool: pool.name)
         networks = tuple(sorted({*self.networks, *command.open}.difference(command.close)))
-        return ClusterConfig(number, command.electors, tuple(by_name), removed[-REMOVED_MAX:], networks)
+        earlier = () if command.all_promised else self.statements
+        return ClusterConfig(
+            number,
+            command.electors,
+            tuple(by_name),
+            removed[-REMOVED_MAX:],
+            networks,
+            command.by_majority,
+            tuple(sorted({*self.closed, *command.closes}.difference(command.removes))),
+            _within((*earlier, *command.statements), by_name) if command.by_majority else (),
+        )
+
+
+def _within(statements: Iterable[RingRuns], pools: Sequence[Pool]) -> tuple[RingRuns, ...]:
+    """The newest statements about the addresses of some pools; by ring."""
+    rings: dict[RingId, Ring] = {}
+    for statement in statements:
+        rings[statement.ring] = merge(rings.get(statement.ring, EMPTY), Ring.of(statement.runs)).ring
+    ranges: dict[RingId, list[Range]] = {}
+    for pool in pools if rings else ():
+        for part in pool.ranges:
+            ranges.setdefault(RingId(pool.network, part.family), []).append(part.range)
+    inside = (
+        RingRuns(ring, tuple(run for part in union(ranges.get(ring, ())) for run in rings[ring].within(part)))
+        for ring in sorted(rings)
+    )
+    return tuple(statement for statement in inside if statement.runs)
 
 
 def first_config(birth: Birth) -> ClusterConfig:

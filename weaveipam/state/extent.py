@@ -51,6 +51,14 @@ def merge_spans(spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
     return _spans({ring: union(all_) for ring, all_ in ranges.items()})
 
 
+def subtract_spans(spans: Iterable[RingRanges], others: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
+    """The addresses of `spans` that are not in `others`, as `added_ranges`."""
+    theirs = {span.ring: span.ranges for span in merge_spans(others)}
+    return _spans(
+        {span.ring: subtract(span.ranges, theirs.get(span.ring, ())) for span in merge_spans(spans)}
+    )
+
+
 def _spans(ranges: dict[RingId, tuple[Range, ...]]) -> tuple[RingRanges, ...]:
     return tuple(RingRanges(ring, ranges[ring]) for ring in sorted(ranges) if ranges[ring])
 

@@ -281,9 +281,23 @@ class LocalState:
         """Allocate none of these addresses until the next `set_pools`: a decision may remove them."""
         self.cooldowns.withhold(self.pools, spans)
 
-    def uses(self, spans: Iterable[RingRanges]) -> Iterator[AddressUse]:
-        """The allocations within some ranges, here and in grants that are not confirmed yet."""
-        return self.leases.uses(spans, self.grants.leases())
+    def uses(self, spans: Sequence[RingRanges]) -> Iterator[AddressUse]:
+        """The allocations within some ranges: here, in unconfirmed grants, and of lent addresses."""
+        yield from self.leases.uses(spans, self.grants.leases())
+        for span in spans:
+            loans = (lent.loan for lent in self.loans.of(span.ring))
+            for loan in loans:
+                yield from (
+                    AddressUse(loan.key, span.ring, both) for both in meeting(span.ranges, loan.range)
+                )
+
+    def received(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
+        """The addresses of some ranges that this daemon owns, and whose grants have arrived."""
+        return merge_spans(
+            RingRanges(span.ring, tuple(self._received(span.ring, addresses)))
+            for span in spans
+            for addresses in span.ranges
+        )
 
     def foreign_uses(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
         """What is allocated of some ranges, here or in unconfirmed grants, that other daemons may own."""

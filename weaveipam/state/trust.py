@@ -6,7 +6,7 @@ Statements of members that are being removed are not, nor those that need a late
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from ring.ring import Peer, Ring, Run
 from weaveipam.protocol.messages.anti_entropy import Ownership
@@ -22,31 +22,40 @@ class TrustFilter:
     """Decides which statements of other daemons to merge."""
 
     def __init__(self) -> None:
-        self._closed: frozenset[Peer] = frozenset()
-        """Members that are being removed. Their statements are ignored."""
+        self._fenced: frozenset[Peer] = frozenset()
+        """Members whose statements are ignored."""
+        self._removed: frozenset[Peer] = frozenset()
         self._over: frozenset[Peer] = frozenset()
         """Members that get no addresses."""
         self._generation_max = 0
         """The number of the last decision that applies here."""
 
-    def update(self, closed: frozenset[Peer], gone: frozenset[Peer], generation_max: int) -> None:
+    def update(
+        self, fenced: frozenset[Peer], closed: Iterable[Peer], removed: frozenset[Peer], generation_max: int
+    ) -> None:
         """
         Set whom to trust.
 
         Args:
-            closed: Members that are being removed. A decision will contain what they have stated.
-            gone: Members that were removed.
+            fenced: Members whose addresses the next decision may take. It contains what they have stated.
+            closed: Members whose addresses a later decision takes.
+            removed: Members whose addresses were taken.
             generation_max: The number of the last decision that this daemon has.
         """
-        self._closed, self._over, self._generation_max = closed, closed | gone, generation_max
+        self._fenced, self._removed, self._generation_max = fenced, removed, generation_max
+        self._over = removed.union(fenced, closed)
 
     def is_excluded(self, peer: Peer) -> bool:
         """Whether an identity is removed or being removed, so that it gets no addresses."""
         return not RULES.may_receive(peer, self._over)
 
+    def learns_from(self, sender: Peer) -> bool:
+        """Whether the decisions and owners that a daemon tells of count, whoever has stated them."""
+        return RULES.learns_from(sender, self._over)
+
     def is_removed(self, peer: Peer) -> bool:
-        """Whether a decision has removed an identity."""
-        return peer in self._over and peer not in self._closed
+        """Whether a decision has removed an identity, and taken its addresses."""
+        return peer in self._removed and peer not in self._fenced
 
     def trusted(self, ownership: Ownership, rings: Rings, pools: Pools) -> Ring | None:
         """
@@ -66,5 +75,5 @@ class TrustFilter:
 
     def _believed(self, ownership: Ownership, pools: Pools) -> Iterator[Run]:
         for run in ownership.runs:
-            if RULES.trusts(run, self._closed, self._generation_max):
+            if RULES.trusts(run, self._fenced, self._generation_max):
                 yield from pools.clip(ownership.ring, run)

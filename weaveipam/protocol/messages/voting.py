@@ -61,7 +61,7 @@ class Prepare:
     """The number of the decision to be made."""
     ballot: Ballot
     fenced: tuple[Peer, ...]
-    """Members that are removed or being removed; sorted."""
+    """Members that are being removed; sorted. Those in `ClusterConfig.closed` count too."""
     asked: int
     """
     How often the proposer has sent this ballot.
@@ -110,6 +110,10 @@ class Promise:
     """Addresses to be vacated that are in use at the sender. Only the first ones."""
     foreign_uses: tuple[RingRanges, ...] = ()
     """Addresses in `Prepare` that keys at the sender use, though others own them."""
+    owned: tuple[RingRanges, ...] = ()
+    """Addresses to be vacated that the sender owns. It keeps them until it knows the decision."""
+    heard: tuple[Peer, ...] = ()
+    """Fenced members that the sender has just heard from, so that their addresses must not be taken yet."""
 
 
 class Objection(IntEnum):
@@ -172,9 +176,11 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """This many decisions have been made: all members that are not fenced have accepted them."""
+    """The decision with this number has been made."""
 
     number: int
+    ballot: Ballot | None = None
+    """The ballot that made it. Only its proposer tells it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,6 +68,8 @@ Only this version and the one before are read.
 """
 
 SINCE: Mapping[str, int] = {
+    "CordonNotice": 3,
+    "CordonNoticeAck": 3,
     "Command.by_majority": 3,
     "Command.closes": 3,
     "Command.all_promised": 3,

@@ -17,8 +17,8 @@ from random import Random
 from ring.address import Family, Range
 from simulations.machine import Machine
 from simulations.policies import Wish, drawn_wish, kind_for, told_by
-from simulations.pools import is_register
 from simulations.world import World
+from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests import Answer, Reason, Refusal
 from weaveipam.protocol.requests.allocation import (
     Allocate,
@@ -182,7 +182,7 @@ class Clients:
 
     def open_pools(self) -> list[Pool]:
         """Pools from which clients request addresses."""
-        return [pool for pool in self.world.pools if not is_register(pool)]
+        return [pool for pool in self.world.pools if not is_for_names(pool)]
 
     def forget_names(self) -> None:
         """Let an operator release the unused addresses that are kept for names."""

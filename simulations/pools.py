@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 
 from ring.address import Range, subtract, union
 from simulations.facts import View
-from weaveipam.protocol.values import NAMES, Pool, RingId
+from weaveipam.protocol.name_pools import is_for_names
+from weaveipam.protocol.values import Pool, RingId
 from weaveipam.state.nesting import nest
 
 
@@ -48,11 +49,6 @@ def pools_at(pools: Iterable[Pool], address: tuple[RingId, Range]) -> list[Pool]
     ]
 
 
-def is_register(pool: Pool) -> bool:
-    """Whether its addresses are names: clients do not request them, and they cannot be counted."""
-    return all(NAMES.covers(addresses.range) for addresses in pool.ranges)
-
-
 def is_mixed(pool: Pool) -> bool:
     """Whether it has IPv4 and IPv6 addresses: daemons count them together, but a client wants one of them."""
     return len({addresses.family for addresses in pool.ranges}) > 1
@@ -60,7 +56,7 @@ def is_mixed(pool: Pool) -> bool:
 
 def size_of(pools: Iterable[Pool]) -> int:
     """How many addresses clients can get from all those pools, without excluded and reserved ones."""
-    pools = tuple(pool for pool in pools if not is_register(pool))
+    pools = tuple(pool for pool in pools if not is_for_names(pool))
     lying = nest(pools)
     ranges = ((pool, addresses) for pool in pools for addresses in pool.ranges)
     return sum(

@@ -12,7 +12,8 @@ from random import Random
 
 from ring.address import Range, parse_range, subtract
 from simulations.policies import drawn_policies, trimmed
-from simulations.pools import is_register, rings_of
+from simulations.pools import rings_of
+from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.nesting import PARENTS, Kind
 from weaveipam.protocol.requests.allocation import Allocate, Want
 from weaveipam.protocol.requests.pools import ChangePool
@@ -81,7 +82,7 @@ def drawn_change(pools: Sequence[Pool], rng: Random, *, name: str = "", policies
         name: Of the pool; drawn if none is given.
         policies: Whether a new pool has policies that say who gets its addresses.
     """
-    pools = [pool for pool in pools if not is_register(pool)]
+    pools = [pool for pool in pools if not is_for_names(pool)]
     own = [pool for pool in pools if pool.name in NAMES]
     free = [name for name in NAMES if name not in {pool.name for pool in pools}]
     if not name:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from random import Random
 from types import ModuleType
 
-from ring.address import format_range
+from ring.address import Family, format_range
 from simulations import faults, landmarks, policies, scenarios
 from simulations.checkers.cooldown import DRIFT_MARGIN
 from simulations.checkers.together import AllCheckers, all_checkers
@@ -27,7 +27,7 @@ from simulations.world import Layout, World
 from weaveipam.config.pools import parse_pools
 from weaveipam.protocol.codec import WIRE
 from weaveipam.protocol.keyring import UNSEALED, Key, KeyRing
-from weaveipam.protocol.values import Pool
+from weaveipam.protocol.values import DEFAULT_NETWORK, Pool, RingId
 from weaveipam.state.settings import AllocationSettings
 
 CLOCKS = frozenset({"clock-jump"})
@@ -46,6 +46,8 @@ CHOOSY = (0.2, 0.6)
 """Chances of a client to use the policies of pools in its requests, if they have any."""
 NAMING = 1 / 3
 """Chance of a run whose clients use names."""
+PREPARED = 0.5
+"""Chance of such a run to begin with a pool for names. In the others, the daemons create it."""
 STICKY = 0.3
 """Chance of a client in such a run to use a name."""
 CLUSTER_KEYS = 2 / 3
@@ -139,7 +141,8 @@ def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, 
         node_labels = policies.drawn_node_labels(rules)
         habits = replace(habits, choosy=rules.choice(CHOOSY))
     if Random(f"{seed}/names").random() < NAMING:
-        pools = (*pools, *pools_of([("names", "100::/64")]))
+        if Random(f"{seed}/pool-for-names").random() < PREPARED:
+            pools = (*pools, *pools_of([("names", "100::/64")]))
         habits = replace(habits, sticky=STICKY)
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     nodes = nodes if plan.nodes is None else plan.nodes
@@ -155,6 +158,8 @@ def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, 
     )
     cooldown_s = 0.0 if CLOCKS & set(drawn) else DRIFT_MARGIN * _cooldown_s(preset)
     stage = _stage(seed, layout, seconds, watch, cooldown_s=cooldown_s)
+    if habits.sticky:
+        stage.world.rings = tuple(sorted({*stage.world.rings, RingId(DEFAULT_NETWORK, Family.V6)}))
     stage.world.sure_part = 0.0 if CLOCKS & set(drawn) else DRIFT_MARGIN
     strengths: dict[str, str] = {}
     guarded(stage, lambda: strengths.update(_live(stage, seed, nodes, drawn, habits, plan)))

@@ -8,7 +8,8 @@ from ring.address import Range
 from ring.ring import Run
 from simulations.facts import View
 from simulations.machine import Machine
-from simulations.pools import is_mixed, is_register
+from simulations.pools import is_mixed, rings_of
+from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.protocol.requests.pools import GetPools
 from weaveipam.protocol.requests.pools import Pools as PoolsAnswer
@@ -98,17 +99,18 @@ def _is_hidden(pool: Pool) -> bool:
 
 
 def view_of(machine: Machine, rings: tuple[RingId, ...]) -> View:
-    """Everything that a daemon shows."""
+    """Everything that a daemon shows: of these rings, and of those that it has for names."""
     status = machine.show(GetStatus())
     members = machine.show(GetMembers())
     leases = machine.show(GetAllocations())
     assert isinstance(status, Status)
     assert isinstance(members, MembersAnswer)
-    counted = [pool for pool in status.pools if not is_register(pool.pool)]
+    counted = [pool for pool in status.pools if not is_for_names(pool.pool)]
+    for_names = rings_of(use.pool for use in status.pools if is_for_names(use.pool))
     return View(
         life=machine.life,
         serving=status.ready or status.state == "leaving",
-        rings={ring: runs_of(machine, ring) for ring in rings},
+        rings={ring: runs_of(machine, ring) for ring in sorted({*rings, *for_names})},
         free={pool.pool.name: pool.free for pool in status.pools},
         used={pool.pool.name: pool.used for pool in status.pools},
         size=sum(pool_use.size for pool_use in counted),

@@ -88,6 +88,7 @@ from weaveipam.protocol.values import Endpoint, MemberState
 from weaveipam.queries import Queries
 from weaveipam.remote_requests import RemoteRequests
 from weaveipam.requests.allocator import Allocator
+from weaveipam.requests.name_pools import NamePools
 from weaveipam.startup import Startup
 from weaveipam.state.audit import pod_problems
 from weaveipam.transfer.conflicts import resolution
@@ -144,6 +145,7 @@ class Node:
         self._queries = Queries(gossip, allocator, decisions, formation, security, startup, self._joining)
         self._common_options = settings.common_options
         self._remote = RemoteRequests(members, self._local, rng, self._answer_member)
+        self._name_pools = NamePools(self._local, allocator.waiting, decisions.proposer)
         self._waiting_reasons = WaitingReasons(readiness, self._queries.not_ready)
         self._identity = IdentityChange(
             me, allocator, decisions, security, rng, stays_out=settings.stays_out, machine=machine
@@ -254,7 +256,7 @@ class Node:
         else:
             steps += self._startup.wake(now)
             steps += self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
-            steps += [*self._decisions.wake(now), *self._follower.follow(now)]
+            steps += [*self._name_pools.wake(now), *self._decisions.wake(now), *self._follower.follow(now)]
         steps += [*self._waiting_reasons.say(now), *self._allocator.wake(now), *self._remote.wake(now)]
         if self._allocator.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
             steps += self._anti_entropy.follow(self._gossip.leave(now))
@@ -269,7 +271,7 @@ class Node:
             return min(self._formation.wake_at, self._allocator.wake_at)
         gossip_at, startup_at = self._gossip.wake_at, self._startup.wake_at
         parts_at = min(self._allocator.wake_at, self._decisions.wake_at, self._remote.wake_at)
-        return min(gossip_at, startup_at, parts_at)
+        return min(gossip_at, startup_at, parts_at, self._name_pools.wake_at)
 
     # Messages of members
 
@@ -376,9 +378,9 @@ class Node:
                         return (*effects, *self._identity.end(step))
                     case FinishLeave():
                         effects.append(self._identity.leave())
-                    case Persist() if self._identity.has_left:
-                        pass
-                    case Persist() | Reply() | Report():
+                    case Persist() if not self._identity.has_left:
+                        effects.append(step)
+                    case Reply() | Report() if not self._name_pools.takes(step):
                         effects.append(step)
         return tuple(effects)
 

@@ -14,7 +14,7 @@ from ring.address import Family, Range, subtract
 from ring.ring import Peer
 from simulations.checkers.base import Address, Questions, shown
 from simulations.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
-from simulations.pools import is_register
+from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests.allocation import Allocate, Subject, Want
 from weaveipam.protocol.selectors import parse_selector
 from weaveipam.protocol.values import Pool, PoolRange, RingId
@@ -50,7 +50,7 @@ class Policies:
         asked = self._questions.hear(fact)
         match fact:
             case Began():
-                self._seen = {pool.name: [pool] for pool in fact.pools if not is_register(pool)}
+                self._seen = {pool.name: [pool] for pool in fact.pools if not is_for_names(pool)}
             case Changing():
                 self._change(fact)
             case Asked():

@@ -4,7 +4,7 @@ Checks that pools are what operators were told, and that no key holds an address
 A confirmed change is made, a refused one is not, and one whose daemon stopped before it answered may be made.
 Of concurrent changes of one pool, any may be the last.  If several machines have lost their disks, every
 daemon that knew the latest definitions may be affected: then a pool may have any definition that was ever
-requested.
+requested.  The daemons create pools for names without being asked.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from simulations.checkers.told import Holder, Told
 from simulations.facts import Began, Changed, Changing, Fact, Forgot, Given, Observed, Refused, Vanished
 from simulations.pools import domains_of
 from weaveipam.decisions.pool_change import clashes
+from weaveipam.protocol.name_pools import automatic_pool
 from weaveipam.protocol.values import Pool, RingId
 
 REFUSALS = frozenset({"conflict", "in-use", "not-found", "not-ready"})
@@ -142,7 +143,7 @@ class Pools:
         for machine, view in observed.views.items():
             if view.serving and view.pools is not None:
                 yield from (f"{machine} has pools that cannot be: {clash}" for clash in clashes(view.pools))
-                pools = {pool.name: pool for pool in view.pools}
+                pools = {pool.name: pool for pool in view.pools if pool != automatic_pool(pool.network)}
                 for name in sorted(pools.keys() | self._certain.keys() | self._since.keys()):
                     if pools.get(name) not in list(self._possible(name)):
                         yield f"{machine} knows pool {name} as {pools.get(name)}, which nobody was told"

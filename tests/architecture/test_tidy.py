@@ -125,6 +125,7 @@ TESTED_THROUGH = {
     "weaveipam.requests.cluster_keys": "tests/node/test_cluster_keys.py",
     "weaveipam.requests.listing": "tests/node/test_remote_requests.py",
     "weaveipam.requests.node_block_limits": "tests/node/test_blocks_of_nodes.py",
+    "weaveipam.requests.name_pools": "tests/node/test_name_pools.py",
     "weaveipam.requests.routing": "tests/node/test_routing.py",
     "weaveipam.requests.views": "tests/node/test_node.py",
     "weaveipam.routing.announcer": "tests/e2e/test_announcing.py",

@@ -61,21 +61,20 @@ async def test_allocations(daemon: Daemon) -> None:
     for key in (*KEYS, *KEYS):
         await other.release(key)
     await other.cover()
-    assert {"pods", "names"} == ranges(daemon).keys()
+    assert {"pods"} == ranges(daemon).keys()
 
 
 @pytest.mark.slow
 async def test_pools_of_others(daemon: Daemon) -> None:
     """Pools that only have the same names stay as they are."""
-    for name, addresses in (("claims", "10.5.0.0/24"), ("names", "10.6.0.0/24")):
-        daemon.ask("POST", "/v1/pools", {"name": name, "ranges": [addresses]})
+    daemon.ask("POST", "/v1/pools", {"name": "claims", "ranges": ["10.5.0.0/24"]})
     before = ranges(daemon)
     allocations = Allocations(Client(str(daemon.socket)), "claims", lambda: places_of(["10.5.0.0-10.5.1.5"]))
     for _ in range(2):
         await allocations.cover()
     await allocations.allocate(KEYS[0], Place.of("10.5.0.9"))
 
-    assert before | {"claims-2": ["10.5.1.0-10.5.1.5"], "names-2": ["100::/64"]} == ranges(daemon)
+    assert before | {"claims-2": ["10.5.1.0-10.5.1.5"]} == ranges(daemon)
 
 
 @pytest.mark.slow

@@ -145,6 +145,7 @@ async def test_pools_and_objects_are_equal(own_api_server: ApiServer, daemon: Da
     async with controlled(own_api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
         await follow_and_count(cluster)
         await edit(cluster)
+        await names(cluster)
         await reserve(cluster)
         await delete(cluster)
         await uninstall(cluster)
@@ -162,6 +163,20 @@ async def follow_and_count(cluster: Cluster) -> None:
         pods["status"]["ipv4"]["free"],
     )
     assert ["Blue_Pool"] == [item["spec"]["name"] for item in items if "name" in item["spec"]]
+
+
+async def names(cluster: Cluster) -> None:
+    """A pool for names gets no object. One that an operator writes works, and deletes its pool."""
+    cluster.ask("POST", "/v1/pools", {"name": "names", "ranges": ["100::/64"]})
+    cluster.ask("POST", "/v1/pools", {"name": "other", "ranges": ["10.39.0.0/24"]})
+    await cluster.until_reason("other", "Ready")
+    assert not await cluster.item("names")
+
+    await cluster.client.create(POOLS, {"kind": "WeavePool", **new("names", ranges=["100::/64"])})
+    await cluster.until_reason("names", "Ready")
+    for name in ("names", "other"):
+        await cluster.client.delete(POOLS, name)
+        await cluster.until(name, lambda item, name=name: not item and not cluster.definition(name))  # type: ignore[misc]
 
 
 async def edit(cluster: Cluster) -> None:

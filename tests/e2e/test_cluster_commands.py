@@ -126,7 +126,6 @@ def test_release_names_the_network_of_a_key(trio: Cluster) -> None:
 
 def test_a_cluster_key_gets_the_same_answer_on_any_node(trio: Cluster) -> None:
     """If another node has the key, the answer names that node."""
-    ask(trio, "a", "pool", "create", "names", "--range", "100::/64")
     first, second = (ask(trio, node, "allocate", "--key", "database", "--cluster-key") for node in "ab")
 
     assert first["addresses"] == second["addresses"]

@@ -65,6 +65,15 @@ async def test_addresses_are_those_of_python(tmp_path: Path) -> None:
             assert expected == await call(page, "words", short, names)
 
 
+async def test_pools_for_names_are_recognised(tmp_path: Path) -> None:
+    """Other pools that are reserved as a whole are shown."""
+    pools = [{"name": "names", "ranges": ["100::/64"]}, {"name": "kept", "ranges": ["fd00::/64"]}]
+    counts = [{"name": pool["name"], "family": 6, "size": 2**64 - 1, "reserved": 2**64 - 1} for pool in pools]
+    expression = "x[1].map(count => Object.assign(new m.Model(), {pools: x[0]}).isForNames(count))"
+    async with showing(MadeCluster(3), tmp_path) as page:
+        assert await call(page, "model", expression, [pools, counts]) == [True, False]
+
+
 async def test_shares_tell_members_apart(tmp_path: Path) -> None:
     """A thousandth has two digits, and nothing is 100% while anything is missing."""
     shares = [[0, 10], [1, 10**6], [9, 10**4], [52, 10**4], [999, 1000], [5, 5]]

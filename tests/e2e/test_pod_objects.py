@@ -362,7 +362,6 @@ def main(folder: Path) -> None:
                 source.wait(lambda: source.administer(lambda client: client.listing(POOLS)).items)
             assert "laims" not in (folder / "controller.log").read_text(), "the cluster has no claims"
             source.administer(lambda client: client.create(DEFINITIONS, claims_definition()))
-            assert source.command("pool", "create", "names", "--range=100::/64")
             claims = Claims(source, target)
             claim(claims, control)
             lose_node(claims)

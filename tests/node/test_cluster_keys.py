@@ -165,11 +165,3 @@ def test_other_addresses_are_a_conflict(named: Cluster) -> None:
 
     assert isinstance(refusal, Refusal), refusal
     assert refusal.reason in {Reason.CONFLICT, Reason.INVALID}
-
-
-def test_without_a_pool_for_names(three: Cluster) -> None:
-    """The refusal has the command that creates one."""
-    refusal = ask(three, "a")
-
-    assert isinstance(refusal, Refusal)
-    assert "weaveipam pool create names" in refusal.detail

@@ -335,17 +335,6 @@ def test_a_request_that_a_name_does_not_satisfy_is_a_conflict(three: Cluster) ->
     assert "10.0.0." in refusal.detail
 
 
-def test_a_network_without_a_pool_for_names_refuses_names(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The refusal has the command that creates the pool."""
-    it = cluster()
-    it.add("a", seeds="a", join="", pools=(make_pool("blue", "10.0.0.0/24"),))
-    it.run(2)
-    refusal = it.answer("a", sticky("pod-1"))
-
-    assert isinstance(refusal, Refusal)
-    assert "weaveipam pool create names" in refusal.detail
-
-
 @pytest.mark.parametrize("node", "ab")
 def test_a_name_gets_its_addresses_of_a_disabled_pool(three: Cluster, make_pool: MakePool, node: str) -> None:
     """They are no new allocations, at any node."""

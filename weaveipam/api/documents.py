@@ -7,15 +7,16 @@ are the numbers 4 and 6.  Counts of addresses are plain JSON numbers, which can 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import fields
+from collections.abc import Iterable, Mapping
+from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 from typing import Any, Final, TypeAlias, assert_never
 
-from ring.address import Range, format_address, format_range
+from ring.address import Range, format_address, format_range, subtract
 from ring.ring import Peer, Run
 from weaveipam.config.printing import attributes_table, pool_table
+from weaveipam.protocol.name_pools import is_automatic
 from weaveipam.protocol.requests import Answer, Reason, Refusal
 from weaveipam.protocol.requests.allocation import Allocated, Allocations, Found, Released
 from weaveipam.protocol.requests.conflicts import (
@@ -41,7 +42,7 @@ from weaveipam.protocol.requests.remote import MemberAnswers, MemberReport
 from weaveipam.protocol.requests.routing import MemberAddresses, RoutingView
 from weaveipam.protocol.requests.settings import Keyring, KeyView
 from weaveipam.protocol.requests.status import Forming, Members, MemberView, RingView, Status
-from weaveipam.protocol.values import Allocation, Assigned, Pool, PoolRange, RingId
+from weaveipam.protocol.values import NAMES, Allocation, Assigned, Pool, PoolRange, RingId
 
 Document: TypeAlias = dict[str, Any] | list[Any]
 """A value for `json.dumps`."""
@@ -86,11 +87,14 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
             document = None if allocation is None else allocation_document(allocation, left_s, at)
             return {"allocation": document, **peer_document(owner, "owner"), "pool": pool}
         case Status():
-            return {**peer_document(answer.peer), **_fields(answer, "peer")}
-        case Members(views) | Pools(views) | Networks(views) | Keyring(views) | Check(views):
+            pools = _listed(answer.pools)
+            return {**peer_document(answer.peer), **_fields(answer, "peer", "pools"), "pools": pools}
+        case Pools(uses):
+            return _listed(uses)
+        case Members(views) | Networks(views) | Keyring(views) | Check(views):
             return [_plain(view) for view in views]
         case RingView():
-            return [_run(answer.ring, run) for run in answer.runs]
+            return [_run(answer.ring, run) for whole in answer.runs for run in _without_names(whole)]
         case PoolChanged(pool):
             return {"pool": None if pool is None else _pool_of(pool)}
         case DecisionProgress():
@@ -101,7 +105,10 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
             return _fields(answer)
         case LeaveProgress():
             waits = dict(answer.unacknowledged)
-            return {**peer_document(answer.peer), **_fields(answer, "peer"), "unacknowledged": waits}
+            shown = replace(
+                answer, gifts=tuple(gift for gift in answer.gifts if not NAMES.covers(gift.range))
+            )
+            return {**peer_document(answer.peer), **_fields(shown, "peer"), "unacknowledged": waits}
         case RoutingView():
             unrouted = dict(answer.unrouted)
             pools = [_routed_pool(pool) for pool in answer.pools]
@@ -123,8 +130,6 @@ def _plain(value: Any) -> Any:  # noqa: C901 - one case for each kind of value
             return peer_document(value)
         case Allocation():
             return allocation_document(value)
-        case PoolUse():
-            return _pool(value)
         case MemberView():
             return _member(value)
         case NetworkView():
@@ -256,6 +261,16 @@ def _pool_of(pool: Pool) -> dict[str, Any]:
         "kind": pool.kind or None,
         "definition": pool_table(pool),
     }
+
+
+def _listed(uses: Iterable[PoolUse]) -> list[dict[str, Any]]:
+    """All pools that somebody has created."""
+    return [_pool(use) for use in uses if not is_automatic(use.pool)]
+
+
+def _without_names(run: Run) -> list[Run]:
+    """The parts of a run whose addresses do not stand for names."""
+    return [run.clipped(part.start, part.stop) for part in subtract([Range(run.start, run.stop)], [NAMES])]
 
 
 def _pool(use: PoolUse) -> dict[str, Any]:

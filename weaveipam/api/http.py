@@ -36,6 +36,7 @@ from weaveipam.api.schema import InvalidError
 from weaveipam.daemon.keyring import Keeper
 from weaveipam.daemon.metrics import CONTENT_TYPE
 from weaveipam.daemon.reloading import Reloader
+from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal, Request
 from weaveipam.protocol.requests.allocation import GetAllocations
 from weaveipam.protocol.requests.conflicts import GetCheck, GetConflicts
@@ -245,6 +246,7 @@ class _Handlers:
         rings = {
             RingId(use.pool.network, part.family)
             for use in pools.pools
+            if not is_for_names(use.pool)
             for part in use.pool.ranges
             if network in {None, use.pool.network} and family in {None, part.family}
         }

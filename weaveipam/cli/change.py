@@ -75,9 +75,7 @@ _ttl = click.option(
 @click.option(
     "--sticky", is_flag=True, help="After its release, keep the address for this name or key, on any daemon."
 )
-@click.option(
-    "--cluster-key", is_flag=True, help="The key is the same one at every daemon. Needs a pool for names."
-)
+@click.option("--cluster-key", is_flag=True, help="The key is the same one at every daemon.")
 @click.option(
     "--family", type=click.Choice(["4", "6", "dual"]), help="Default: 4 if the pools have it, else 6."
 )

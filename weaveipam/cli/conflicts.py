@@ -17,6 +17,7 @@ from weaveipam.cli.completing import complete_member
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.repeating import repeat_until, waiting, watchable
 from weaveipam.errors import ConfigError
+from weaveipam.protocol.name_pools import are_names
 
 EXIT_PROBLEMS = 4
 """A check found problems."""
@@ -53,8 +54,8 @@ def conflicts(context: click.Context) -> None:
     document = ask("GET", "/v1/conflicts")
     tables = [
         Table(TWICE_COLUMNS, [_twice(used) for used in document["twice"]]),
-        Table(FOREIGN_COLUMNS, [{**foreign, "foreign": foreign["range"]} for foreign in document["foreign"]]),
-        Table(LENT_COLUMNS, [{**lent, "lent": lent["range"]} for lent in document["lent"]]),
+        Table(FOREIGN_COLUMNS, [{**foreign, "foreign": _range(foreign)} for foreign in document["foreign"]]),
+        Table(LENT_COLUMNS, [{**lent, "lent": _range(lent)} for lent in document["lent"]]),
     ]
     filled = [table for table in tables if table.rows]
     emit(document, *filled, facts={} if filled else {"conflicts": "none"})
@@ -187,6 +188,10 @@ def _is_present(uses: Iterable[Use]) -> bool:
     return True
 
 
+def _range(conflict: Mapping[str, Any]) -> str:
+    return "a name" if are_names([conflict["range"]]) else str(conflict["range"])
+
+
 def _twice(entry: Mapping[str, Any]) -> dict[str, Any]:
     by, and_by = (f"{holder['key']} at {holder['holder']}" for holder in entry["holders"])
-    return {**entry, "in_use_twice": entry["range"], "by": by, "and_by": and_by}
+    return {**entry, "in_use_twice": _range(entry), "by": by, "and_by": and_by}

@@ -15,6 +15,7 @@ from weaveipam.cli.common import Failure, Refused, ask, common, output_format
 from weaveipam.cli.completing import complete_network
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.repeating import repeat_until, waiting, watchable
+from weaveipam.protocol.name_pools import are_names
 
 POOL_COLUMNS = (
     "name ranges size owned used cooling free unreachable network+ withheld+ kind+ parent+ gateways+ "
@@ -81,7 +82,7 @@ def show_status(document: Mapping[str, Any]) -> None:
         "packets": "sealed" if document["sealed"] else "NOT SEALED: see weaveipam keyring --help",
         "version": document["version"],
     }
-    tables = [Table(POOL_COLUMNS, document["pools"])]
+    tables = [Table(POOL_COLUMNS, _shown(document["pools"]))]
     if document["conflicts"]:
         tables.append(Table("conflict", [{"conflict": sentence} for sentence in document["conflicts"]]))
     emit(document, *tables, facts=facts)
@@ -146,7 +147,7 @@ def pools() -> None:
     counted = _cluster_pools() if document else []
     for pool in document:
         pool["cluster"] = [counts for counts in counted if counts["name"] == pool["name"]]
-    rows = [{**pool, **counts} for pool in document for counts in pool["cluster"] or [_UNCOUNTED]]
+    rows = [{**pool, **counts} for pool in _shown(document) for counts in pool["cluster"] or [_UNCOUNTED]]
     tables = [Table(CLUSTER_POOL_COLUMNS, rows)]
     if output_format() == "wide":
         parts = [
@@ -156,6 +157,11 @@ def pools() -> None:
         ]
         tables.append(Table(NODE_COLUMNS, parts))
     emit(document, *tables)
+
+
+def _shown(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """The pools for a table: all but those for names."""
+    return [pool for pool in pools if not are_names(pool["ranges"])]
 
 
 def _cluster_pools() -> list[dict[str, Any]]:

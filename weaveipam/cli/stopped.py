@@ -23,6 +23,7 @@ from weaveipam.former_member import StateMachine, restore
 from weaveipam.gossip.seal import SESSION_BYTES
 from weaveipam.protocol.effects import Reply
 from weaveipam.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.protocol.name_pools import is_automatic
 from weaveipam.protocol.records import Record
 from weaveipam.protocol.requests import Answer, Refusal, Request
 from weaveipam.protocol.requests.allocation import GetAllocations
@@ -57,7 +58,8 @@ def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
         path: answer_document(answer) for path, answer in answers.items() if not isinstance(answer, Refusal)
     }
     pools = answers["/v1/pools"]
-    in_force = [use.pool for use in pools.pools] if isinstance(pools, Pools) else []
+    uses = pools.pools if isinstance(pools, Pools) else ()
+    in_force = [use.pool for use in uses if not is_automatic(use.pool)]
     rings = sorted({RingId(pool.network, part.family) for pool in in_force for part in pool.ranges})
     runs = [answer_document(_ask(node, GetRing(ring))) for ring in rings]
     documents["/v1/ring"] = [run for ring in runs for run in _list(ring)]

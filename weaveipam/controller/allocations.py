@@ -18,18 +18,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ring.address import Family
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, path_of, query_of
 from weaveipam.controller.book import Place
 from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.pool_spec import Places, Table, places_of, texts_of, without
 from weaveipam.protocol.requests import Reason
-from weaveipam.protocol.values import DEFAULT_NETWORK, NAMES
+from weaveipam.protocol.values import DEFAULT_NETWORK
 
-NAMES_POOL = "names"
-"""The pool for names, if there is none yet."""
-NAMES_RANGE = "100::/64"
 MANAGED_BY = "weaveipam.io/managed-by"
 """The label by which a part of the controller recognises its pool and its allocations."""
 ANSWER_S = 8.0
@@ -104,6 +100,8 @@ class Allocations:
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `look` began."""
         self._away: dict[str, Away] = {}
+        self._emptied: set[str] = set()
+        """Networks that this part no longer needs, and could not delete yet."""
         self._daemon = daemon
         self._part = part
         self._wanted = wanted
@@ -130,7 +128,9 @@ class Allocations:
         async with self._covering:
             await self._read_pools()
             wanted = {DEFAULT_NETWORK: self._wanted(), **self._apart()}
-            networks: dict[str, dict[str, Table]] = {network: {} for network in wanted}
+            networks: dict[str, dict[str, Table]] = {
+                network: {} for network in (*wanted, *sorted(self._emptied))
+            }
             for name, table in self._pools.tables.items():
                 networks.setdefault(_network(table), {})[name] = table
             refusals = []
@@ -145,11 +145,6 @@ class Allocations:
     async def _cover(self, network: str, tables: Mapping[str, Table], left: Places) -> None:
         """As `cover`, for one network with these pools."""
         is_default = network == DEFAULT_NETWORK
-        for_names = f"{self._part}-{NAMES_POOL}"
-        if left and not self._keys_name_addresses and not _has_names(tables.values()):
-            name = self._unused(NAMES_POOL if is_default else f"{network}-{NAMES_POOL}")
-            table: Table = {"name": name, "ranges": [NAMES_RANGE], "network": network}
-            await self._pools.put(name, table if is_default else {**table, "labels": {MANAGED_BY: for_names}})
         own = next((name for name, table in tables.items() if _manager(table) == self._part), None)
         own = own or self._unused(self._part if is_default else network)
         others = {name: table for name, table in tables.items() if name != own}
@@ -157,15 +152,17 @@ class Allocations:
         for table in others.values():
             left = without(left, _places(table))
         await self._set(own, network, left)
-        if (
-            not is_needed
-            and own not in self._pools.tables
-            and {*map(_manager, others.values())} == {for_names}
-        ):
+        if is_needed or is_default or own in self._pools.tables:
+            return
+        # An earlier release has created a pool for names in each network of this part.
+        is_ours = own in tables or others or network in self._emptied
+        if is_ours and {*map(_manager, others.values())} <= {f"{self._part}-names"}:
+            self._emptied.add(network)
             with suppress(RefusedError):  # a key is left. The next call tries again
                 for name in others:
                     await self._pools.delete(name)
                 await self._ask("DELETE", path_of("v1", "networks", network))
+                self._emptied.discard(network)
 
     def _unused(self, wanted: str) -> str:
         """A name for a new pool: the wanted one, or another one if somebody else uses it."""
@@ -360,11 +357,6 @@ def _network(table: Table) -> str:
 def _manager(table: Table) -> str:
     """The part of the controller that has created a pool; empty if none has."""
     return str((table.get("labels") or {}).get(MANAGED_BY, ""))
-
-
-def _has_names(tables: Iterable[Table]) -> bool:
-    """Whether one of some pools is for names."""
-    return any(NAMES.meet(addresses) for table in tables for addresses in _places(table).get(Family.V6, ()))
 
 
 def _table(name: str, network: str, places: Places, part: str) -> Table:

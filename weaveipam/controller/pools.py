@@ -23,6 +23,7 @@ from weaveipam.controller.reservations import Reservations
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.objects import DEFINITIONS, Condition, is_uninstall
+from weaveipam.protocol.name_pools import are_names
 from weaveipam.protocol.suggesting import listed
 
 LOOK_S = 5.0
@@ -143,7 +144,12 @@ class WeavePools:
                 self._miss(pool)
 
     def _miss(self, pool: str) -> None:
-        """Lets `_handle` create the object of a pool that has none."""
+        """Lets `_handle` create the object of a pool that has none. Pools for names get none."""
+        table = self._cluster.tables.get(pool)
+        if table is not None and are_names(
+            part if isinstance(part, str) else part["range"] for part in table["ranges"]
+        ):
+            return
         if not self._claims.of(pool):
             is_taken = ("", object_name(pool)) in self._objects.objects
             key = ("", object_name(pool, is_taken=is_taken))

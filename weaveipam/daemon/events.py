@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from weaveipam.protocol.effects import Level, Report
+from weaveipam.protocol.name_pools import is_automatic_name
 
 EVENTS_MAX = 1000
 """Events that are kept in memory. Together they take about 400 KB."""
@@ -141,7 +142,7 @@ def sentences(report: Report) -> list[str]:
             sentence.format(name)
             for field, sentence in _DECISIONS
             for name in str(changes.get(field, "")).split(",")
-            if name
+            if name and not is_automatic_name(name)
         ]
     sentence = SENTENCES.get(report.event)
     if sentence is None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
@@ -19,6 +20,7 @@ from prometheus_client.registry import Collector
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.report import Reporter
 from weaveipam.daemon.transport import Transport
+from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal, Request
 from weaveipam.protocol.requests.allocation import Allocate
 from weaveipam.protocol.requests.remote import GetReport, MemberReport, PoolCount
@@ -101,7 +103,10 @@ class Metrics:
         """
         status = await self._ask(GetStatus())
         report = await self._ask(GetReport(all_pools=True))
-        self._snapshot.status = status if isinstance(status, Status) else None
+        self._snapshot.status = None
+        if isinstance(status, Status):
+            pools = tuple(use for use in status.pools if not is_for_names(use.pool))
+            self._snapshot.status = replace(status, pools=pools)
         self._snapshot.counts_of_pools = report.counts if isinstance(report, MemberReport) else ()
         return generate_latest(self._registry)
 
@@ -192,7 +197,7 @@ def _of_families(status: Status, counts: Iterable[PoolCount]) -> Iterable[Metric
     by_state = GaugeMetricFamily("weaveipam_pool_family_addresses", about, labels=[*labels, "state"])
     for count in counts:
         if count.pool not in networks:
-            continue  # created since the status was read
+            continue  # for names, or created since the status was read
         values = [count.pool, networks[count.pool], str(int(count.family))]
         capacity.add_metric(values, count.size)
         states = {"used": count.used, "cooling": count.cooling, "free": count.free}

@@ -27,6 +27,7 @@ from weaveipam.config.running import (
 from weaveipam.daemon.keyring import Keeper
 from weaveipam.errors import ConfigError
 from weaveipam.protocol.effects import Level, Report
+from weaveipam.protocol.name_pools import is_automatic
 from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal
 from weaveipam.protocol.requests.pools import ChangeNetwork, ChangePool, GetPools, Pools
 from weaveipam.protocol.requests.settings import GetKeyring, Keyring, SetInit, SetJoin
@@ -85,11 +86,11 @@ class Reloader:
         self._turn = asyncio.Lock()
 
     async def pools_in_force(self) -> tuple[Pool, ...] | None:
-        """The pools of the cluster, sorted by name; None while there is no cluster."""
+        """The pools of the cluster but automatic ones, sorted by name; None while there is no cluster."""
         status, answer = await self._ask(GetStatus()), await self._ask(GetPools())
         if not isinstance(status, Status) or not isinstance(answer, Pools) or not status.cluster_id:
             return None
-        return tuple(use.pool for use in answer.pools)
+        return tuple(use.pool for use in answer.pools if not is_automatic(use.pool))
 
     async def reload(self, wait_s: float = WAIT_S) -> Reloaded | Refusal:
         """

@@ -10,7 +10,6 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from ring.address import format_range
 from ring.ring import Peer
 from weaveipam.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.decisions.obstacles import owners_away
@@ -18,6 +17,7 @@ from weaveipam.decisions.pool_change import request_for
 from weaveipam.protocol.decisions import ClusterConfig, RingRanges
 from weaveipam.protocol.effects import Reply
 from weaveipam.protocol.messages.voting import AddressUse
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.pools import Change, ChangeNetwork, ChangePool, NetworkChanged, PoolChanged
 from weaveipam.protocol.suggesting import listed
@@ -167,7 +167,7 @@ def why_late(
 def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
     """A sentence that lists addresses in use, with their members and keys; empty if there are none."""
     found = [
-        f"{format_range(use.ring.family, use.range)} at {member.name} by {use.key}"
+        f"{range_in_words(use.ring.family, use.range)} at {member.name} by {use.key}"
         for member in sorted(uses)
         for use in uses[member]
     ]

@@ -7,17 +7,19 @@ Whether addresses are in use is known only when the members have promised, see `
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 from itertools import pairwise
 
 from ring.address import Range, format_range
 from weaveipam.decisions.ballot import DecisionRequest
 from weaveipam.protocol import nesting
 from weaveipam.protocol.decisions import ClusterConfig
+from weaveipam.protocol.name_pools import is_automatic
 from weaveipam.protocol.nesting import Prefix
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.pools import Change, ChangeNetwork, ChangePool
 from weaveipam.protocol.suggesting import did_you_mean, listed
-from weaveipam.protocol.values import DEFAULT_NETWORK, Pool, RingId, is_identical
+from weaveipam.protocol.values import DEFAULT_NETWORK, NAMES, Pool, RingId, is_identical
 from weaveipam.state.extent import added_ranges, removed_ranges
 from weaveipam.state.families import marked
 from weaveipam.state.nesting import prefix_of, prefixes
@@ -50,6 +52,7 @@ def exceeded_limit(pools: Collection[Pool], before: Collection[Pool] = ()) -> st
     A cluster of an earlier release may have more than the limit.  It can change its pools, but not add to
     them.
     """
+    pools, before = ([pool for pool in some if not is_automatic(pool)] for some in (pools, before))
     if len(pools) > max(POOLS_MAX, len(before)):
         return f"there would be {len(pools)} pools. A cluster has at most {POOLS_MAX}."
     count, had = (sum(len(pool.ranges) for pool in some) for some in (pools, before))
@@ -137,7 +140,8 @@ def request_for(change: Change, config: ClusterConfig) -> DecisionRequest | Refu
     missing = sorted({pool.network for pool in put}.difference(config.all_networks))
     if missing:
         return Refusal(Reason.NOT_FOUND, _no_network(missing[0], config))
-    others = [pool for pool in pools if pool.name != change.name]
+    replaced = _replaced(pools, put)
+    others = [pool for pool in pools if pool.name != change.name and pool.name not in replaced]
     after = [*others, *put]
     too_many = exceeded_limit(after, pools)
     if too_many:
@@ -150,10 +154,24 @@ def request_for(change: Change, config: ClusterConfig) -> DecisionRequest | Refu
         refusal = Refusal(Reason.CONFLICT, "; ".join(problems))
     return refusal or DecisionRequest(
         put=put,
-        drop=(change.name,) if change.wanted is None else (),
+        drop=(*((change.name,) if change.wanted is None else ()), *replaced),
         new_space=added_ranges(pools, after),
-        vacates=removed_ranges(pools, after),
+        # The names stay, so they count as addresses of the new pool, which may exclude some.
+        vacates=removed_ranges(
+            [replace(pool, name=replaced[pool.name]) if pool.name in replaced else pool for pool in pools],
+            after,
+        ),
     )
+
+
+def _replaced(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
+    """The names of automatic pools for names that overlap with new pools, each with that of the new pool."""
+    new = {
+        pool.network: pool.name
+        for pool in put
+        if not is_automatic(pool) and any(NAMES.meet(part.range) for part in pool.ranges)
+    }
+    return {pool.name: new[pool.network] for pool in pools if pool.network in new and is_automatic(pool)}
 
 
 def _unchangeable(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> Refusal | None:
@@ -180,11 +198,14 @@ def _network_for(change: ChangeNetwork, config: ClusterConfig) -> DecisionReques
         return DecisionRequest(open=(change.name,))
     if change.name == DEFAULT_NETWORK:
         return Refusal(Reason.INVALID, f"network {DEFAULT_NETWORK} always exists. Delete its pools instead.")
-    inside = [pool.name for pool in config.pools if pool.network == change.name]
+    pools = [pool for pool in config.pools if pool.network == change.name]
+    inside = [pool.name for pool in pools if not is_automatic(pool)]
     if inside:
         detail = f"network {change.name} has pools: {listed(inside)}; delete them first"
         return Refusal(Reason.IN_USE, detail)
-    return DecisionRequest(close=(change.name,))
+    return DecisionRequest(
+        drop=tuple(pool.name for pool in pools), close=(change.name,), vacates=removed_ranges(pools, ())
+    )
 
 
 def _no_network(name: str, config: ClusterConfig) -> str:
@@ -195,6 +216,8 @@ def _no_network(name: str, config: ClusterConfig) -> str:
 def _meanwhile(change: ChangePool, current: Pool | None) -> str:
     if current is None:
         return f"there is no pool {change.name}. To list the pools: weaveipam pools"
+    if is_automatic(current):
+        return f"weaveipam uses the name {change.name} itself. Choose another name for the pool."
     if change.base is None:
         return f"pool {change.name} exists already. To change it: weaveipam pool change {change.name}"
     return f"somebody else changed pool {change.name} at the same time. Look at it, and repeat your change."

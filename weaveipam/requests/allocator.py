@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from random import Random
 
-from ring.address import Family, Range, format_range
+from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.forming.new_identity import lost_statement
 from weaveipam.forming.rollback import RollbackWitness
@@ -33,6 +33,7 @@ from weaveipam.protocol.messages.transfer import (
     SpaceRequest,
     TransferMessage,
 )
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.records import Leased, PendingGrant, Record, RecordKey, RollbackMark
 from weaveipam.protocol.requests.allocation import Allocate, Release
 from weaveipam.protocol.requests.membership import Leave, Stay
@@ -236,7 +237,7 @@ class Allocator:
         change = self.local.merge(ownership.ring, trusted)
         unknown = lost_statement(self.local.me, change)
         if unknown is not None:
-            text = format_range(ownership.ring.family, Range(unknown.start, unknown.stop))
+            text = range_in_words(ownership.ring.family, Range(unknown.start, unknown.stop))
             return [
                 TakeNewIdentity(
                     f"members know what this daemon once said of {text}, and its own store does not"

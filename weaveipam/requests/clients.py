@@ -22,7 +22,15 @@ from weaveipam.protocol.requests.allocation import Allocate, Allocated, Collect,
 from weaveipam.protocol.values import Allocation, Assigned, RingId
 from weaveipam.requests import sharing
 from weaveipam.requests.confirmation import Confirmation, OwnerAnswer
-from weaveipam.requests.explain import text_of, why_away, why_closed, why_late, why_none, why_unused
+from weaveipam.requests.explain import (
+    text_of,
+    why_away,
+    why_closed,
+    why_late,
+    why_no_names,
+    why_none,
+    why_unused,
+)
 from weaveipam.requests.node_block_limits import NodeBlockLimits
 from weaveipam.requests.resolve import AddressQuery, name_query, repeated, resolve, satisfies
 from weaveipam.requests.swap import exchange, reusable
@@ -30,7 +38,7 @@ from weaveipam.state.gateways import GatewayReservations
 from weaveipam.state.leasing import Leasing, Taken
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.rings import combine
-from weaveipam.state.sticky_names import is_name_address, sticky_name_of
+from weaveipam.state.sticky_names import is_name_address, lacks_name_pool, sticky_name_of
 from weaveipam.transfer.give import Giver
 from weaveipam.transfer.search import Searches
 from weaveipam.transfer.space_query import SpaceQuery
@@ -182,6 +190,8 @@ class ClientRequests:
             why = why_late(waiting, search, "" if ready else self._local.readiness.reason)
             if ready and query is None and not waiting.unconfirmed:
                 why = self._block_limits.why_waiting() or why
+            if ready and lacks_name_pool(waiting.request, self._local.pools):
+                why = why_no_names(waiting.request)
         else:
             why = why_away(waiting, holder)
         return [*steps, *self._refuse(waiting, Refusal(Reason.NOT_READY, why))]
@@ -312,6 +322,9 @@ class ClientRequests:
             kept: The addresses that are kept for the request's name. Those that fit a query are used again.
         """
         request = waiting.request
+        if lacks_name_pool(request, self._local.pools):
+            self._waiting.needs_name_pool = True
+            return self._wait(waiting)
         name = "" if request.dry_run else sticky_name_of(request)
         reused = (None,) * len(queries) if kept is None else reusable(kept, queries)
         missing = [query for query, address in zip(queries, reused, strict=True) if address is None]

@@ -14,8 +14,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import IntEnum, auto
 
-from ring.address import format_range, subtract
+from ring.address import subtract
 from ring.ring import Peer
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.values import Allocation, Assigned, Loan, MemberState, RingId
 from weaveipam.state.local_state import LocalState
@@ -67,7 +68,7 @@ class Confirmation:
             detail = f"the owner of the addresses of key {allocation.key} is not known yet. Try again."
             return Refusal(Reason.NOT_READY, detail)
         loan, owner = unconfirmed[0]
-        text = format_range(loan.ring.family, loan.range)
+        text = range_in_words(loan.ring.family, loan.range)
         detail = (
             f"{owner.name} owns {text} now and has not confirmed that key {allocation.key} still has it. "
             "Try again, or release the key to get another address."

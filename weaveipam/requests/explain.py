@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 from ring.address import Range, format_range, meeting
 from ring.ring import Peer
 from ring.space import largest_block
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.allocation import Allocate
 from weaveipam.protocol.suggesting import listed
@@ -41,8 +42,7 @@ def _why_not_exact(
     addresses, shown = query.within[0], _shown(query, waiting)
     lent = next(iter(local.loans.meeting(query.ring, addresses)), None)
     if lent is not None:
-        text = format_range(query.ring.family, addresses)
-        return _in_use(text, f"by key {lent.loan.key} at {lent.holder.name}")
+        return _in_use(shown, f"by key {lent.loan.key} at {lent.holder.name}")
     here = local.leases.at(query.ring, addresses.start)
     if here is not None:
         return _in_use(shown, f"by key {here.key} at this node")
@@ -111,7 +111,7 @@ def _verb(query: AddressQuery, singular: str, plural: str) -> str:
 
 def _places(query: AddressQuery) -> str:
     """Where addresses are sought: the ranges that the request names, or else the pools."""
-    texts = [format_range(query.ring.family, addresses) for addresses in query.within] or [
+    texts = [range_in_words(query.ring.family, addresses) for addresses in query.within] or [
         pool_slice.pool for pool_slice in query.slices
     ]
     kind = "range" if query.within else "pool"
@@ -171,6 +171,15 @@ def why_away(waiting: WaitingClient, keeper: Peer) -> str:
     return (
         f"{_keeping(waiting.request)} has its addresses at {keeper.name}, which did not answer "
         f"within {waiting.request.wait_s:g} s. {_start_or_remove(keeper.name)}"
+    )
+
+
+def why_no_names(request: Allocate) -> str:
+    """Why the first request for a name in a network has waited in vain."""
+    return (
+        f"{_keeping(request)} is the first of its kind in network {request.network}, which needs a decision. "
+        f"The members did not make it within {request.wait_s:g} s. Try again, or see which of them are away: "
+        "weaveipam members"
     )
 
 

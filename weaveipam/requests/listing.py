@@ -6,6 +6,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 
 from ring.ring import Peer
+from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.protocol.suggesting import did_you_mean
@@ -32,7 +33,9 @@ class Listing:
     def answer(self, query: GetAllocations, now: float) -> Allocations | Refusal:
         """One page, or everything if the request has no limit."""
         if query.pool is not None and query.pool not in self._local.pools:
-            meant = did_you_mean(query.pool, (pool.name for pool in self._local.pools))
+            meant = did_you_mean(
+                query.pool, (pool.name for pool in self._local.pools if not is_for_names(pool))
+            )
             return Refusal(Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{meant} {TO_LIST}")
         found = (held for held in self._candidates(query) if _matches(held, query))
         page, more = (tuple(found), False) if query.limit is None else _cut(found, query.limit)

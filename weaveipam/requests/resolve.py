@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from ring.address import Family, Range, format_range, meeting
 from weaveipam.protocol.keys import CLUSTER, KEPT
+from weaveipam.protocol.name_pools import automatic_name
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.allocation import Allocate, Want
 from weaveipam.protocol.suggesting import listed
@@ -19,6 +20,7 @@ from weaveipam.protocol.values import (
     KEY_BYTES_MAX,
     LABEL_BYTES_MAX,
     LABELS_MAX,
+    NAMES,
     TTL_MAX_S,
     Allocation,
     Assigned,
@@ -372,9 +374,11 @@ def name_query(name: str, network: str, pools: Pools) -> AddressQuery | Refusal:
     ring, addresses = RingId(network, Family.V6), name_address(name)
     found = pools.range_at(ring, addresses.start)
     if found is None or not any(pools.spaces_in(ring, addresses)):  # or it is excluded, perhaps by a limit
+        taken = [pools.range_at(ring, part.start) for part in meeting(pools.whole(ring), NAMES)]
+        pool = next((other[0] for other in taken if other is not None), automatic_name(network))
         detail = (
-            f"network {network} cannot keep names yet: it has no pool for them. To create one: "
-            f"weaveipam pool create names --network {network} --range 100::/64"
+            f"network {network} cannot keep this name, because pool {pool} takes the place of its list of "
+            f"names. You do not need a pool for names. To delete it: weaveipam pool delete {pool}"
         )
         return Refusal(Reason.NO_SUCH_POOL, detail)
     return AddressQuery(ring, (pools.slice_for(found[0], ring, (addresses,)),), (addresses,), 1)

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from ring.address import Family, format_address
 from ring.ring import Peer
+from weaveipam.protocol.name_pools import is_automatic, is_for_names
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.allocation import Found, Lookup
 from weaveipam.protocol.requests.pools import NetworkView, PoolUse
@@ -27,11 +28,11 @@ def pool_uses(local: LocalState, reachable: Collection[Peer]) -> tuple[PoolUse, 
 
 
 def pool_counts(local: LocalState, *, all_pools: bool) -> tuple[PoolCount, ...]:
-    """How many addresses this daemon has of each pool and family, sorted."""
+    """How many addresses this daemon has of each pool and family, sorted. Automatic pools are left out."""
     foreign = _foreign(local)
     counts: dict[tuple[str, Family], PoolCount] = {}
     for pool_slice, pool_space in local.pools.spaces.items():
-        if not (pool_space.owned or all_pools):
+        if not (pool_space.owned or all_pools) or is_automatic(local.pools[pool_slice.pool]):
             continue
         place = pool_slice.pool, pool_slice.ring.family
         before = counts.get(place, PoolCount(*place, 0, 0, 0, 0, 0))
@@ -57,9 +58,11 @@ def networks(names: Iterable[str], uses: Collection[PoolUse]) -> tuple[NetworkVi
 
 
 def _network(name: str, uses: Collection[PoolUse]) -> NetworkView:
+    names = tuple(use.pool.name for use in uses if not is_automatic(use.pool))
+    uses = [use for use in uses if not is_for_names(use.pool)]
     return NetworkView(
         name,
-        pools=tuple(use.pool.name for use in uses),
+        pools=names,
         rings=tuple(
             sorted({RingId(name, addresses.family) for use in uses for addresses in use.pool.ranges})
         ),

@@ -7,16 +7,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ring.address import Family, format_address, format_range, parse_range
+from ring.address import Family, format_address, parse_range
 from weaveipam.api.async_client import Daemon, RefusedError
 from weaveipam.api.client import path_of, query_of
 from weaveipam.protocol.keys import cluster_name
 from weaveipam.protocol.requests import Reason
 from weaveipam.protocol.suggesting import did_you_mean
-from weaveipam.protocol.values import DEFAULT_NETWORK, NAMES
+from weaveipam.protocol.values import DEFAULT_NETWORK
 from weaveipam.state.sticky_names import name_address
 
-NAMES_RANGE = format_range(Family.V6, NAMES)
 WAIT_S = "4"
 """Seconds for other members. PureLB waits 10 s, and should get the daemon's reason before that."""
 
@@ -78,8 +77,6 @@ class Keys:
 
     async def find(self, key: str) -> Entry | None:
         """The allocation of a key. Only the daemon that may have it must answer."""
-        if self._pool_with(NAMES_RANGE) is None:
-            return None
         place = format_address(Family.V6, name_address(cluster_name(key)).start)
         return await self._first(key=key, range=place)
 
@@ -93,7 +90,6 @@ class Keys:
 
     async def allocate(self, key: str, labels: Mapping[str, str], **fields: object) -> str:
         """Returns the address of a key, which can be new. `fields` are those of the HTTP request."""
-        await self.provide("names", NAMES_RANGE)
         body = {"key": key, "network": self._network, "labels": labels, "durable": True, "cluster_key": True}
         answer = await self._daemon.ask("POST", "/v1/allocations" + query_of(wait=WAIT_S), body | fields)
         return str(answer["addresses"][0]["address"])

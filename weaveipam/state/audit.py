@@ -12,6 +12,7 @@ from types import MappingProxyType
 from ring.address import Range, format_range, meeting, subtract, union
 from ring.invariants import violations
 from ring.ring import Peer
+from weaveipam.protocol.name_pools import size_without_names
 from weaveipam.protocol.requests.conflicts import Problem
 from weaveipam.protocol.suggesting import listed
 from weaveipam.protocol.values import DEFAULT_NETWORK, RingId
@@ -77,8 +78,8 @@ def _away(
 ) -> list[Problem]:
     away: dict[Peer, int] = {}
     for run in local.rings[ring]:
-        if run.owner not in reachable:
-            away[run.owner] = away.get(run.owner, 0) + run.stop - run.start
+        if run.owner not in reachable and (size := size_without_names(Range(run.start, run.stop))):
+            away[run.owner] = away.get(run.owner, 0) + size
     usual = "it does not answer: start it again, or remove it if it is gone for good"
     return [
         Problem(

@@ -11,9 +11,10 @@ import math
 from collections.abc import Callable
 from typing import TypeAlias
 
-from ring.address import Range, format_range, union
+from ring.address import Range, union
 from ring.ring import Peer
 from weaveipam.protocol.effects import Level, Report
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.records import Lent, RecordKey
 from weaveipam.protocol.values import Allocation, Loan, RingId
 from weaveipam.state.leases import Leases
@@ -170,7 +171,7 @@ def is_owned_here(allocation: Allocation, has: Has) -> bool:
 
 def report_lost(ring: RingId, addresses: Range, rings: Rings, leases: Leases) -> Report:
     """Report that another daemon owns addresses of this one now."""
-    text = format_range(ring.family, addresses)
+    text = range_in_words(ring.family, addresses)
     run = rings[ring].at(addresses.start)
     owner = "nobody" if run is None else str(run.owner)
     used = sum(loan.range.size for loan in leases.held_within(ring, addresses))

@@ -11,6 +11,7 @@ from ring.ring import EMPTY, TOTALS, Peer, Ring, Run, Weight
 from weaveipam.protocol.codec import run_digests
 from weaveipam.protocol.effects import Durability, Persist
 from weaveipam.protocol.messages.anti_entropy import Ownership, RingShare
+from weaveipam.protocol.name_pools import size_without_names
 from weaveipam.protocol.records import Owned, Record, RecordKey
 from weaveipam.protocol.values import RingId
 
@@ -231,11 +232,11 @@ class Rings:
                 yield ring, run
 
     def sizes(self) -> dict[Peer, int]:
-        """How many addresses each daemon owns in all rings."""
+        """How many addresses each daemon owns in all rings. An owner of names only is listed with 0."""
         sizes: dict[Peer, int] = {}
         for ring in self._rings.values():
             for run in ring:
-                sizes[run.owner] = sizes.get(run.owner, 0) + run.stop - run.start
+                sizes[run.owner] = sizes.get(run.owner, 0) + size_without_names(Range(run.start, run.stop))
         return sizes
 
     def _count(self, ring: RingId, removed: Iterable[Run], added: Iterable[Run]) -> None:

@@ -3,7 +3,7 @@ Sticky names keep their addresses on whichever node they are requested.
 
 A name is also an address: its hash, in `NAMES`. So a ring maps each name to an owner, and names move between
 daemons as addresses do: they are granted when a node leaves, and reassigned when it is removed.
-A network has sticky names if it has a pool of such addresses.
+Each network that uses names has a pool of such addresses (`protocol.name_pools`).
 
 An allocation for a name includes the name's own address. After its release it stays allocated to a key of the
 name (`kept_key`), until the name is requested again.
@@ -21,12 +21,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import blake2b
 
-from ring.address import Range, meeting
+from ring.address import Family, Range, meeting
 from weaveipam.protocol.keys import cluster_name, shared_key
 from weaveipam.protocol.messages.transfer import SpaceRequest
+from weaveipam.protocol.name_pools import automatic_name
 from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.values import NAMES, Allocation
+from weaveipam.protocol.values import NAMES, Allocation, RingId
 from weaveipam.state.local_state import LocalState
+from weaveipam.state.pools import Pools
 
 
 def sticky_name_of(request: Allocate) -> str:
@@ -34,6 +36,14 @@ def sticky_name_of(request: Allocate) -> str:
     if request.cluster_wide:
         return cluster_name(request.key)
     return (request.sticky_name or request.name or request.key) if request.sticky else ""
+
+
+def lacks_name_pool(request: Allocate, pools: Pools) -> bool:
+    """Whether a request needs a name, and the automatic pool of its network has to be created first."""
+    if not (request.sticky or request.cluster_wide) or request.dry_run:
+        return False
+    has_some = meeting(pools.whole(RingId(request.network, Family.V6)), NAMES)
+    return not has_some and automatic_name(request.network) not in pools
 
 
 def name_address(name: str) -> Range:

@@ -6,6 +6,7 @@ from itertools import groupby
 
 from ring.address import format_range
 from weaveipam.protocol.keys import SHARED, is_shared
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.conflicts import (
     Conflicts,
@@ -61,7 +62,7 @@ def conflict_problems(found: Conflicts) -> list[Problem]:
     for (adopted, owner), group in groupby(by_owner, key=lambda found: (found.adopted, found.owner)):
         conflicts = list(group)
         count = sum(foreign.range.size for foreign in conflicts)
-        named = listed([format_range(foreign.ring.family, foreign.range) for foreign in conflicts])
+        named = listed([range_in_words(foreign.ring.family, foreign.range) for foreign in conflicts])
         reserved = "has reserved them" if adopted else "has not confirmed that it reserves them"
         sentence = (
             f"{count} addresses in use here belong to {owner}, which {reserved} for their users: {named}"

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from random import Random
 
-from ring.address import Range, format_range, meeting, subtract, union
+from ring.address import Range, meeting, subtract, union
 from ring.ring import Peer
 from weaveipam.protocol.effects import Durability, Level, Persist, Publish, Report, Step, Tell
 from weaveipam.protocol.messages import Header
@@ -24,6 +24,7 @@ from weaveipam.protocol.messages.transfer import (
     SpaceRefusal,
     SpaceRequest,
 )
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.records import Leased, PendingGrant, Record
 from weaveipam.protocol.values import Allocation, CoolingRange, RingId, RingRuns
 from weaveipam.state import sticky_names
@@ -92,7 +93,7 @@ class Giver:
         )
         self.grants.add(record, request, now)
         ranges = ", ".join(
-            format_range(change.ring.family, addresses)
+            range_in_words(change.ring.family, addresses)
             for change in contents.changes
             for addresses in union(Range(run.start, run.stop) for run in change.won)
         )

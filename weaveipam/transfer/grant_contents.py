@@ -15,13 +15,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from ring.address import Range, format_range, meeting, subtract, union
+from ring.address import Range, meeting, subtract, union
 from ring.changes import grant
 from ring.ring import Peer, Ring, Run
 from weaveipam.protocol.effects import Durability, Level, Persist, Publish, Report, Step
 from weaveipam.protocol.keys import shared_key
 from weaveipam.protocol.messages.anti_entropy import Ownership
 from weaveipam.protocol.messages.transfer import Grant
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.records import Departing, Leased, Record
 from weaveipam.protocol.values import Allocation, CoolingRange, RingId
 from weaveipam.state.local_state import LocalState
@@ -251,4 +252,4 @@ def renamed_key(key: str, donor: str) -> str:
 
 
 def _text(ranges: Sequence[tuple[RingId, Range]]) -> str:
-    return ", ".join(format_range(ring.family, addresses) for ring, addresses in ranges)
+    return ", ".join(range_in_words(ring.family, addresses) for ring, addresses in ranges)

@@ -35,6 +35,7 @@ from weaveipam.protocol.effects import (
 from weaveipam.protocol.keys import is_of_node
 from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.transfer import LeaveCancelled, LeaveNotice, LeaveNoticeAck
+from weaveipam.protocol.name_pools import size_without_names
 from weaveipam.protocol.records import Leaving, Left, Record, RecordKey
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.allocation import Allocate
@@ -196,8 +197,8 @@ class Leaver:
             state="left" if self.left else "leaving" if self.leaving else "staying",
             why=self._why(),
             obstacles=tuple(obstacles(self._local)),
-            addresses=sum(addresses.size for addresses in ranges),
-            ranges=len(ranges),
+            addresses=sum(map(size_without_names, ranges)),
+            ranges=sum(size_without_names(addresses) > 0 for addresses in ranges),
             gifts=tuple(PlannedTransfer(*gift, len(self._local.leases.within(*gift[1:]))) for gift in gifts),
             unacknowledged=self._giver.grants.count_by_receiver(),
             unheard=tuple(self._unheard()) if self.leaving else (),

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from ring.address import Range, format_range, union
 from weaveipam.protocol.keys import is_of_node
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.values import Allocation, RingId
 from weaveipam.state.foreign import is_owned_here
 from weaveipam.state.local_state import LocalState
@@ -62,7 +63,7 @@ def why_not_give(local: LocalState) -> str:
     waits = why_not_end(local)
     if waits or transferable(local):
         return waits
-    ranges = ", ".join(format_range(ring.family, addresses) for ring, addresses in owned(local)[:SHOWN_MAX])
+    ranges = ", ".join(range_in_words(ring.family, addresses) for ring, addresses in owned(local)[:SHOWN_MAX])
     return f"{ranges} cannot be transferred yet: grants of other members for it have not arrived"
 
 

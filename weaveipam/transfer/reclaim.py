@@ -22,12 +22,13 @@ import math
 from random import Random
 from typing import TypeAlias
 
-from ring.address import Range, format_range, meeting
+from ring.address import Range, meeting
 from ring.ring import Peer
 from weaveipam.protocol.effects import Level, Report, Step, Tell
 from weaveipam.protocol.keys import is_shared
 from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.records import Lent
 from weaveipam.protocol.requests.conflicts import Holder, UsedTwice
 from weaveipam.protocol.values import Allocation, CoolingRange, Loan, MemberState
@@ -225,7 +226,7 @@ class Reclaimer:
 def describe_conflict(found: UsedTwice) -> str:
     """A sentence that says which two keys have one address, and what to do."""
     one, other = found.one, found.other
-    text = format_range(found.ring.family, found.range)
+    text = range_in_words(found.ring.family, found.range)
     return (
         f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}; "
         "release one of the two"
@@ -234,5 +235,5 @@ def describe_conflict(found: UsedTwice) -> str:
 
 def _report_twice(loan: Loan, user: Holder, other: Holder) -> Report:
     detail = describe_conflict(UsedTwice(loan.ring, loan.range, user, other))
-    text = format_range(loan.ring.family, loan.range)
+    text = range_in_words(loan.ring.family, loan.range)
     return Report(Level.ERROR, "address-in-use-twice", (("range", text), ("detail", detail)))

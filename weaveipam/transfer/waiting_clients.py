@@ -41,6 +41,8 @@ class WaitingClients:
     """The waiting requests by number. The first that came is tried first."""
 
     def __init__(self) -> None:
+        self.needs_name_pool = False
+        """Whether a request has begun to wait for a pool for names, and nobody has asked for that yet."""
         self._waiting: dict[int, WaitingClient] = {}
 
     def __len__(self) -> int:

@@ -127,10 +127,11 @@ const feeds = {
     },
   ),
   counts: feed("cluster/pools?wait=1", 5, answer => {
-    filled.push(...fillEvents(model.counts, answer.pools).map(text => ({at: Date.now(), text})));
+    const counts = answer.pools.filter(counted => !model.isForNames(counted));
+    filled.push(...fillEvents(model.counts, counts).map(text => ({at: Date.now(), text})));
     showEvents();
     const first = !model.counts.length;
-    model.counts = answer.pools;
+    model.counts = counts;
     model.unanswered = answer.unanswered;
     if (first) feeds.ring.now(); // it needs the family, and the network from `pools`
   }),

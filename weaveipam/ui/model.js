@@ -84,6 +84,12 @@ export class Model {
     }
   }
 
+  // Whether these are the counts of a pool for names, which the page does not show. It is reserved as a whole.
+  isForNames({name, family, size, reserved}) {
+    if (family !== 6 || size !== reserved) return false;
+    return this.pools.find(pool => pool.name === name)?.ranges.every(text => text.startsWith("100::")) ?? true;
+  }
+
   // What the map shows of the chosen pool; null before it is known.
   map(chosen) {
     const count = this.poolOf(chosen),

@@ -145,8 +145,8 @@ def test_a_decision_ends_the_promise() -> None:
 
 
 def test_a_decision_that_was_not_accepted_cannot_be_complete() -> None:
-    """Every decision needs all members that are not fenced."""
-    with pytest.raises(AssertionError, match="not fenced"):
+    """A member that has missed a decision adopts its result instead."""
+    with pytest.raises(AssertionError, match="only an accepted decision"):
         ME.complete()
 
 

@@ -27,7 +27,7 @@ def config(*pools: Pool, networks: tuple[str, ...] = ()) -> ClusterConfig:
     return ClusterConfig(0, (), pools, (), networks)
 
 
-def why() -> str:
+def why(_request: DecisionRequest) -> str:
     """The reason for late answers."""
     return "waiting for c"
 

@@ -9,10 +9,11 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import Acceptor
+from weaveipam.decisions.attendance import Attendance
 from weaveipam.decisions.ballot import DecisionRequest
 from weaveipam.decisions.housekeeping import LOOKS_OF_ANYBODY, LOOKS_OF_FIRST_ELECTOR, Housekeeping
 from weaveipam.gossip.members import Members
-from weaveipam.protocol.decisions import Ballot, Removal
+from weaveipam.protocol.decisions import MAJORITY_SINCE, Ballot, Removal
 from weaveipam.protocol.messages.membership import Rumour
 from weaveipam.protocol.messages.voting import Prepare
 from weaveipam.protocol.values import Birth, Endpoint, MemberState, Pool, PoolRange
@@ -24,9 +25,9 @@ BIRTH = Birth(bytes(16), (A, B, C, DEAD), (Pool("p", "default", (PoolRange(Famil
 
 
 class Desk:
-    """A member that sees some others. `D` is no elector."""
+    """A member that sees some others. `D` is no elector. Without `by_majority` decisions need all members."""
 
-    def __init__(self, me: Peer, *there: Peer) -> None:
+    def __init__(self, me: Peer, *there: Peer, by_majority: bool = False) -> None:
         self.members = Members(me, Endpoint(me.name, 1), 0.0)
         for peer in there:
             self.sees(peer)
@@ -34,9 +35,13 @@ class Desk:
         holdings.join_cluster(BIRTH)
         self.acceptor = Acceptor(me, AllocationSettings(), holdings)
         self.acceptor.restore(BIRTH, ())
-        electors = replace(self.acceptor.state.config, electors=(A, B, C))
+        electors = replace(self.acceptor.state.config, electors=(A, B, C), by_majority=by_majority)
+        if not by_majority:
+            self.acceptor.hear(me, 0.0, MAJORITY_SINCE - 1)
         self.acceptor.save(replace(self.acceptor.state, config=electors, admitted=True), 0.0)
-        self.it = Housekeeping(self.acceptor, self.members)
+        self.it = Housekeeping(
+            self.acceptor, self.members, Attendance(self.acceptor, AllocationSettings(), self.members)
+        )
 
     def sees(self, one: Peer, state: MemberState = MemberState.ALIVE) -> None:
         """Hear of another member."""

@@ -11,7 +11,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.decisions.member import NOTICE_INTERVAL_S, DecisionMember
 from weaveipam.gossip.members import Members
-from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, Removal, RingRanges
+from weaveipam.protocol.decisions import MAJORITY_SINCE, Ballot, ClusterConfig, Command, Removal, RingRanges
 from weaveipam.protocol.effects import Persist, Step, TakeNewIdentity, Tell
 from weaveipam.protocol.messages import Header, Message
 from weaveipam.protocol.messages.membership import Rumour
@@ -43,13 +43,15 @@ ACCEPT = Accept(1, BALLOT, Command((DEAD,), (), (ME, B, C)), ())
 
 
 def member(me: Peer = ME, *there: Peer) -> DecisionMember:
-    """A member that has just joined the cluster, and sees some others."""
+    """A member that has just joined the cluster, and sees some others. Its decisions need all members."""
     holdings = LocalState(me, SETTINGS)
     holdings.join_cluster(BIRTH)
     members = Members(me, Endpoint(me.name, 1), 0.0)
     for peer in there:
         members.hear(Rumour(peer, Endpoint(peer.name, 1), MemberState.ALIVE, 0), 0.0)
-    it = DecisionMember(me, SETTINGS, members, holdings, Random(1), Readiness(serving=True))
+    it = DecisionMember(
+        me, SETTINGS, members, holdings, Random(1), Readiness(serving=True), MAJORITY_SINCE - 1
+    )
     it.restore(BIRTH, (), 0.0)
     return it
 
@@ -282,10 +284,10 @@ def test_the_view_lists_fenced_members() -> None:
     """This also holds at members that have only promised, until the decision."""
     it = member()
     hear(it, PREPARE)
-    view = it.view()
+    view = it.view(100.0)
     assert ((DEAD,), False, 0) == (view.fenced, view.busy, view.number)
 
     hear(it, ACCEPT)
     hear(it, Decided(1))
-    view = it.view()
+    view = it.view(100.0)
     assert ((), 1) == (view.fenced, view.number)

@@ -16,7 +16,7 @@ from weaveipam.decisions.acceptor import Acceptor, AcceptorState, promise_reply
 from weaveipam.decisions.ballot import DecisionRequest
 from weaveipam.decisions.proposer import REPEAT_DOUBLINGS_MAX, Proposer
 from weaveipam.gossip.members import Members
-from weaveipam.protocol.decisions import Ballot, Command, RingRanges, Vote
+from weaveipam.protocol.decisions import MAJORITY_SINCE, Ballot, Command, RingRanges, Vote
 from weaveipam.protocol.effects import Reply, Step, Tell
 from weaveipam.protocol.messages.membership import Rumour
 from weaveipam.protocol.messages.voting import Accept, Accepted, Decided, Declined, Objection, Prepare
@@ -40,7 +40,7 @@ SETTINGS = AllocationSettings(repeat_s=1.0, member_check_s=100.0, recently_heard
 
 
 class Desk:
-    """A proposer, and the states of members that answer when a test lets them."""
+    """A proposer, and the states of members that answer when a test lets them. Decisions need all of them."""
 
     def __init__(self) -> None:
         members = self.members = Members(ME, Endpoint("a", 1), 0.0)
@@ -49,9 +49,13 @@ class Desk:
         holdings = LocalState(ME, SETTINGS)
         holdings.join_cluster(BIRTH)
         self.acceptor = Acceptor(ME, SETTINGS, holdings)
-        self.acceptor.restore(BIRTH, ())
         self.it = Proposer(self.acceptor, SETTINGS, members, Random(1))
-        self.it.start(0.0)
+        self.acceptor.restore(BIRTH, ())
+        self.acceptor.hear(ME, 0.0, MAJORITY_SINCE - 1)
+        self.it.start(-100 * SETTINGS.member_check_s)
+        while self.it.wake_at < -10 * SETTINGS.member_check_s:  # a new cluster looks more often at first
+            self.it.wake(self.it.wake_at)
+        self.it.wake(0.0)
         self.states = {peer: AcceptorState.new(peer, BIRTH) for peer in (B, C, DEAD)}
 
     def remove(self, now: float = 0.0, *victims: Peer, forced: bool = False) -> list[Step]:
@@ -72,7 +76,7 @@ class Desk:
         if declined is not None:
             return self.it.declined(header(member), declined, now)
         told = promise_reply(self.states[member], self.acceptor.rings, asked, self.acceptor.digest)
-        return self.it.promised(member, told, now)
+        return self.it.promised(header(member), told, now)
 
     def accepts(self, member: Peer, asked: Accept, now: float = 0.0) -> list[Step]:
         """One member accepts. Returns the steps of the proposer."""
@@ -117,7 +121,7 @@ def test_a_decision_takes_two_phases() -> None:
     assert [] == desk.accepts(B, command_of(steps, B))
     done = desk.accepts(C, command_of(steps, C))
 
-    assert {"b": Decided(1), "c": Decided(1)} == sent(done, Decided)
+    assert dict.fromkeys("bc", Decided(1, asked.ballot)) == sent(done, Decided)
     assert desk.it.request is None
     assert 1 == desk.acceptor.state.config.number
     assert DEAD not in {run.owner for run in desk.acceptor.rings[RING]}
@@ -154,18 +158,18 @@ def test_a_member_that_was_heard_is_not_removed() -> None:
     desk = Desk()
     desk.acceptor.hear(DEAD, 0.0)
     assert [] == desk.remove(1.0)
-    assert "a has heard from dead" in desk.it.obstacles
+    assert "a has heard from dead" in desk.it.obstacles(0.0)
     assert not desk.it.busy
 
     assert {"b", "c"} == sent(desk.remove(20.0), Prepare).keys()
-    assert "" == desk.it.obstacles
+    assert "" == desk.it.obstacles(0.0)
 
 
 def test_a_member_that_runs_is_not_removed() -> None:
     """The request is dropped, as it may be a mistake."""
     desk = Desk()
     assert [] == desk.it.remove([DEAD], None, 100.0, forced=False)
-    assert "a has heard from dead" in desk.it.obstacles
+    assert "a has heard from dead" in desk.it.obstacles(0.0)
     assert not desk.it.busy
 
     assert {"b", "c"} == sent(desk.remove(100.0), Prepare).keys()
@@ -207,7 +211,7 @@ def test_an_objection_to_another_ballot_is_ignored() -> None:
     late = Declined(1, asked.ballot._replace(round=9), Objection.CLOSED, None, (C,))
 
     assert [] == desk.it.declined(header(B), late, 0.0)
-    assert "" == desk.it.obstacles
+    assert "" == desk.it.obstacles(0.0)
 
 
 def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
@@ -218,7 +222,7 @@ def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
     assert [] == desk.it.declined(
         header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 0.0
     )
-    assert "b takes part in another ballot" in desk.it.obstacles
+    assert "b takes part in another ballot" in desk.it.obstacles(0.0)
 
     later = desk.it.wake_at
     assert 0.0 < later
@@ -340,7 +344,7 @@ def test_a_request_outlives_its_ballot() -> None:
     desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 9, B), (DEAD,), 1, (), 0), ()))
     told = promise_reply(AcceptorState.new(C, BIRTH), {}, asked, desk.acceptor.digest)
     dropping = Vote(Ballot(1, 0, C), Command((DEAD,), (), (ME, B, C), drop=("p",)))  # so all are asked again
-    desk.it.promised(C, replace(told, vote=dropping), 60.0)
+    desk.it.promised(header(C), replace(told, vote=dropping), 60.0)
 
     assert desk.it.request == DecisionRequest(removes=frozenset((DEAD,)), forced=frozenset((DEAD,)))
     assert prepare_of(desk.it.wake(desk.it.wake_at)).ballot.round > 9

@@ -26,3 +26,13 @@ def three(cluster: MakeCluster) -> Cluster:
     it.form("abc", pool("p", "10.0.0.0/24"))
     it.run(5)
     return it
+
+
+@pytest.fixture
+def mixed(cluster: MakeCluster) -> Cluster:
+    """As `three`, but c has the previous wire version. So each decision needs all members."""
+    it = cluster()
+    it.previous = {"c"}
+    it.form("abc", pool("p", "10.0.0.0/24"))
+    it.run(5)
+    return it

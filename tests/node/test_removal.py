@@ -6,10 +6,11 @@ import re
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from ring.address import Family
 from ring.ring import Peer
-from support.cluster import Cluster, MakeCluster, MakePool
-from weaveipam.protocol import codec
+from support.cluster import Cluster, MakeCluster, MakePool, messages
 from weaveipam.protocol.decisions import REMOVED_MAX
 from weaveipam.protocol.effects import Send
 from weaveipam.protocol.messages.voting import Accept, Accepted, AdmissionRequest
@@ -44,10 +45,11 @@ def test_the_addresses_of_a_removed_member_are_usable(three: Cluster) -> None:
     it = three
     it.crash("c")
     it.run(5)
+    before = it.answer("a", GetDecisionProgress()).number
     view = removed(it, "a", "c")
 
     assert ["c"] == [peer.name for peer in view.removed]
-    assert 1 == view.number
+    assert before + 1 == view.number
     it.run(10)
     assert {"a", "b"} == owners(it, "a") == owners(it, "b")
     keys = [it.allocate("a", f"k{index}") for index in range(256)]
@@ -67,7 +69,7 @@ def test_a_running_member_is_not_removed(three: Cluster) -> None:
 def test_a_mistaken_removal_lapses(three: Cluster) -> None:
     """A running member that was named by mistake is not removed when it restarts much later."""
     it = three
-    it.answer("a", RemovePeers(("c",)))
+    before = it.answer("a", RemovePeers(("c",))).number
     it.run(10)
     assert not it.answer("a", GetDecisionProgress()).busy
     it.crash("c")
@@ -75,7 +77,7 @@ def test_a_mistaken_removal_lapses(three: Cluster) -> None:
     assert "c" in owners(it, "a")
     it.start("c")
     it.run(5)
-    assert 0 == it.answer("a", GetDecisionProgress()).number
+    assert before == it.answer("a", GetDecisionProgress()).number
 
 
 def test_a_later_removal_does_not_include_an_earlier_mistake(three: Cluster) -> None:
@@ -325,9 +327,9 @@ def test_a_minority_of_electors_admits_nobody(three: Cluster) -> None:
     assert number in it.answers
 
 
-def test_a_newcomer_says_where_to_see_what_its_electors_wait_for(three: Cluster, make_pool: MakePool) -> None:
+def test_a_newcomer_says_where_to_see_what_its_electors_wait_for(mixed: Cluster, make_pool: MakePool) -> None:
     """While a decision needs the vote of a dead member, `check` at an elector has the command."""
-    it = three
+    it = mixed
     it.lose(Accepted, of="c")
     it.ask("b", ChangePool("q", None, make_pool("q", "10.1.0.0/24"), wait_s=100))
     it.run(2)
@@ -368,9 +370,9 @@ def lose_identities(it: Cluster, *names: str) -> list[str]:
     return lost
 
 
-def test_unremoved_identities_are_listed_with_a_command(three: Cluster) -> None:
+def test_unremoved_identities_are_listed_with_a_command(mixed: Cluster) -> None:
     """They keep a newcomer out. Its status and the check of a member name them, and the command helps."""
-    it = three
+    it = mixed
     lost = lose_identities(it, "b", "c")
     why = it.status("c").why_not_ready
     problems = [problem.detail for problem in it.answer("a", GetCheck()).problems]
@@ -410,14 +412,14 @@ def test_a_removal_survives_restarts(three: Cluster) -> None:
     it = three
     it.crash("c")
     it.run(5)
-    removed(it, "a", "c")
+    number = removed(it, "a", "c").number
     for name in "ab":
         it.crash(name)
     for name in "ab":
         it.start(name)
     it.run(10)
     assert {"a", "b"} == owners(it, "a") == owners(it, "b")
-    assert 1 == it.answer("a", GetDecisionProgress()).number == it.answer("b", GetDecisionProgress()).number
+    assert [number, number] == [it.answer(name, GetDecisionProgress()).number for name in "ab"]
     it.allocate("a", "k")
     it.answer("a", Release("k"))
 
@@ -466,15 +468,19 @@ def test_a_removed_daemon_returns_with_a_new_identity(three: Cluster) -> None:
     assert {"a", "b", "c"} == owners(it, "a") == owners(it, "c")
 
 
-def test_a_newcomer_that_a_decision_missed_starts_again(cluster: MakeCluster, make_pool: MakePool) -> None:
+@pytest.mark.parametrize("previous", ["", "d"])
+def test_a_newcomer_that_a_decision_missed_starts_again(
+    cluster: MakeCluster, make_pool: MakePool, previous: str
+) -> None:
     """It has accepted a proposal of a dead member. The others did not know it, and decide anew."""
     it = cluster()
+    it.previous = set(previous)
     it.form("abcd", make_pool("p", "10.0.0.0/24"))
     it.run(5)
     asked: list[str] = []
 
     def alone(name: str, send: Send) -> bool:
-        told = codec.decode_packet(send.packet)[1]
+        told = messages(send)
         if name == "a" and any(isinstance(message, Accept) for message in told):
             asked.append(send.target.host)
         return (
@@ -486,7 +492,7 @@ def test_a_newcomer_that_a_decision_missed_starts_again(cluster: MakeCluster, ma
     it.drop = alone
     it.dies = lambda name: name == "a" and bool(asked)
     it.add("aa", join="a")
-    it.run(0.3)
+    it.run(0.05)
     it.ask("a", ChangePool("q", None, make_pool("q", "10.9.0.0/24")))
     while it.hosts["a"].node is not None:
         it.run(0.001)

@@ -711,12 +711,12 @@ class TestVersions:
     def test_the_tables_of_versions_are_correct(self) -> None:
         """All their entries exist, with a version up to the present one."""
         classes = [Range, Run, Peer, Token, Endpoint, RingId, Header, Birth, Pool, PoolRange, FreeHint]
-        classes += [records.Lent, Allocation]
+        classes += [records.Lent, Allocation, decisions.Command, decisions.ClusterConfig]
         classes += codec._MESSAGES.values()
         names = {message.__name__ for message in codec._MESSAGES.values()}
         names |= {f"{message.__name__}.{name}" for message in classes for name in get_type_hints(message)}
 
-        assert set(codec.SINCE) <= names
+        assert codec.NEEDED <= set(codec.SINCE) <= names
         assert all(1 < version <= codec.WIRE_VERSION for version in codec.SINCE.values())
 
 

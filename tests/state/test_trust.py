@@ -46,24 +46,35 @@ def test_unknown_decisions_are_not_trusted(local: LocalState) -> None:
     """Their statements are merged once the decision is known here."""
     said = Ownership(V4, (Run(0, SIZE, Token(1, 0), OTHER, OTHER),))
     assert local.trusted(said) == Ring.of(())
-    local.trust.update(frozenset(), frozenset(), 1)
+    local.trust.update(frozenset(), (), frozenset(), 1)
     assert local.trusted(said) == Ring.of(said.runs)
 
 
 def test_members_being_removed_are_not_trusted(local: LocalState) -> None:
     """Nothing new from them is merged, whoever sends it."""
     said = Ownership(V4, (Run(0, SIZE, Token(0, 1), ME, OTHER),))
-    local.trust.update(frozenset((OTHER,)), frozenset(), 0)
+    local.trust.update(frozenset((OTHER,)), (), frozenset(), 0)
     assert local.trusted(said) == Ring.of(())
 
 
 def test_removed_members_get_nothing(local: LocalState) -> None:
     """Nor do members that are being removed."""
     trust, removed = local.trust, Peer("gone", 1)
-    trust.update(frozenset((OTHER,)), frozenset((removed,)), 1)
+    trust.update(frozenset((OTHER,)), (), frozenset((removed,)), 1)
 
     assert [trust.is_excluded(peer) for peer in (ME, OTHER, removed)] == [False, True, True]
     assert [trust.is_removed(peer) for peer in (ME, OTHER, removed)] == [False, False, True]
+
+
+def test_statements_of_closed_members_still_count(local: LocalState) -> None:
+    """New members must learn who owns their addresses. But nothing counts that a closed member sends."""
+    said = Ownership(V4, (Run(0, SIZE, Token(0, 1), ME, OTHER),))
+    local.trust.update(frozenset(), (OTHER,), frozenset(), 1)
+
+    assert local.trusted(said) == Ring.of(said.runs)
+    assert local.trust.is_excluded(OTHER)
+    assert not local.trust.is_removed(OTHER)
+    assert [local.trust.learns_from(peer) for peer in (ME, OTHER)] == [True, False]
 
 
 @pytest.mark.parametrize("epoch", [EPOCH_MAX + 1, (1 << 64) - 1])

@@ -284,7 +284,7 @@ class Proposer:
         self._objections.pop(self._acceptor.me, None)
         self._round = self.proposal.ballot.round
         self._tries, self._again_at = 0, now + self._settings.repeat_s
-        self._patient_until = now + self._settings.donor_timeout_s
+        self._patient_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
         steps = self._acceptor.save(state, now)
         self._add_promise(self._acceptor.me, self._acceptor.answer(request, now))
         return [*steps, *self._ask(self.proposal.awaited), *self._go_on(now)]

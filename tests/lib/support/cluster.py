@@ -16,6 +16,7 @@ from weaveipam.former_member import restore
 from weaveipam.gossip.settings import GossipSettings
 from weaveipam.node_settings import NodeSettings
 from weaveipam.protocol import codec
+from weaveipam.protocol.decisions import MAJORITY_SINCE
 from weaveipam.protocol.effects import (
     Channel,
     Durability,
@@ -28,6 +29,7 @@ from weaveipam.protocol.effects import (
     Stop,
 )
 from weaveipam.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.protocol.messages import Message
 from weaveipam.protocol.records import Identity, RecordKey
 from weaveipam.protocol.requests import Request
 from weaveipam.protocol.requests.allocation import Allocate, Allocated
@@ -48,6 +50,8 @@ LATE_S = 2.0
 """The longest delay of a packet that other packets overtake."""
 WAKES_MAX = 500
 """The most timers of a daemon at one moment. With more, a timer is always due."""
+PREVIOUS = codec.Wire(codec.Schema(MAJORITY_SINCE - 1))
+"""The messages of a release in which each decision needs all members."""
 
 MakeCluster: TypeAlias = "Callable[..., Cluster]"
 MakePool: TypeAlias = "Callable[..., Pool]"
@@ -57,6 +61,12 @@ def pool(name: str, cidr: str, network: str = "default") -> Pool:
     """A pool with one CIDR and no excluded addresses."""
     family, what, length = parse_cidr(cidr)
     return Pool(name, network, (PoolRange(family, what, length),))
+
+
+def messages(send: Send) -> tuple[Message, ...]:
+    """The messages in an unencrypted packet of this release, or of the previous one."""
+    wire = PREVIOUS if send.packet[0] < MAJORITY_SINCE else codec.WIRE
+    return wire.decode_packet(send.packet)[1]
 
 
 @dataclass
@@ -83,6 +93,10 @@ class Cluster:
         self.loss = loss
         self.keyring = keyring
         """The keys with which daemons start."""
+        self.preset = "test"
+        """The durations of daemons that are added."""
+        self.previous: set[str] = set()
+        """The names of daemons that start with the messages of `PREVIOUS`."""
         self.late = 0.0
         """The probability that a packet is late."""
         self.hosts: dict[str, Host] = {}
@@ -116,8 +130,8 @@ class Cluster:
             seeds=tuple(sorted(seed for seed in seeds.split(",") if seed)),
             consensus=consensus,
             pools=pools,
-            gossip=GossipSettings.preset("test"),
-            allocation=AllocationSettings.preset("test"),
+            gossip=GossipSettings.preset(self.preset),
+            allocation=AllocationSettings.preset(self.preset),
             keyring=self.keyring,
             stays_out=stays_out,
         )
@@ -139,6 +153,8 @@ class Cluster:
         host.peer = next((record.peer for record in records if isinstance(record, Identity)), host.peer)
         self._starts += 1
         settings = replace(host.settings, session=self._starts.to_bytes(8, "little"))
+        if name in self.previous:
+            settings = replace(settings, wire=PREVIOUS)
         host.node = restore(host.peer, settings, Random(self.rng.random()), records, self.now)
 
     def crash(self, name: str) -> None:
@@ -182,8 +198,7 @@ class Cluster:
     def lose(self, *kinds: type, of: str = "") -> None:
         """Drop all packets with such messages from now on: those of one daemon, or of all."""
         self.drop = lambda name, send: (
-            of in ("", name)
-            and any(isinstance(message, kinds) for message in codec.decode_packet(send.packet)[1])
+            of in ("", name) and any(isinstance(message, kinds) for message in messages(send))
         )
 
     def cancel(self, name: str, number: int) -> None:

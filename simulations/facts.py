@@ -268,16 +268,31 @@ class Changing:
     name: str
     wanted: Pool | None
     """The new definition of the pool; None: delete the pool of that name."""
+    only_adds: bool = False
+    """Whether it creates a pool that is not nested, or only adds ranges to one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """The answer to a `Changing`: all members have agreed."""
+    """The answer to a `Changing`: the change is decided."""
 
     when: float
     request: int
     pool: Pool | None
     """The pool's definition now; None: it was deleted."""
+
+
+@dataclass(frozen=True, slots=True)
+class Connected:
+    """
+    From now on most electors are connected, and nothing fails but nodes that are away.
+
+    Pools have room, and clients and operators ask only for what is possible.
+    """
+
+    when: float
+    holds: bool = True
+    """False: this ends now."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -303,6 +318,7 @@ Fact: TypeAlias = (
     | Removed
     | Changing
     | Changed
+    | Connected
     | Departed
     | Moved
     | NameLost

@@ -13,22 +13,22 @@ from itertools import count
 from random import Random
 from typing import Any, NamedTuple
 
+from simulations.absence import LEFT_MIN, switch_off
 from simulations.addresses import readdress
 from simulations.machine import Machine
 from simulations.network import Quality
 from simulations.poolwork import CARVED, NETWORK_ENDS, RINGS, STOCK, drawn_block, drawn_change
-from simulations.releases import RELEASES, Release
+from simulations.releases import PREVIOUS, RELEASES
 from simulations.trouble import Restorable, Trouble
 from simulations.views import is_ready, pools_of
 from simulations.world import World
+from weaveipam.protocol.codec import WIRE
 from weaveipam.protocol.keyring import Key, KeyRing
 from weaveipam.protocol.records import RollbackMark
 from weaveipam.protocol.requests.pools import ChangeNetwork
 from weaveipam.protocol.requests.settings import GetKeyring, Keyring
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
-LEFT_MIN = 2
-"""Machines that are never lost."""
 WITNESSES_MIN = 2
 """Daemons that must know what another one allocated before a snapshot of its disk may be restored."""
 PATIENCE_S = 120.0
@@ -262,18 +262,24 @@ def _pause(trouble: Trouble, rng: Random) -> str:
 
 def _upgrade(trouble: Trouble, rng: Random) -> str:
     mean_s, world = rng.choice((3.0, 10.0)), trouble.world
-    world.layout = replace(world.layout, wire=RELEASES["older"])  # in force from the next start on
+    is_past = rng.random() < 2 / 3
+    older, newer = (PREVIOUS, WIRE) if is_past else (RELEASES["older"], RELEASES["newer"])
+    world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # in force from the next start on
     for machine in world.machines.values():
-        machine.settings = replace(machine.settings, wire=RELEASES["older"])
+        machine.settings = replace(machine.settings, wire=world.layout.wire)
+    goals = rng.choice(((older, newer), (older, newer, newer, newer)))
 
     def change(machine: Machine) -> None:
-        release: Release = "newer" if machine.settings.wire is RELEASES["older"] else "older"
-        trouble.observer.mark("stop", f"{machine.name} gets the {release} release", [machine.name])
-        machine.stop()
-        machine.settings = replace(machine.settings, wire=RELEASES[release])
+        wire = rng.choice(goals)
+        others = [other for other in world.running() if other.settings.wire is not wire]
+        for changed in others if wire is newer and rng.random() < 1 / 2 else [machine]:
+            text = f"{changed.name} gets the release with wire version {wire.own.version}"
+            trouble.observer.mark("stop", text, [changed.name])
+            changed.stop()
+            changed.settings = replace(changed.settings, wire=wire)
 
     trouble.strike(mean_s, rng, change)
-    return f"or downgrade, of one every {mean_s:g} s"
+    return f"or downgrade, every {mean_s:g} s, with the {'previous' if is_past else 'next'} release"
 
 
 def _remove(trouble: Trouble, rng: Random) -> str:
@@ -284,7 +290,11 @@ def _remove(trouble: Trouble, rng: Random) -> str:
     def lose(machine: Machine) -> None:
         left = [machine for machine in world.machines.values() if machine.name not in trouble.gone]
         others = [other for other in left if other is not machine and other.name not in trouble.seeds[:1]]
-        if not trouble.all_served or machine.name in trouble.seeds[:1] or len(trouble.gone) >= most:
+        if (
+            not trouble.all_served
+            or machine.name in trouble.seeds[:1]
+            or len(trouble.gone - trouble.off) >= most
+        ):
             return
         lost = [machine, *rng.sample(others, min(len(others), int(rng.random() < 1 / 4)))]
         if len(left) - len(lost) < LEFT_MIN:
@@ -538,7 +548,7 @@ FAULTS: dict[str, Fault] = {
     "clock-jump": Fault(0.15, _clock_jump),
     "crash": Fault(0.5, _crash),
     "stop": Fault(0.2, _stop),
-    "upgrade": Fault(0.2, _upgrade),
+    "upgrade": Fault(0.25, _upgrade),
     "mortality": Fault(0.3, _mortality),
     "power-cut": Fault(0.25, _power_cut),
     "pause": Fault(0.3, _pause),
@@ -547,6 +557,7 @@ FAULTS: dict[str, Fault] = {
     "slow-machine": Fault(0.2, _slow_machine),
     "join": Fault(0.4, _join),
     "remove": Fault(0.35, _remove),
+    "off": Fault(0.3, switch_off),
     "rekey": Fault(0.2, _rekey),
     "readdress": Fault(0.15, _readdress),
     "disk-loss": Fault(0.2, _disk_loss),

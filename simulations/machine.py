@@ -23,6 +23,7 @@ from ring.ring import Peer
 from simulations.clock import Clock
 from simulations.disk import Disk
 from simulations.network import Network, Port
+from simulations.releases import PREVIOUS, as_read_before
 from simulations.timeline import Timeline
 from simulations.trace import Trace
 from weaveipam.daemon.driver import StateMachine
@@ -210,6 +211,7 @@ class Machine:
         rng = Random(f"{self.seed}/{self._starts}")
         session = Random(f"{self.seed}/{self._starts}/session").randbytes(SESSION_BYTES)
         settings = replace(self.settings, session=session, keyring=keyring)
+        records = as_read_before(records) if settings.wire is PREVIOUS else records
         self.node = self._call(self._restore, life, settings, rng, records, self._local)
         self._due = self.node.wake_at
 

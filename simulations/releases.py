@@ -1,16 +1,19 @@
 """
-Two releases to upgrade and downgrade between: today's wire format, and one without its newest parts.
+Releases to upgrade and downgrade between.
 
-They differ as two consecutive releases would: the newer one has another message, some more fields, and its
-own version, which the older one ignores.
+`RELEASES` differ as this release and the next one would: the newer one has another message, some more fields,
+and its own version, which the older one ignores. `PREVIOUS` has the wire version before that of this release.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from dataclasses import replace
 from typing import Literal, TypeAlias
 
-from weaveipam.protocol.codec import SINCE, WIRE_VERSION, Schema, Wire
+from weaveipam.protocol.codec import OPTIONAL_KINDS, SINCE, WIRE_VERSION, Schema, Wire
 from weaveipam.protocol.messages import Header, Message
+from weaveipam.protocol.records import ConfigRecord, Record, Voted
 
 Release: TypeAlias = Literal["older", "newer"]
 
@@ -38,3 +41,20 @@ RELEASES: dict[Release, Wire] = {
     "older": Strict(Schema(WIRE_VERSION, since=_SINCE)),
     "newer": Strict(Schema(WIRE_VERSION + 1, since=_SINCE)),
 }
+PREVIOUS = Strict(Schema(WIRE_VERSION - 1))
+
+
+def as_read_before(records: Iterable[Record]) -> tuple[Record, ...]:
+    """The records as the previous release reads them: without the kinds and fields that it lacks."""
+    return tuple(_as_before(record) for record in records if record.record_key.kind not in OPTIONAL_KINDS)
+
+
+def _as_before(record: Record) -> Record:
+    match record:
+        case ConfigRecord(config):
+            return ConfigRecord(replace(config, by_majority=False, closed=(), statements=()))
+        case Voted(vote):
+            command = replace(vote.command, by_majority=False, closes=(), all_promised=False, skips=0)
+            return Voted(replace(vote, command=command))
+        case _:
+            return record

@@ -34,6 +34,8 @@ class Surroundings(Protocol):
     """Machines that do not come back; all others survive."""
     removed: set[str]
     """Those of them whose removal has been confirmed."""
+    off: set[str]
+    """Those of them that nobody removes."""
 
     removals: list[Removal]
     """Every command so far."""
@@ -70,7 +72,7 @@ class Attendant:
         """Read the status of every daemon, now and every second from now on."""
         world = self._around.world
         for machine in world.running():
-            if all(removal.done for removal in self._around.removals) and world.serving(machine):
+            if all(removal.is_resting for removal in self._around.removals) and world.serving(machine):
                 self._read(machine)
         world.timeline.after(1.0, self.look)
 
@@ -80,7 +82,8 @@ class Attendant:
         names = _missing(status.why_not_ready)
         if "run weaveipam check" in status.why_not_ready:
             names = sorted(self._advised())
-        hopeless = [name for name in names if "#" in name or name in self._around.gone]
+        lost = self._around.gone - self._around.off
+        hopeless = [name for name in names if "#" in name or name in lost]
         if not hopeless:
             self._waits.pop(machine.name, None)
             return
@@ -113,6 +116,8 @@ class Removal:
         self.done = False
         self.told = ""
         """What the removal waits for, by the last answer."""
+        self._awaited: set[str] = set()
+        """The members that it waits for, if it waits for nothing else."""
         self._around = around
         self._world = around.world
         self._names = sorted(name for name in names if "#" not in name)
@@ -129,6 +134,11 @@ class Removal:
         """By lost machine: the daemons that do not know its last identity."""
         for name in sorted(names):
             self._include(name)
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether it is done, or waits only for machines that nobody removes."""
+        return self.done or (bool(self._awaited) and self._awaited <= self._around.off)
 
     def ask(self) -> None:
         """Give the command, for the first time or again."""
@@ -163,6 +173,7 @@ class Removal:
 
     def _heard(self, answered: Answered | None) -> None:
         answer = None if answered is None else answered.answer
+        self._awaited = set()
         match answer:
             case DecisionProgress():
                 self._read(answer)
@@ -183,6 +194,7 @@ class Removal:
         open_ends = [peer for peer in view.fenced if named & {peer.name, str(peer)}]
         if open_ends or not named <= {name for peer in view.removed for name in (peer.name, str(peer))}:
             self._survivors = self._survivors or "--survivors" in view.detail
+            self._awaited = set(() if view.busy else view.awaited)
             for name in view.awaited:
                 self._include(name)
             return
@@ -201,6 +213,8 @@ class Removal:
 
     def _include(self, awaited: str) -> None:
         """Add a daemon that will never answer to the command, once that is certain."""
+        if awaited in self._around.off:
+            return
         if awaited in self._around.gone:
             if awaited not in self._names:
                 self._names.append(awaited)

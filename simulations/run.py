@@ -6,15 +6,18 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from random import Random
 from types import ModuleType
 
 from ring.address import Family, format_range
 from simulations import faults, landmarks, policies, scenarios
+from simulations.absence import has_majority, help_without_majority
 from simulations.checkers.cooldown import DRIFT_MARGIN
 from simulations.checkers.together import AllCheckers, all_checkers
 from simulations.clients import Habits
 from simulations.cluster_keys import NameClients
+from simulations.facts import Connected
 from simulations.machine import Machine, NodeError
 from simulations.outcome import Outcome, percentiles
 from simulations.plan import SWARM, Plan
@@ -62,6 +65,12 @@ REMOVED_CORES = 0.5
 """Chance that such a run has the other machines removed."""
 WAITING = frozenset({"roll-back", "pools"})
 """Faults after which the remaining daemons rightly wait for lost ones for ever."""
+LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
+"""The ranges of the pool that is created and widened at the end."""
+SPREAD_S = 0.5
+"""Seconds in which a decision reaches all members that are connected."""
+NEGLECTED = 0.75
+"""Chance that machines which are off are not removed at the end either, if the others can do without them."""
 CORE = "core"
 """Used instead of a fault's name: at the end only some machines are repaired, and the others are lost."""
 
@@ -205,11 +214,32 @@ def _live(
         strengths[CORE] = f"only {', '.join(core)} are healed"
         _abandon(stage, core)
     faults.end(trouble)
+    remove_all = partial(_remove_all, stage, Random(f"{seed}/removal"))
+    if trouble.off and ("roll-back" in drawn or Random(f"{seed}/neglect").random() >= NEGLECTED):
+        trouble.off.clear()
+        removes = True
     if removes:
-        _remove_all(stage, Random(f"{seed}/removal"))
+        remove_all()
+    help_without_majority(trouble, remove_all)
     Attendant(trouble, Random(f"{seed}/attendant")).look()
     stage.judge()
+    is_away = bool(trouble.gone - trouble.removed) or world.forgetful
+    if is_away and not stage.checkers.violations and has_majority(world):
+        _grow(stage, Random(f"{seed}/growth"))
     return strengths
+
+
+def _grow(stage: SimulatedStage, rng: Random) -> None:
+    """Ask for all that most members can do without the others: a new member, a new pool, and a new name."""
+    names = [machine.name for machine in stage.world.running()]
+    stage.expect_majority()
+    for count in range(len(LAST_RANGES)):
+        stage.set_pool("last", LAST_RANGES[: count + 1], rng.choice(names))
+        stage.run(SPREAD_S)
+    (new,) = stage.join(1)
+    stage.use_name("", new, "last")
+    stage.world.hear(Connected(stage.world.now, holds=False))
+    stage.trouble.count("served-by-majority")
 
 
 def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:
@@ -238,11 +268,11 @@ def _abandon(stage: SimulatedStage, core: Sequence[str]) -> None:
 
 
 def _remove_all(stage: SimulatedStage, rng: Random) -> None:
-    """Have all lost daemons removed, so that every address can be reached."""
+    """Have all lost daemons removed, but for those that nobody removes."""
     trouble, machines = stage.trouble, stage.world.machines
     left = [name for name in machines if name not in trouble.gone]
-    if trouble.gone:
-        trouble.remove(trouble.gone, rng.choice(left), rng)
+    if trouble.gone - trouble.off:
+        trouble.remove(trouble.gone - trouble.off, rng.choice(left), rng)
 
 
 def _caretaker(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], None]:

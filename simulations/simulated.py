@@ -12,24 +12,31 @@ from simulations.checkers.bounded import quiet_s
 from simulations.checkers.convergence import disagreements
 from simulations.checkers.together import AllCheckers
 from simulations.clients import HANDED, OVER, Client, Clients, Habits
+from simulations.facts import Connected
 from simulations.machine import Machine
 from simulations.network import Quality
 from simulations.nodepool import NodePool
 from simulations.observer import Observer
-from simulations.policies import exactly
-from simulations.pools import is_mixed, size_of
+from simulations.policies import Wish, exactly
+from simulations.pools import is_mixed, rings_of, size_of
 from simulations.releases import RELEASES, Release
 from simulations.seasoned import season
 from simulations.stage import UNOPENED
 from simulations.trouble import Restorable, Trouble
+from simulations.views import pools_of
 from simulations.world import World
+from weaveipam.config.pools import parse_pool
 from weaveipam.protocol.keyring import Key, KeyRing
+from weaveipam.protocol.requests.allocation import Want
+from weaveipam.protocol.requests.pools import ChangePool
 from weaveipam.protocol.values import Order, Pool
 
 LEAVE_MAX_S = 60.0
 """Seconds that a daemon may take to leave a healthy cluster."""
 ANSWERS_S = 30.0
 """Seconds that a burst waits for its answers."""
+ANSWER_SLICE_S = 0.01
+"""Virtual seconds between two looks for the answer to a single request."""
 SLICE_S = 1.0
 """Virtual seconds between two checks of a condition."""
 DRAIN_MAX = 4096
@@ -128,6 +135,24 @@ class SimulatedStage:
             if not at or client.machine.name in at:
                 self.clients.leave(client)
         self.run(SLICE_S)
+
+    def use_name(self, name: str, at: str, pool: str = "default") -> None:
+        """As `Stage.use_name`."""
+        wish = Wish(wants=(Want(pools=(pool,)),), name=name, sticky=bool(name))
+        client = self.clients.wish(self.world.machines[at], wish)
+        self._wait(partial(_told, [client]), ANSWERS_S, ANSWER_SLICE_S)
+        self.clients.leave(client)
+        self._wait(lambda: client.key not in self.clients.here, ANSWERS_S, ANSWER_SLICE_S)
+
+    def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
+        """As `Stage.set_pool`."""
+        machine, waiting = self.world.machines[at], self.trouble.changing
+        self._wait(lambda: machine.idle, ANSWERS_S, ANSWER_SLICE_S)
+        base = next((pool for pool in pools_of(machine) if pool.name == name), None)
+        wanted = parse_pool({"name": name, "ranges": list(ranges)})
+        self.world.rings = tuple(sorted({*self.world.rings, *rings_of([wanted])}))
+        self.trouble.change_pool(machine, ChangePool(name, base, wanted))
+        self._wait(lambda: self.trouble.changing <= waiting, ANSWERS_S, ANSWER_SLICE_S)
 
     # The network
 
@@ -305,8 +330,13 @@ class SimulatedStage:
         if not held:
             self.checkers.report("claim", self.world.now, text)
 
+    def expect_majority(self) -> None:
+        """As `Stage.expect_majority`."""
+        self.world.hear(Connected(self.world.now))
+
     def settle(self) -> None:
         """As `Stage.settle`; the deadline is `SETTLE_ROUNDS` rounds after slow links have drained."""
+        self.world.hear(Connected(self.world.now, holds=False))
         faults.end(self.trouble)
         self.observer.mark("cut", "healed")
         for machine in self.world.machines.values():
@@ -450,7 +480,7 @@ class SimulatedStage:
 
     def _open_ends(self) -> list[str]:
         """Reasons why the running daemons do not agree yet."""
-        removing = [removal.told for removal in self.trouble.removals if not removal.done]
+        removing = [removal.told for removal in self.trouble.removals if not removal.is_resting]
         if removing:
             return [f"a removal {name}" for name in removing]
         lost = bool(self.trouble.gone - self.trouble.removed) or self.world.forgetful

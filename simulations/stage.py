@@ -56,6 +56,14 @@ class Stage(Protocol):
         """Release everything that clients hold at these daemons, or at all."""
         ...
 
+    def use_name(self, name: str, at: str, pool: str = "default") -> None:
+        """Start a pod with this sticky name, and end it when it has its answer."""
+        ...
+
+    def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
+        """Ask a daemon to create a pool with these ranges, or to change it so, and wait for the answer."""
+        ...
+
     # The network
 
     def split(self, *groups: Sequence[str]) -> None:
@@ -173,6 +181,10 @@ class Stage(Protocol):
 
     def claim(self, text: str, held: object) -> None:
         """State a sentence that must be true; it is a violation if `held` is false."""
+        ...
+
+    def expect_majority(self) -> None:
+        """State that most electors stay connected: until `settle`, no request may fail or take long."""
         ...
 
     def settle(self) -> None:

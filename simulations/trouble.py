@@ -58,6 +58,8 @@ class Trouble:
     """Machines that must not be started again."""
     removed: set[str] = field(default_factory=set)
     """Those of them whose daemons were removed."""
+    off: set[str] = field(default_factory=set)
+    """Those of them that nobody removes."""
     removals: list[Removal] = field(default_factory=list)
     """Every removal command."""
     dark: set[str] = field(default_factory=set)

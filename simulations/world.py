@@ -94,6 +94,16 @@ def _block_bits(want: Want) -> int:
     return want.family.bits - want.prefix_length
 
 
+def _only_adds(change: ChangePool) -> bool:
+    """As `Changing.only_adds`."""
+    base, wanted = change.base, change.wanted
+    if wanted is None or wanted.kind:
+        return False
+    return base is None or (
+        replace(wanted, ranges=base.ranges) == base and {*base.ranges} <= {*wanted.ranges}
+    )
+
+
 class World:
     """Everything that is simulated."""
 
@@ -271,7 +281,7 @@ class World:
     def change(self, machine: Machine, request: ChangePool, then: Heard) -> None:
         """Send an operator's change of a pool to a running daemon and state the facts of it."""
         number = self.next_request()
-        self.hear(Changing(self.now, number, request.name, request.wanted))
+        self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request)))
 
         def heard(answered: Answered | None) -> None:
             match None if answered is None else answered.answer:

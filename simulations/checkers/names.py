@@ -42,7 +42,7 @@ class Names:
                 self._had = {name: had for name, had in self._had.items() if kept_key(name[1]) != key}
             case NameLost():
                 self._had = {name: had for name, had in self._had.items() if name[1] != fact.name}
-            case Condemned() | Removed() | Forgot() | Changing():
+            case Condemned() | Removed() | Forgot() | Changing(only_adds=False):
                 self._had.clear()
             case _:
                 pass

@@ -15,6 +15,7 @@ from simulations.checkers.idempotence import Idempotence
 from simulations.checkers.keys import Keys
 from simulations.checkers.liveness import Liveness
 from simulations.checkers.local import Local
+from simulations.checkers.majority import Majority
 from simulations.checkers.names import Names
 from simulations.checkers.ownership import Ownership
 from simulations.checkers.policies import Policies
@@ -51,6 +52,7 @@ def all_checkers(cooldown_s: float) -> list[Checker]:
         Keys(),
         Cooldown(cooldown_s),
         Liveness(),
+        Majority(),
     ]
 
 

@@ -311,6 +311,18 @@ class HostStage:
         self.lose(*names)
         self.remove(names, next(name for name in self._hosts if name not in self._gone), 0)
 
+    def use_name(self, name: str, at: str, pool: str = "default") -> None:  # noqa: ARG002 - as of Stage
+        """As of `Stage`, but pods have no sticky names here."""
+        self.lack("pods have no sticky names here")
+
+    def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:  # noqa: ARG002 - as of Stage
+        """As of `Stage`, but the pool stays as it is."""
+        self.lack("pools are not changed here")
+
+    def expect_majority(self) -> None:
+        """As of `Stage`, but real time has no limits."""
+        self.lack("the time of answers is not judged here")
+
     def install(self, release: Release, *names: str) -> None:
         """As of `Stage`, but there is only one release to install."""
         assert release in RELEASES

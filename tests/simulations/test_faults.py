@@ -34,6 +34,7 @@ REACHED: dict[str, tuple[str, ...]] = {
     "rekey": ("rekeyed",),
     "readdress": ("member-moved",),
     "remove": ("lost",),
+    "off": ("off",),
     "crash": ("restart-with-resting",),
     "stop": ("restart-with-resting",),
     "pools": ("pool-changed", "pool-conflict", "network-changed"),

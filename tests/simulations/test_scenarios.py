@@ -12,6 +12,7 @@ from simulations import scenarios
 from simulations.plan import Plan
 from simulations.releases import RELEASES, Release
 from simulations.run import run
+from weaveipam.config.pools import parse_pool
 from weaveipam.protocol.keyring import Key, KeyRing
 
 DEMANDED = [
@@ -117,6 +118,21 @@ class Rehearsal:
         self._check_known(at)
         for name in at or self.names:
             self._held.pop(name, None)
+
+    def use_name(self, name: str, at: str, pool: str = "default") -> None:
+        """The daemon must be able to answer."""
+        assert name
+        assert pool
+        assert at in self._up - self.paused
+
+    def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
+        """The pool must be valid, and the daemon must be able to answer."""
+        assert parse_pool({"name": name, "ranges": list(ranges)}).ranges
+        assert at in self._up - self.paused
+
+    def expect_majority(self) -> None:
+        """Most machines must run."""
+        assert 2 * len(self._up) > len(self._names)
 
     def split(self, *groups: Sequence[str]) -> None:
         """Groups must not be empty, and must not overlap."""

@@ -24,6 +24,7 @@ from simulations.run import run
 from support.mutation import Mutation
 from weaveipam.anti_entropy import AntiEntropy
 from weaveipam.decisions.acceptor import Acceptor
+from weaveipam.decisions.ballot import Proposal
 from weaveipam.forming.seeds import Seeds
 from weaveipam.gossip.members import Members
 from weaveipam.gossip.versions import Versions
@@ -341,6 +342,14 @@ DEFECTS = (
         Mutation(Expirations.begin, "now + ttl_s", "now + ttl_s / 2"),
         caught_by="terms idempotence uniqueness",
         seed=1,
+    ),
+    defect(
+        "all-must-promise",
+        "A change of pools waits for members that are away.",
+        Mutation(Proposal.needs_all, "self.request.mixed", "self.request.changes_pools"),
+        caught_by="majority",
+        seed=4,
+        faults=("off",),
     ),
     defect(
         "uses-not-told",

@@ -1,7 +1,8 @@
 """
 Stories for checkers: facts separated by semicolons, each one second after the other.
 
-    ask 1 n1 a              request 1: at n1, key a requests an address. Options: `durable`, `size=8`
+    ask 1 n1 a              request 1: at n1, key a requests an address. Options: `durable`, `size=8`,
+                            `name=s`: with this sticky name
     given 1 10.0.0.1        request 1 gets this address. Options: `late`: after a wait,
                             `free=9`: the daemon had so many free addresses before,
                             `for=9`: held for at least so many seconds after the request.
@@ -19,8 +20,10 @@ Stories for checkers: facts separated by semicolons, each one second after the o
     began amber 10.0.0.0/28 the cluster starts with this pool
     change 3 amber 10.0.0.0/29
                             request 3 changes the pool to this, or deletes it if there is no range
+    add 3 amber 10.0.0.0/29 as `change`, but it only adds addresses
     changed 3 amber 10.0.0.0/29
                             request 3 succeeds. It can also be `refused` or `vanished`
+    connected, disconnected most electors are connected from now on, or that ends
     at 17.5                 the time of the next fact
 """
 
@@ -39,6 +42,7 @@ from simulations.facts import (
     Changed,
     Changing,
     Condemned,
+    Connected,
     Departed,
     Down,
     Emptied,
@@ -54,6 +58,7 @@ from simulations.facts import (
     View,
 )
 from weaveipam.config.pools import parse_pool
+from weaveipam.protocol.requests.allocation import Allocate
 from weaveipam.protocol.values import Pool, RingId
 
 
@@ -116,6 +121,8 @@ def _answer(when: float, verb: str, request: int, words: list[str]) -> Fact:
 
 def _end(when: float, verb: str, words: list[str]) -> Fact:
     match verb:
+        case "emptied":
+            return Emptied(when, words[0], "for-good" in words)
         case "condemned":
             return Condemned(when, tuple(map(_life, words)))
         case "forgot":
@@ -141,8 +148,8 @@ def _change(when: float, verb: str, words: list[str]) -> Fact:
     if verb == "began":
         return Began(when, (parse_pool({"name": words[0], "ranges": words[1:]}),))
     number, name, *texts = words
-    if verb == "change":
-        return Changing(when, int(number), name, _pool(name, texts))
+    if verb in {"change", "add"}:
+        return Changing(when, int(number), name, _pool(name, texts), verb == "add")
     return Changed(when, int(number), _pool(name, texts))
 
 
@@ -152,14 +159,16 @@ def _fact(when: float, verb: str, words: list[str]) -> Fact:
             number, machine, key, *options = words
             size = int(next((option[5:] for option in options if option.startswith("size=")), "1"))
             durable = "durable" in options
-            return Asked(when, int(number), machine, _life(machine), key, verb == "ask", durable, size)
+            names = (option[5:] for option in options if option.startswith("name="))
+            wish = next((Allocate(key, name=name, sticky=True) for name in names), None)
+            return Asked(when, int(number), machine, _life(machine), key, verb == "ask", durable, size, wish)
         case "given" | "taken" | "refused" | "vanished":
             return _answer(when, verb, int(words[0]), words[1:])
-        case "began" | "change" | "changed":
+        case "began" | "change" | "add" | "changed":
             return _change(when, verb, words)
-        case "emptied":
-            return Emptied(when, words[0], "for-good" in words)
-        case "condemned" | "forgot" | "down" | "departed":
+        case "connected" | "disconnected":
+            return Connected(when, verb == "connected")
+        case "emptied" | "condemned" | "forgot" | "down" | "departed":
             return _end(when, verb, words)
         case "moved":
             return Moved(when, *words)

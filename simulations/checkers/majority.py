@@ -1,0 +1,77 @@
+"""
+Checks that nodes which are away stop nothing but their own addresses.
+
+While most electors are connected, daemons create and widen pools, and serve every client at once. That
+includes clients of new daemons, and clients with new names. A name from an earlier time may be at a node
+that is away.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from simulations.facts import Asked, Changed, Changing, Connected, Fact, Given, Observed, Refused, Vanished
+from weaveipam.state.sticky_names import sticky_name_of
+
+PROMPT_S = 2.0
+"""Seconds within which each of these requests is done."""
+
+
+class Majority:
+    """Invariant 13."""
+
+    name = "majority"
+
+    def __init__(self) -> None:
+        self._is_connected = False
+        self._earlier_names: set[str] = set()
+        self._open: dict[int, Asked | Changing] = {}
+        """The requests that must be done, and have no answer yet."""
+
+    def hear(self, fact: Fact) -> Iterator[str]:
+        """As `Checker.hear`."""
+        match fact:
+            case Connected():
+                yield from self._unanswered(fact.when)
+                self._is_connected = fact.holds
+                self._open.clear()
+            case Observed():
+                yield from self._unanswered(fact.when)
+            case Asked(give=True):
+                self._ask(fact)
+            case Asked():  # a release ends the requests of its key
+                self._open = {
+                    number: other
+                    for number, other in self._open.items()
+                    if isinstance(other, Changing) or other.key != fact.key
+                }
+            case Changing(only_adds=True) if self._is_connected:
+                self._open[fact.request] = fact
+            case Given() | Changed() | Refused() | Vanished() if fact.request in self._open:
+                yield from _judge(self._open.pop(fact.request), fact)
+            case _:
+                pass
+
+    def _ask(self, asked: Asked) -> None:
+        name = sticky_name_of(asked.wish) if asked.wish is not None and asked.wish.sticky else ""
+        if not self._is_connected and name:
+            self._earlier_names.add(name)
+        if self._is_connected and name not in self._earlier_names:
+            self._open[asked.request] = asked
+
+    def _unanswered(self, now: float) -> Iterator[str]:
+        for asked in [asked for asked in self._open.values() if asked.when + PROMPT_S < now]:
+            del self._open[asked.request]
+            yield f"{_told(asked)} has no answer after {now - asked.when:.1f} s"
+
+
+def _judge(asked: Asked | Changing, answer: Given | Changed | Refused | Vanished) -> Iterator[str]:
+    if isinstance(answer, Refused):
+        yield f"{_told(asked)} was refused: {answer.reason}, {answer.detail}"
+    elif asked.when + PROMPT_S < answer.when:
+        yield f"{_told(asked)} took {answer.when - asked.when:.1f} s"
+
+
+def _told(asked: Asked | Changing) -> str:
+    what = f"pool {asked.name}" if isinstance(asked, Changing) else f"{asked.key} at {asked.machine}"
+    return f"most electors are connected, but the request for {what}"

@@ -1,0 +1,57 @@
+"""Some nodes are off and not removed, while all others are replaced, pools are created and names move."""
+
+from __future__ import annotations
+
+from simulations.asking import serve
+from simulations.stage import Stage
+
+NODES = 100
+MINUTES = 10.0
+POOL = "10.32.0.0/16"
+PRESET = "lan"
+CLOCKS_SET = True
+"""The newest daemons are recognized by the time in their identities."""
+OFF_MAX = 5
+SEEDS = 3
+"""The first daemons. They are electors."""
+NAMES = 10
+"""Names that move from daemon to daemon. Each step also has a new one."""
+STEPS_PER_POOL = 5
+REMOVAL_S = 60.0
+
+
+def play(stage: Stage) -> None:
+    """A tenth of the time with all nodes, and a tenth at the end. Then the nodes that are off are removed."""
+    first = stage.names
+    count = min(OFF_MAX, (len(first) - 1) // 2)
+    off = [*first[: min(count, SEEDS)], *first[len(first) - max(0, count - SEEDS) :]]
+    staying = [name for name in first if name not in off]
+    stage.use_name("first", staying[0])
+    stage.load(adds_per_s=2.0, hold_s=10.0)
+    stage.run(stage.seconds / 10)
+    stage.lose(*off)
+    stage.expect_majority()
+    steps = len(staying)
+    for step in range(steps):
+        staying = [*staying[1:], _replace(stage, step, staying, stage.seconds * 0.8 / steps)]
+    stage.claim("new nodes serve", serve(stage, staying))
+    stage.run(stage.seconds / 10)
+    stage.claim("the removals end when the last node is removed", stage.remove(off, staying[0], REMOVAL_S))
+
+
+def _replace(stage: Stage, step: int, staying: list[str], seconds: float) -> str:
+    """Replace the oldest node while pools change and names move; returns the name of the new one."""
+    old, *others = staying
+    (new,) = stage.join(1)
+    stage.run(seconds / 4)
+    number, part = divmod(step, STEPS_PER_POOL)
+    ranges = [f"10.{64 + number}.{16 * piece}.0/20" for piece in range(part + 1)]
+    stage.set_pool(f"pool-{number}", ranges, others[step * 7 % len(others)])
+    stage.use_name(f"new-{step}", new)
+    stage.use_name(f"moving-{step % NAMES}", old)
+    stage.run(seconds / 4)
+    stage.drain(old)
+    stage.run(seconds * 3 / 8)
+    stage.delete(old)
+    stage.run(seconds / 8)
+    return new

@@ -15,9 +15,13 @@ from ring.ring import EMPTY, Peer
 from weaveipam.decisions.acceptor import Acceptor
 from weaveipam.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.protocol.decisions import MAJORITY_SINCE, RingRanges
-from weaveipam.state.extent import merge_spans
+from weaveipam.rules import RULES
+from weaveipam.state.extent import merge_spans, subtract_spans
 from weaveipam.state.neighbours import Neighbours, as_identity
 from weaveipam.state.settings import AllocationSettings
+
+UNCONFIRMED_PAUSE_MAX = 256
+"""Times `repeat_s`: the longest pause between two ballots for addresses that no member confirms."""
 
 
 class Attendance:
@@ -31,12 +35,32 @@ class Attendance:
         """The members of the last ballot.  Only electors know all members before they have asked."""
         self._silent_since: dict[Peer, float] = {}
         """Those that did not promise.  Gossip needs some more seconds to find out that they are away."""
+        self._unconfirmed: tuple[RingRanges, ...] = ()
+        """Addresses that recent ballots could not take, as no member that promised has them."""
+        self._unconfirmed_by: frozenset[Peer] = frozenset()
+        """The members that did not promise in the last of them."""
+        self._unconfirmed_pause_s = 0.0
+        self._unconfirmed_until = -math.inf
 
     def note(self, proposal: Proposal, now: float) -> None:
         """Note who has promised, when the proposer stops waiting."""
         self._asked = proposal.quorum
         silent = proposal.quorum - proposal.promised
         self._silent_since = {member: self._silent_since.get(member, now) for member in silent}
+
+    def note_unconfirmed(self, proposal: Proposal, now: float) -> None:
+        """
+        Note that a ballot lacks owners, so that changes of these addresses wait longer each time.
+
+        The ring may show a present owner, while its grant is still with a member that is away.
+        """
+        spans, first_s = subtract_spans(proposal.vacates, proposal.withheld), self._settings.repeat_s
+        is_again = now < self._unconfirmed_until + self._settings.member_check_s
+        pause_s = 2 * self._unconfirmed_pause_s if is_again else first_s
+        self._unconfirmed = merge_spans((*spans, *self._unconfirmed)) if is_again else spans
+        self._unconfirmed_by = proposal.awaited
+        self._unconfirmed_pause_s = min(pause_s, UNCONFIRMED_PAUSE_MAX * first_s)
+        self._unconfirmed_until = now + self._unconfirmed_pause_s
 
     def is_present(self, identity: Peer) -> bool:
         """Whether an identity seems to run."""
@@ -57,6 +81,13 @@ class Attendance:
         members = state.roster.union(state.electors, self.owners(), self._asked)
         return members - state.fenced - state.config.former_peers - self.present()
 
+    def missing_electors(self) -> frozenset[Peer]:
+        """The absent electors, if a majority decides and the others are none; otherwise empty."""
+        state = self._acceptor.state
+        present = frozenset(filter(self.is_present, state.electors))
+        is_lost = state.config.by_majority and not RULES.is_majority(state.electors, present)
+        return state.electors - present if is_lost else frozenset()
+
     def owners(self) -> set[Peer]:
         """The identities that own addresses."""
         return {run.owner for ring in self._acceptor.rings.values() for run in ring}
@@ -70,9 +101,12 @@ class Attendance:
     @property
     def is_mixed(self) -> bool:
         """Whether a daemon runs whose release needs all members for each decision."""
+        return bool(self.older())
+
+    def older(self) -> set[Peer]:
+        """The present members of such a release."""
         former = self._acceptor.state.config.former_peers
-        older = self._acceptor.speaking_before(MAJORITY_SINCE)
-        return any(self.is_present(peer) and peer not in former for peer in older)
+        return set(filter(self.is_present, self._acceptor.speaking_before(MAJORITY_SINCE) - former))
 
     def awaited_owners(
         self, requests: Iterable[DecisionRequest], now: float
@@ -94,6 +128,12 @@ class Attendance:
         found = {owner: owners[owner] for owner in owners if not self.is_expected(owner, now)}
         for member in self.absent() if unknown else ():
             found[member] = [*found.get(member, ()), *unknown]
+        holders = self._unconfirmed_by - state.config.former_peers
+        if now < self._unconfirmed_until and not any(self.is_expected(member, now) for member in holders):
+            explained = [span for theirs in found.values() for span in theirs]
+            unconfirmed = subtract_spans(spans, (*explained, *subtract_spans(spans, self._unconfirmed)))
+            for member in holders if unconfirmed else ():
+                found[member] = [*found.get(member, ()), *unconfirmed]
         return {member: merge_spans(found[member]) for member in found}
 
     def _owners_of(self, spans: Iterable[RingRanges]) -> dict[Peer, list[RingRanges]]:

@@ -7,7 +7,7 @@ They are decided in the order of their requests, but a change that waits for a m
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from ring.ring import Peer
@@ -141,7 +141,10 @@ def _result(change: Change, config: ClusterConfig) -> PoolChanged | NetworkChang
 
 
 def why_late(
-    proposal: Proposal | None, owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Neighbours
+    proposal: Proposal | None,
+    owners: Mapping[Peer, Iterable[RingRanges]],
+    electors: Collection[Peer],
+    neighbours: Neighbours,
 ) -> str:
     """
     The members or addresses for which a change waits, and what to do; empty if it waits for neither.
@@ -149,6 +152,7 @@ def why_late(
     Args:
         proposal: The ballot under way.
         owners: The absent members that may own addresses which the change takes, each with these.
+        electors: The absent electors, if the others are no majority.
         neighbours: The members that this daemon knows.
     """
     if owners:
@@ -157,10 +161,11 @@ def why_late(
         return f"{owners_away(owners, neighbours)}; {advice}"
     if proposal is not None and proposal.uses:
         return f"{in_use(proposal.uses)}; release them, or wait longer"
-    if proposal is None or not proposal.awaited:
+    awaited = electors if proposal is None else proposal.awaited
+    if not awaited:
         return ""
-    waits = ", ".join(display_name(peer, neighbours) for peer in sorted(proposal.awaited))
-    who = "all members" if proposal.needs_all() else "most electors"
+    waits = ", ".join(display_name(peer, neighbours) for peer in sorted(awaited))
+    who = "all members" if proposal is not None and proposal.needs_all() else "most electors"
     return f"waiting for {waits}; {who} must agree, so start these again, or remove them"
 
 

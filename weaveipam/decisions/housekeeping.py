@@ -12,8 +12,10 @@ A member that has left needs no operator.  The first elector proposes its remova
 If a daemon takes a new identity seconds after it left, maybe no elector has heard that it left.  So the new
 identity proposes the removal too, and names the earlier one when it asks the electors to admit it.
 
-The first elector that is present also proposes a decision if electors are missing or away, if the addresses
-of closed members can be taken, and if the releases of the members allow another way to decide.
+The first elector that is present also proposes a decision if electors are missing, if the addresses of closed
+members can be taken, and if all members are upgraded.  Each elector does so if electors are away, as the
+first one may not have admitted the member that can replace them.  Each upgraded one does so if a daemon of an
+earlier release appears, as that may be the first one.
 """
 
 from __future__ import annotations
@@ -61,7 +63,9 @@ class Housekeeping:
     @property
     def away(self) -> frozenset[Peer]:
         """The electors that have been away for so long that others should replace them."""
-        return frozenset(peer for peer, looks in self._looks_at_away.items() if looks >= LOOKS_AT_AWAY)
+        state = self._acceptor.state
+        long = (peer for peer, looks in self._looks_at_away.items() if looks >= LOOKS_AT_AWAY)
+        return (state.electors - state.fenced).intersection(long)
 
     def look(self, *, busy: bool) -> DecisionRequest | None:
         """
@@ -90,7 +94,7 @@ class Housekeeping:
             # This may wait for ever, but each member that promises gives out the withheld addresses again.
             return DecisionRequest()
         is_mixed = self._attendance.is_mixed
-        is_due = finishes or bool(left) or (first and self._lacks_electors(state, present))
+        is_due = finishes or bool(left) or self._lacks_electors(state, present, first=first)
         if (
             is_due
             and state.config.by_majority
@@ -98,7 +102,7 @@ class Housekeeping:
             and RULES.is_majority(state.electors, present)
         ):
             return DecisionRequest(removes=left)
-        is_due = is_due or (first and (bool(state.config.closed) or state.config.by_majority == is_mixed))
+        is_due = is_due or (first and bool(state.config.closed)) or self._changes_rules(present, first=first)
         return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
 
     def restart_count(self) -> None:
@@ -121,12 +125,20 @@ class Housekeeping:
     def _looks_needed(self, present: Collection[Peer], *, first: bool) -> int:
         return LOOKS_OF_FIRST_ELECTOR if first or self._proposer not in present else LOOKS_OF_ANYBODY
 
-    def _lacks_electors(self, state: AcceptorState, present: Collection[Peer]) -> bool:
+    def _lacks_electors(self, state: AcceptorState, present: Collection[Peer], *, first: bool) -> bool:
         """Whether there are too few electors, or members are present that can replace those that are away."""
         able = state.roster.intersection(present) - state.fenced
-        if self.away & state.electors and able - state.electors:
+        if state.me in state.electors and self.away and able - state.electors:
             return True
-        return len(state.electors - state.fenced) < elector_count(len(able))
+        return first and len(state.electors - state.fenced) < elector_count(len(able))
+
+    def _changes_rules(self, present: set[Peer], *, first: bool) -> bool:
+        """Whether this member must propose that a majority decides from now on, or all members again."""
+        state, older = self._acceptor.state, self._attendance.older()
+        if not state.config.by_majority:
+            return first and not older
+        upgraded = present - older
+        return bool(older) and state.me in (state.electors & upgraded or sorted(upgraded)[:1])
 
     def _left_members(
         self, state: AcceptorState, present: Collection[Peer], *, first: bool

@@ -184,6 +184,8 @@ class Proposer:
     def awaited(self, now: float) -> tuple[str, ...]:
         """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
         awaited = {*self._awaited_owners(now), *(() if self.proposal is None else self.proposal.awaited)}
+        if self.changes and self.proposal is None:
+            awaited |= self._attendance.missing_electors()
         if self._acceptor.state.config.closed:
             awaited |= self._attendance.absent()
         return tuple(display_name(peer, self._neighbours) for peer in sorted(awaited))
@@ -218,11 +220,14 @@ class Proposer:
         return any(self._is_ready(now, request) for request in requests)
 
     def _is_ready(self, now: float, request: DecisionRequest) -> bool:
+        if request.vacates and self._attendance.missing_electors():
+            return False  # members would withhold these addresses until the electors are back
         return not self._attendance.awaited_owners([request], now)
 
     def _why_late(self, now: float, request: DecisionRequest) -> str:
         owners = self._attendance.awaited_owners([request], now)
-        why = why_late(self.proposal, owners, self._neighbours) or self.obstacles(now)
+        electors = self._attendance.missing_electors()
+        why = why_late(self.proposal, owners, electors, self._neighbours) or self.obstacles(now)
         return why or "the members decide something else first; try again shortly"
 
     def _refuse_change(self, refusal: Refusal, now: float) -> list[Step]:
@@ -386,6 +391,7 @@ class Proposer:
         if proposal.is_blocked():
             return self._wait_for_users(now)
         if proposal.lacks_owners():
+            self._attendance.note_unconfirmed(proposal, now)
             self.changes.postpone_first()
             self.proposal, self._again_at = None, now + self._settings.repeat_s
             return []

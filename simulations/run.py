@@ -231,14 +231,16 @@ def _live(
 
 def _grow(stage: SimulatedStage, rng: Random) -> None:
     """Ask for all that most members can do without the others: a new member, a new pool, and a new name."""
-    names = [machine.name for machine in stage.world.running()]
+    world = stage.world
+    names = [machine.name for machine in world.running()]
+    world.layout = replace(world.layout, wire=world.machines[names[0]].settings.wire)
     stage.expect_majority()
     for count in range(len(LAST_RANGES)):
         stage.set_pool("last", LAST_RANGES[: count + 1], rng.choice(names))
         stage.run(SPREAD_S)
     (new,) = stage.join(1)
     stage.use_name("", new, "last")
-    stage.world.hear(Connected(stage.world.now, holds=False))
+    world.hear(Connected(world.now, holds=False))
     stage.trouble.count("served-by-majority")
 
 

@@ -42,10 +42,13 @@ class DecisionFollower:
         self._decisions.restore(birth, records, now)
         self._state = self._decisions.acceptor.state
         self._allocator.readiness.admitted = self._decisions.admitted
+        self._allocator.names.follow(self._state)
 
     def follow(self, now: float) -> list[Step]:
         """Apply the decisions that were completed since the last call."""
         steps: list[Step] = []
+        if (owners := self._allocator.names.take_absent_owners()) is not None:
+            steps += self._decisions.take_names(owners, now)
         before, self._state = self._state, self._decisions.acceptor.state
         if self._state is not before and self._state != before:
             # Members rely on a vote as clients do on an allocation.
@@ -53,12 +56,16 @@ class DecisionFollower:
         if self._allocator.leaver.leaving:
             self._allocator.leaver.follow_decisions(is_bound=self._decisions.must_stay)
             steps += self._decisions.resign_as_elector(now)
-        if self._number != self._decisions.number:
+        self._allocator.names.follow(self._decisions.acceptor.state)
+        is_decided = self._number != self._decisions.number
+        if is_decided:
             self._number = self._decisions.number
             steps += self._allocator.giver.follow_decisions()
         if self._pools is not self._local.pools:
             self._pools = self._local.pools
             steps += self._allocator.follow_pools(now)
+        if is_decided:
+            steps += self._allocator.follow_name_owners(now)
         if self._decisions.admitted and not self._allocator.readiness.admitted:
             steps += self._allocator.admit(now)
         return steps

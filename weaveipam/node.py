@@ -59,6 +59,7 @@ from weaveipam.protocol.messages.anti_entropy import Ownership, ReconcileMessage
 from weaveipam.protocol.messages.forming import FormingMessage
 from weaveipam.protocol.messages.identity import PresenceMessage, PresenceQuery, PresenceReply, WitnessMessage
 from weaveipam.protocol.messages.membership import ProbeMessage, Rumour
+from weaveipam.protocol.messages.names import NameMessage
 from weaveipam.protocol.messages.remote import RemoteMessage
 from weaveipam.protocol.messages.transfer import Grant, TransferMessage
 from weaveipam.protocol.records import Born, Identity, Leased, Record
@@ -228,6 +229,7 @@ class Node:
                 steps = self._remove(request_id, request, now)
             case ReplaceElectors():
                 steps = self._decisions.replace_electors(request.names, now)
+                steps += self._follower.follow(now)
                 steps.append(Reply(request_id, self._queries.answer(GetDecisionProgress(), now)))
             case ChangePool() | ChangeNetwork() if not self._allocator.serving:
                 steps = [Reply(request_id, self._queries.not_ready(now))]
@@ -258,6 +260,8 @@ class Node:
             steps += self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
             steps += [*self._name_pools.wake(now), *self._decisions.wake(now), *self._follower.follow(now)]
         steps += [*self._waiting_reasons.say(now), *self._allocator.wake(now), *self._remote.wake(now)]
+        if self._allocator.names.needs_decision:
+            steps += self._follower.follow(now)
         if self._allocator.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
             steps += self._anti_entropy.follow(self._gossip.leave(now))
         return self._effects(steps)
@@ -275,7 +279,9 @@ class Node:
 
     # Messages of members
 
-    def _hear_member(self, header: Header, message: Message, now: float) -> Sequence[Step]:
+    def _hear_member(  # noqa: C901 - a case for each kind of message
+        self, header: Header, message: Message, now: float
+    ) -> Sequence[Step]:
         if isinstance(message, ProbeMessage):
             return self._anti_entropy.follow(self._gossip.receive(header, message, self._digest(), now))
         if isinstance(message, Rumour):
@@ -292,6 +298,8 @@ class Node:
             return self._allocator.learn(message, now)
         if isinstance(message, TransferMessage):
             return self._allocator.receive(header, message, now)
+        if isinstance(message, NameMessage):
+            return [*self._allocator.hear_of_names(header, message, now), *self._follower.follow(now)]
         if isinstance(message, RemoteMessage):
             return self._remote.hear(header, message, now)
         if isinstance(message, FormingMessage):

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from ring.ring import Peer, Run
-from weaveipam.protocol.decisions import SURVIVORS_SKIP, RingRanges, Vote
+from weaveipam.protocol.decisions import SURVIVORS_SKIP, NameRecord, RingRanges, Vote
 from weaveipam.protocol.values import RingRuns
 
 
@@ -150,6 +150,24 @@ class Rules:
     def skips(self) -> int:
         """`skips`: survivors give their decision a number above all that the lost electors have used."""
         return SURVIVORS_SKIP
+
+    # Names
+
+    def is_name_stored(self, electors: Collection[Peer], stored_by: Collection[Peer]) -> bool:
+        """`name-stored`: a member uses a new name only when a majority of the electors has stored it."""
+        return self.is_majority(electors, stored_by)
+
+    def freezes_names(self, *, listed: bool) -> bool:
+        """`names-frozen`: a member that has listed the names in use adds none until it knows the decision."""
+        return listed
+
+    def passes_names_on(self, *, new_electors: bool) -> bool:
+        """`names-passed`: a decision that chooses other electors gives them all names in use."""
+        return new_electors
+
+    def ends_name(self, stored: NameRecord, ended: NameRecord) -> bool:
+        """`name-ended`: the end of a name does not delete the record of a later use."""
+        return stored.token <= ended.token
 
     # Admission of new members
 

@@ -348,6 +348,77 @@ _UNHEARD_OF = replace(
 )
 """Two of three electors have made a decision, of which the third one knows nothing."""
 
+_NAMES = replace(_QUIET, owners="c", users="ac", proposers="a", names=True)
+"""A member may take the unused names of another one, which may begin to use its name."""
+
+_NAMES_ASKED = ("a proposes to take the unused names of c", *_promised("a", "b"), "a waits no longer")
+
+_NAMES_TAKEN = (
+    "b hears from a: promise ballot 0.1.a of decision 1 without nobody, asked again",
+    "a hears from b: I promise",
+    "a waits no longer",
+)
+
+_NAME_CLAIMED = ("c claims 0", "c hears from c: store", "c hears from c: I have stored")
+
+_NAME_TAKEN = replace(
+    _NAMES,
+    beginning=(
+        *_NAME_CLAIMED,
+        *_NAMES_ASKED,
+        *_NAMES_TAKEN,
+        "b hears from a: accept",
+        "a hears from b: I have accepted",
+        "a claims 0",
+        "a hears from a: store",
+        "a hears from a: I have stored",
+    ),
+)
+"""A decision has taken a name that its former owner has begun to claim, and both want to use it."""
+
+_NAME_USED_AGAIN = replace(
+    _NAMES,
+    grants_max=1,
+    beginning=(
+        *_NAME_CLAIMED,
+        "b hears from c: store",
+        "c hears from b: I have stored",
+        "c allocates 0",
+        "c releases 0",
+        *_NAME_CLAIMED,
+        "b hears from c: store",
+        "c hears from b: I have stored",
+        "c allocates 0",
+        *_NAMES_ASKED,
+    ),
+)
+"""A name has ended and is in use again. The message about its end is still under way."""
+
+_NAME_OF_OLD_ELECTOR = _by_majority(
+    World(
+        seeds="c",
+        newcomers="ab",
+        owners="c",
+        users="ac",
+        proposers="ac",
+        names=True,
+        crashes_max=0,
+        grants_max=0,
+        idle_decisions_max=1,
+        beginning=(
+            "a asks to be admitted",
+            "b asks to be admitted",
+            SETTLE,
+            *_NAME_CLAIMED,
+            "c allocates 0",
+            "c proposes a decision",
+            SETTLE,
+            *_NAMES_ASKED,
+        ),
+    )
+)
+"""The only elector has stored a name before two more were chosen. These are a majority now."""
+
 _UNANIMOUS: Mapping[str, World] = MappingProxyType(
     {
         "three": World(seeds="abx", owners="bxa", decisions_max=2, grants_max=2, coalesces=True),
@@ -452,6 +523,10 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         "missed": _MISSED,
         "lost-majority": _LOST_MAJORITY,
         "unheard-of": _UNHEARD_OF,
+        "names": replace(_NAMES, users="abc", proposers="ab", crashes_max=1, grants_max=1, decisions_max=2),
+        "name-taken": _NAME_TAKEN,
+        "name-used-again": _NAME_USED_AGAIN,
+        "name-of-old-elector": _NAME_OF_OLD_ELECTOR,
         "upgrade": World(
             seeds="abx",
             owners="xa",
@@ -500,6 +575,10 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "own-ballot": Case(left_out.AnyBallot(), _OUTVOTED),
         "lost-majority": Case(left_out.HearsFenced(), _LOST_MAJORITY, _POOLS),
         "skips": Case(left_out.CountsOn(), _UNHEARD_OF, (Invariant.LATEST,)),
+        "name-stored": Case(left_out.NamesAlone(), _NAME_TAKEN),
+        "names-frozen": Case(left_out.StoresMeanwhile(), _NAME_TAKEN),
+        "names-passed": Case(left_out.KeepsNames(), _NAME_OF_OLD_ELECTOR),
+        "name-ended": Case(left_out.EndsAnyUse(), _NAME_USED_AGAIN),
     }
 )
 """By the rule that is left out. `docs/design/safety.md` has the same names."""

@@ -66,6 +66,8 @@ def _gives(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator
             for receiver in sorted(scene.admitted):
                 step = partial(shell.transfer_in_use, member, address, receiver)
                 yield f"{me} transfers {address} to {receiver.name} with its client", step
+        if me in world.users and world.names and run is not None and run.token.epoch <= world.grants_max:
+            yield f"{me} claims {address}", partial(shell.claim, member, address)
         if me in world.users:
             yield f"{me} allocates {address}", partial(shell.allocate, member, address)
     for address in sorted(member.used):
@@ -108,6 +110,8 @@ def _requests(
             survivors=None if world.claim is Claim.APART else _names(scene.there.difference(victims)),
         )
         yield f"the removal of {names(victims)}" if victims else "a decision", wanted
+    for owner in sorted(set(world.peers) - {acceptor.me}) if world.names else ():
+        yield f"to take the unused names of {owner.name}", DecisionRequest(names_of=frozenset((owner,)))
     for extent in world.extents:
         after = None if extent is None else pool(extent)
         change = request_for(ChangePool(POOL, next(iter(acceptor.pools), None), after), acceptor.config)

@@ -197,7 +197,7 @@ class Graph:
         near = scene.running if self.world.claim is Claim.WRONG else frozenset[Peer]()
         found = self._shells.get(near)
         if found is None:
-            found = self._shells[near] = Shell(self._rules, near, self.world.leavers)
+            found = self._shells[near] = Shell(self._rules, near, self.world.leavers, self.world.names)
         return found
 
     def _those(self, bits: int) -> frozenset[Peer]:

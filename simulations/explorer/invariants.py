@@ -19,7 +19,7 @@ class Invariant(Enum):
     """What must hold."""
 
     ONE_OWNER = "one owner"
-    """No two running members own the same address, apart from one that withholds it."""
+    """No two running members own the same address, apart from unused names and withheld addresses."""
     NOTHING_LOST = "nothing lost"
     """When all crashed members are removed, running members own all addresses of the pool."""
     INSIDE = "inside"
@@ -84,11 +84,22 @@ class Checker:
             if self._forced and not member.is_notified and self._fenced(member, members):
                 continue  # it was removed by force, and has not heard of it yet
             for address in member.owned():
-                if member.withholds(address) and address not in member.used:
-                    continue  # it does nothing with the address until it knows the decision
+                if (self._graph.world.names or member.withholds(address)) and address not in member.used:
+                    continue  # it cannot use the address without the others
                 if address in owners:
                     return f"{address} has two owners: {owners[address].me.name} and {member.me.name}"
                 owners[address] = member
+        return self._taken_name(members) if self._graph.world.names else ""
+
+    def _taken_name(self, members: Sequence[Member]) -> str:
+        """A member that knows later decisions could use a name that another one uses."""
+        for user in (member for member in members if member.acts):
+            later = (other for other in members if other.acceptor.config.number > user.acceptor.config.number)
+            for other in later:
+                if taken := user.used.intersection(other.owned()):
+                    return (
+                        f"{min(taken)} has two owners: {user.me.name} uses it, and {other.me.name} has got it"
+                    )
         return ""
 
     def _lost(self, members: Sequence[Member]) -> str:

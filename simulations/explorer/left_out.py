@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from ring.ring import Peer, Run
-from weaveipam.protocol.decisions import RingRanges, Vote
+from weaveipam.protocol.decisions import NameRecord, RingRanges, Vote
 from weaveipam.protocol.values import RingRuns
 from weaveipam.rules import Rules
 
@@ -213,3 +213,31 @@ class CountsOn(Rules):
 
     def skips(self) -> int:
         return 0
+
+
+class NamesAlone(Rules):
+    """A member uses a name that one elector has stored."""
+
+    def is_name_stored(self, electors: Collection[Peer], stored_by: Collection[Peer]) -> bool:
+        return bool(stored_by)
+
+
+class StoresMeanwhile(Rules):
+    """An elector stores names although it has listed them for a decision."""
+
+    def freezes_names(self, *, listed: bool) -> bool:
+        return False
+
+
+class KeepsNames(Rules):
+    """New electors get no names."""
+
+    def passes_names_on(self, *, new_electors: bool) -> bool:
+        return False
+
+
+class EndsAnyUse(Rules):
+    """The end of a name deletes any record of it."""
+
+    def ends_name(self, stored: NameRecord, ended: NameRecord) -> bool:
+        return True

@@ -12,7 +12,9 @@ from ring.address import Family
 from ring.ring import Peer, Ring, Run
 from weaveipam.decisions.acceptor import AcceptorState
 from weaveipam.decisions.ballot import Proposal
+from weaveipam.protocol.decisions import NameRecord
 from weaveipam.protocol.messages.anti_entropy import Ownership
+from weaveipam.protocol.messages.names import NameReply, NameRequest
 from weaveipam.protocol.messages.transfer import Grant, GrantAck
 from weaveipam.protocol.messages.voting import (
     Accept,
@@ -45,6 +47,8 @@ Content: TypeAlias = (
     | AdmissionVote
     | Grant
     | GrantAck
+    | NameReply
+    | NameRequest
     | Ownership
     | Prepare
     | Promise
@@ -78,6 +82,10 @@ class Member:
     """Addresses that its clients use."""
     unconfirmed: frozenset[tuple[Peer, Grant]] = frozenset()
     """Its grants of addresses in use that the receivers have not confirmed."""
+    names: tuple[NameRecord, ...] = ()
+    """The names that it stores as an elector."""
+    stored_by: frozenset[tuple[int, Peer]] = frozenset()
+    """The numbers of its requests to store names, each with an elector that has answered."""
     broken: str = ""
     """The assertion in the daemon's code that has failed."""
 

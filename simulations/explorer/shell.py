@@ -14,11 +14,13 @@ from ring.address import Range
 from ring.changes import coalesce, grant
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run
+from simulations.explorer import names
 from simulations.explorer.member import RING, Member, SentMessage, Step, digest, indexed, statements
 from weaveipam.decisions.acceptor import promise_reply, still_running
 from weaveipam.decisions.ballot import DecisionRequest, Proposal
-from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, RingRanges
+from weaveipam.protocol.decisions import Ballot, ClusterConfig, RingRanges
 from weaveipam.protocol.messages.anti_entropy import Ownership
+from weaveipam.protocol.messages.names import NameAction, NameReply, NameRequest
 from weaveipam.protocol.messages.transfer import Grant, GrantAck
 from weaveipam.protocol.messages.voting import (
     Accept,
@@ -38,6 +40,7 @@ from weaveipam.protocol.values import Pool, RingRuns
 from weaveipam.rules import Rules
 from weaveipam.state.extent import merge_spans
 from weaveipam.state.grants import UNSOLICITED
+from weaveipam.state.name_store import NameStore
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +52,8 @@ class Shell:
     """Peers that have just answered."""
     leavers: str = ""
     """Members that may leave. Their receivers wait for the leases of transferred addresses."""
+    has_names: bool = False
+    """As `World.names`."""
 
     # Without a message
 
@@ -78,7 +83,14 @@ class Shell:
         """Gives an address to a client; None if that is not allowed."""
         if not self._has(member, address) or address in member.used:
             return None
+        if self.has_names and not names.may_use(member, address, self.rules):
+            return None
         return replace(member, used=member.used | {address}), ()
+
+    def claim(self, member: Member, address: int) -> Step | None:
+        """Asks the electors to store a name; None if the member cannot use it."""
+        is_free = self._has(member, address) and address not in member.used
+        return (member, names.requests(member, address, NameAction.STORE)) if is_free else None
 
     def _has(self, member: Member, address: int) -> bool:
         """Whether a member may use an address, which it neither withholds nor waits for."""
@@ -93,7 +105,16 @@ class Shell:
 
     def release(self, member: Member, address: int) -> Step | None:
         """A client releases an address."""
-        return (replace(member, used=member.used - {address}), ()) if member.acts else None
+        if not member.acts:
+            return None
+        member = replace(member, used=member.used - {address})
+        if not self.has_names or not self._has(member, address):
+            return member, ()
+        ended = names.requests(member, address, NameAction.END)
+        member, told = self._state(
+            member, grant(member.ring, Range(address, address + 1), member.me, member.me)
+        )
+        return member, (*told, *ended)
 
     def coalesce(self, member: Member) -> Step | None:
         """Joins touching runs; None if there are none."""
@@ -119,6 +140,9 @@ class Shell:
             wanted.removes.union(member.acceptor.fenced, more), member.acceptor.config.electors
         ):
             wanted = replace(wanted, survivors=None)  # then no operator needs to name them
+        if self.has_names:
+            whole = RingRanges(RING, indexed(member.acceptor.pools).whole(RING))
+            wanted = replace(wanted, name_space=(whole,))
         proposal = Proposal.begin(member.acceptor, {RING: member.ring}, wanted, ballot_round, more)
         if member.me in proposal.fenced:
             return None
@@ -163,6 +187,8 @@ class Shell:
                 pass
             case Ownership() | Grant() | GrantAck():
                 return self._receive_space(member, sender, content)
+            case NameRequest() | NameReply():
+                return names.receive(member, sender, content, self.rules)
             case Prepare():
                 return self._promise(member, sender, content)
             case Promise() if member.proposal is not None and member.proposal.command is None:
@@ -238,6 +264,8 @@ class Shell:
         }
         uses = [AddressUse("client", RING, Range(at, at + 1)) for at in sorted(member.in_use & vacated)]
         reply = promise_reply(member.acceptor, {RING: member.ring}, asked, digest, uses)
+        if asked.names:
+            reply = replace(reply, names=names.listed(member))
         if not member.acceptor.config.by_majority:
             return reply
         owned = (Range(at, at + 1) for at in vacated if self._has_received(member, at))
@@ -266,7 +294,7 @@ class Shell:
         acceptor, declined = member.acceptor.accept(content, self.rules)
         if declined is not None:
             return member, self._decline(member, sender, declined)
-        member, messages = self._accepted(replace(member, acceptor=acceptor), content.command)
+        member, messages = self._accepted(replace(member, acceptor=acceptor), content)
         return member, (*messages, SentMessage(member.me, sender, Accepted(content.number, content.ballot)))
 
     def _learn_number(self, member: Member, sender: Peer, decided: Decided) -> Step:
@@ -290,7 +318,9 @@ class Shell:
         member = replace(
             member, acceptor=member.acceptor.adopt(config), ring=ring, admitted_by=frozenset(), proposal=None
         )
-        member, messages = self._install(member, self.rules.missed_statements(config.statements))
+        member, messages = self._install(
+            names.after_decision(member), self.rules.missed_statements(config.statements)
+        )
         _, requests = self.request_admission(member) or (member, ())
         return member, (*messages, *requests)
 
@@ -342,6 +372,8 @@ class Shell:
                 return self._call(member, more)
             waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
             if not proposal.survivors_problem(self.rules) and not waits:
+                if (more := proposal.with_names_question(self.rules)) is not None:
+                    return self._call(member, more)
                 return self._propose(member, proposal.with_command({RING: member.ring}, self.rules))
         if proposal.is_decided(self.rules):
             return self._complete(member, proposal.ballot if member.acceptor.config.by_majority else None)
@@ -354,17 +386,20 @@ class Shell:
 
     def _propose(self, member: Member, proposal: Proposal) -> Step:
         """Asks all members to accept, itself first."""
-        acceptor, declined = member.acceptor.accept(proposal.accept(member.me), self.rules)
-        if declined is not None or proposal.command is None:
+        request = proposal.accept(member.me)
+        acceptor, declined = member.acceptor.accept(request, self.rules)
+        if declined is not None:
             return replace(member, proposal=None), ()
-        member, messages = self._accepted(replace(member, acceptor=acceptor), proposal.command)
+        member, messages = self._accepted(replace(member, acceptor=acceptor), request)
         member, more = self._continue(member, proposal.add_accepted(member.me))
         return member, (*messages, *more)
 
     # Decisions
 
-    def _accepted(self, member: Member, command: Command) -> Step:
-        return self._install(member, command.statements if self.rules.takes_effect(complete=False) else ())
+    def _accepted(self, member: Member, request: Accept) -> Step:
+        member = replace(member, names=NameStore((*member.names, *request.names)).all())
+        takes_effect = self.rules.takes_effect(complete=False)
+        return self._install(member, request.command.statements if takes_effect else ())
 
     def _complete(self, member: Member, ballot: Ballot | None = None) -> Step:
         if member.acceptor.vote is None:
@@ -374,6 +409,7 @@ class Shell:
         member = replace(
             member, acceptor=acceptor, ring=_confined(member.ring, acceptor.pools), proposal=None
         )
+        member = names.after_decision(member)
         messages: tuple[SentMessage, ...] = (
             SentMessage(member.me, None, Decided(member.acceptor.config.number, ballot)),
         )

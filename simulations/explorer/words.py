@@ -9,6 +9,7 @@ from ring.ring import Peer, Run
 from simulations.explorer.member import SentMessage
 from weaveipam.protocol.decisions import Ballot, Command, RingRanges
 from weaveipam.protocol.messages.anti_entropy import Ownership
+from weaveipam.protocol.messages.names import NameReply, NameRequest
 from weaveipam.protocol.messages.transfer import Grant, GrantAck
 from weaveipam.protocol.messages.voting import (
     Accept,
@@ -70,12 +71,15 @@ def _content_text(message: SentMessage) -> str:  # noqa: C901 - a case for each 
     match message.content:
         case Ownership() | Grant() | GrantAck():
             return _space_text(message.content)
-        case Prepare(number, ballot, fenced, asked, vacates=spans):
+        case NameRequest() | NameReply():
+            return _name_text(message.content)
+        case Prepare(number, ballot, fenced, asked, vacates=spans, names=lists):
             again = f", asked again ({asked})" if asked > 1 else ""
             kept = f", keep back {_spans(spans)}" if spans else ""
+            kept += ", list the names" if lists else ""
             ask = f"promise ballot {_ballot(ballot)} of decision {number}"
             return f"{ask} without {names(fenced)}{again}{kept}"
-        case Promise(number, ballot, _, _, statements, vote, roster, uses, owned=kept_here):
+        case Promise(number, ballot, _, _, statements, vote, roster, uses, owned=kept_here, names=listed):
             known = "; ".join(owned(statement.runs) for statement in statements) or "what you know"
             accepted = (
                 "" if vote is None else f", have accepted in {_ballot(vote.ballot)}: {_command(vote.command)}"
@@ -85,6 +89,7 @@ def _content_text(message: SentMessage) -> str:  # noqa: C901 - a case for each 
                 f", {', '.join(_range(address_use.range) for address_use in uses)} is in use" if uses else ""
             )
             own = f", own {_spans(kept_here)}" if kept_here else ""
+            own += f", have the names {', '.join(_range(name.address) for name in listed)}" if listed else ""
             said = f"know {known}{on}{used}{own}{accepted}"
             return f"I promise ballot {_ballot(ballot)} of decision {number}, {said}"
         case Declined(number, ballot, why):
@@ -113,6 +118,14 @@ def _space_text(content: Ownership | Grant | GrantAck) -> str:
             return f"{owned(runs)}, and in use"
         case GrantAck():
             return "I have what you gave"
+
+
+def _name_text(content: NameRequest | NameReply) -> str:
+    if isinstance(content, NameReply):
+        return f"I have stored the name of request {content.done[0]}"
+    (entry,) = content.entries
+    name = f"{_range(entry.record.address)} at {tuple(entry.record.token)}"
+    return f"{entry.action.name.lower()} the name {name}, as of decision {content.number}"
 
 
 def _ballot(ballot: Ballot) -> str:

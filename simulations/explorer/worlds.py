@@ -62,6 +62,8 @@ class World:
     """Members that may transfer addresses in use."""
     calls_max: int = 1
     """Limit for the calls of one ballot, which is repeated while addresses are in use."""
+    names: bool = False
+    """Whether the addresses stand for names, which the electors must store before they are used."""
     by_majority: bool = False
     """Whether a majority of the electors makes the first decision."""
     mixed: tuple[bool, ...] = (True,)

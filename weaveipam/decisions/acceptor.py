@@ -18,6 +18,7 @@ from typing import Self, TypeAlias
 
 from ring.address import Range, union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
+from weaveipam.decisions.names import EndedNames
 from weaveipam.protocol.codec import WIRE_VERSION, digest_key, run_digests
 from weaveipam.protocol.decisions import Ballot, ClusterConfig, RingRanges, Vote, first_config
 from weaveipam.protocol.effects import Durability, Persist, Publish, Report, Step
@@ -27,8 +28,9 @@ from weaveipam.protocol.values import Birth, Pool, RingId, RingRuns, is_identica
 from weaveipam.rules import RULES, Rules
 from weaveipam.state.extent import merge_spans, removed_ranges
 from weaveipam.state.local_state import LocalState
-from weaveipam.state.rings import combine
+from weaveipam.state.rings import RingChange, combine
 from weaveipam.state.settings import AllocationSettings
+from weaveipam.state.sticky_names import keep_names, own_names
 from weaveipam.transfer.grant_contents import forget_departed
 
 HEARD_MAX = 20_000
@@ -63,6 +65,8 @@ class AcceptorState:
     """Addresses that it has promised not to give out until the next decision."""
     vote: Vote | None = None
     """The proposal that it has accepted for the next decision."""
+    freezes_names: bool = False
+    """Whether it has promised to store and use no new names until the next decision."""
 
     @classmethod
     def new(cls, me: Peer, birth: Birth) -> Self:
@@ -82,13 +86,14 @@ class AcceptorState:
                     state = replace(state, admitted=True)
                 case RosterEntry(peer):
                     roster.add(peer)
-                case Promised(ballot, fenced, roster_grew, withholds):
+                case Promised(ballot, fenced, roster_grew, withholds, names):
                     state = replace(
                         state,
                         promised=ballot,
                         fenced=frozenset(fenced),
                         roster_grew=roster_grew,
                         withholds=withholds,
+                        freezes_names=names,
                     )
                 case Voted(vote):
                     state = replace(state, vote=vote)
@@ -167,6 +172,8 @@ class AcceptorState:
         after = replace(
             self, promised=request.ballot, fenced=fenced, roster_grew=roster_grew, withholds=withholds
         )
+        if rules.freezes_names(listed=request.names):
+            after = replace(after, freezes_names=True)
         return after, None
 
     def accept(self, request: Accept, rules: Rules = RULES) -> tuple[AcceptorState, Declined | None]:
@@ -239,7 +246,19 @@ class AcceptorState:
         )
 
     def _without_ballot(self, config: ClusterConfig) -> AcceptorState:
-        return replace(self, config=config, promised=None, roster_grew=False, withholds=(), vote=None)
+        return replace(
+            self,
+            config=config,
+            promised=None,
+            roster_grew=False,
+            withholds=(),
+            vote=None,
+            freezes_names=False,
+        )
+
+    def stores_names(self) -> bool:
+        """Whether this member stores and deletes the records of names now."""
+        return self.config.by_majority and self.me in self.config.electors and not self.freezes_names
 
     # Admission
 
@@ -270,7 +289,13 @@ class AcceptorState:
         if self.admitted and not before.admitted:
             put.append(Admitted(self.config.number))
         promised, was = (
-            Promised(state.promised, tuple(sorted(state.fenced)), state.roster_grew, state.withholds)
+            Promised(
+                state.promised,
+                tuple(sorted(state.fenced)),
+                state.roster_grew,
+                state.withholds,
+                state.freezes_names,
+            )
             for state in (self, before)
         )
         if promised != was:
@@ -379,6 +404,10 @@ class Acceptor:
         persist = self._change_state(state, now)
         return [persist] if persist.put or persist.delete else []
 
+    def save_vote(self, state: AcceptorState, request: Accept, now: float) -> list[Persist]:
+        """As `save`, after this member has accepted.  The names of the request are written first."""
+        return [*self._local.names.store(request.names), *self.save(state, now)]
+
     def complete(self, now: float) -> list[Step]:
         """Apply the decision that this member has accepted, with its effects on rings, in one write."""
         vote = self.state.vote
@@ -397,11 +426,14 @@ class Acceptor:
         writes: list[Persist | None] = [*self._local.grants.acknowledge_restated(self._local.rings)]
         writes.append(self._change_state(state, now))
         after: list[Step] = []
+        changes: list[RingChange] = []
         for statement in statements:
-            change = self._local.apply_decision(statement, now)
+            changes.append(change := self._local.apply_decision(statement, now))
             writes.append(change.persist)
             # No gossip: members that know the decision have the statements, and others would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
+        writes.append(keep_names(self._local, state.config.kept, changes))
+        writes += self._local.names.drop(EndedNames(state.config) if state.stores_names() else lambda _: True)
         donors = {run.author for _, run in self._local.rings.owned()}.union(self._local.departing)
         for peer in sorted(donors.intersection(removed)):
             after += forget_departed(self._local, peer, now)
@@ -442,6 +474,8 @@ class Acceptor:
         uses = self._local.uses(request.vacates)
         foreign_uses = self._local.foreign_uses(request.spans)
         reply = promise_reply(self.state, self.rings, request, self.digest, uses, foreign_uses)
+        if request.names:
+            reply = replace(reply, names=(*self._local.names.all(), *own_names(self._local)))
         if not self.state.config.by_majority:
             return reply
         heard = still_running(self.heard_lately(self.state.ignored, now), request)

@@ -11,21 +11,24 @@ Nothing here is on disk.  After a restart the proposer begins another ballot.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import Any, Self
 
 from ring.merge import merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.decisions.acceptor import AcceptorState, Digest, Known, statements_about
 from weaveipam.decisions.electors import choose_electors
+from weaveipam.decisions.names import given_to, keepers, orphaned, unused_names
 from weaveipam.decisions.obstacles import ask_for_survivors
 from weaveipam.decisions.takeover import Takeover, owned_by, with_lost_owners
-from weaveipam.protocol.decisions import Ballot, Command, RingRanges, Vote
+from weaveipam.protocol.decisions import Ballot, Command, NameRecord, RingRanges, Vote
 from weaveipam.protocol.messages.voting import Accept, AddressUse, Prepare, Promise
 from weaveipam.protocol.values import Pool, RingId, RingRuns
 from weaveipam.rules import RULES, Rules
 from weaveipam.state.extent import merge_spans, removed_ranges, subtract_spans, without_owner
+from weaveipam.state.name_store import NameStore
 
 FIRST_OWNERS_MAX = 5
 """Among how many members the addresses of a new manual pool are divided."""
@@ -48,6 +51,10 @@ class DecisionRequest:
     """Electors that have been unreachable for a while.  Others replace them, unless they promise."""
     mixed: bool = False
     """Whether a daemon of an earlier release takes part.  Then this decision and the next need all."""
+    name_space: tuple[RingRanges, ...] = ()
+    """All addresses that stand for names."""
+    names_of: frozenset[Peer] = frozenset()
+    """Members whose unused name addresses the proposer takes, unless they promise."""
     put: tuple[Pool, ...] = ()
     drop: tuple[str, ...] = ()
     open: tuple[str, ...] = ()
@@ -111,6 +118,12 @@ class Proposal:
     """Which of `vacates` are in use, by member."""
     foreign_uses: dict[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
     """Which of `spans` are allocated at members that do not own them."""
+    asks_names: bool = False
+    """Whether the members are asked for the names in use."""
+    listed: tuple[tuple[NameRecord, ...], ...] = ()
+    """The names in each promise."""
+    names: tuple[NameRecord, ...] = ()
+    """The newest record of each of them, once the command is chosen."""
     command: Command | None = None
     """The value of the proposal; None while promises are missing."""
     accepted: frozenset[Peer] = frozenset()
@@ -192,6 +205,7 @@ class Proposal:
             sum(map(digest, statements)) % TOTALS,
             tuple(sorted(self.request.forced)),
             self.vacates,
+            self.asks_names,
         )
 
     def add_promise(self, member: Peer, promise: Promise) -> Proposal:
@@ -214,6 +228,7 @@ class Proposal:
             promised=self.promised | {member},
             heard=frozenset(heard.union((member, peer) for peer in promise.heard)),
             withheld=merge_spans((*self.withheld, *promise.owned)),
+            listed=(*self.listed, promise.names) if promise.names else self.listed,
             differs=self.differs or not promise.same,
             votes=self.votes if promise.vote is None else (*self.votes, promise.vote),
             uses=self.uses | uses,
@@ -316,7 +331,14 @@ class Proposal:
         """Ask all members for their promises once more."""
         nobody: frozenset[Any] = frozenset()
         return replace(
-            self, asked=self.asked + 1, promised=nobody, heard=nobody, withheld=(), differs=False, uses={}
+            self,
+            asked=self.asked + 1,
+            promised=nobody,
+            heard=nobody,
+            withheld=(),
+            listed=(),
+            differs=False,
+            uses={},
         )
 
     # The proposal
@@ -334,8 +356,25 @@ class Proposal:
 
     def with_command(self, rings: Known, rules: Rules = RULES) -> Proposal:
         """Choose the command to propose.  `rings` are those of the proposer."""
-        vote = self._vote(rules)
-        return replace(self, command=self._new_command(rings, rules) if vote is None else vote.command)
+        vote, names = self._vote(rules), NameStore(chain.from_iterable(self.listed)).all()
+        command = self._new_command(rings, names, rules) if vote is None else vote.command
+        return replace(self, command=command, names=names, listed=())
+
+    def with_names_question(self, rules: Rules = RULES) -> Proposal | None:
+        """
+        Ask for the names in use; None if the decision does not depend on them, or they are known.
+
+        New names wait from then on, so this is the last question.
+        """
+        if self.asks_names or self.request.mixed or not self.request.name_space:
+            return None
+        vote, config = self._vote(rules), self.state.config
+        electors = self._next_electors() if vote is None else vote.command.electors
+        takes = self.request.names_of - self.promised or (
+            self._frees(rules) and owned_by(self.gone, self.known)
+        )
+        passes = rules.passes_names_on(new_electors=electors != config.electors or not config.by_majority)
+        return replace(self.again(), asks_names=True) if passes or (vote is None and takes) else None
 
     def accept(self, member: Peer) -> Accept:
         """The request to one member to accept the command.  Electors also get the whole roster."""
@@ -346,7 +385,8 @@ class Proposal:
         # A repeated command may name owners that no elector of this ballot knew.
         statements = self.command.statements if self.command.by_majority else ()
         roster = self.quorum.union(run.owner for statement in statements for run in statement.runs)
-        return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)))
+        names = self.names if member in self.command.electors else ()
+        return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)), names)
 
     def add_accepted(self, member: Peer) -> Proposal:
         """Count a member that has accepted."""
@@ -377,15 +417,22 @@ class Proposal:
     def _frees(self, rules: Rules) -> bool:
         return rules.may_free(all_promised=self.all_promised(rules))
 
-    def _new_command(self, rings: Known, rules: Rules) -> Command:
+    def _new_command(self, rings: Known, names: Sequence[NameRecord], rules: Rules) -> Command:
         request, frees, skips = self.request, self._frees(rules), self._skips(rules)
+        owners = self._owners(rings) if frees else {}
+        kept = orphaned(names, owners, self.gone)
         takeover = Takeover(
             number=self.number + skips,
             removed=self.gone,
             remaining=self.asked_to_accept,
             foreign_uses=self.foreign_uses,
+            keepers=keepers(kept, sorted(self.asked_to_accept)),
         )
-        statements = [*(self._freed(takeover, rings) if frees else ()), *self._new_space(takeover)]
+        statements = [*self._freed(takeover, owners), *self._new_space(takeover)]
+        if self.asks_names and self.state.config.by_majority and not frees:
+            absent = request.names_of - self.promised
+            unused = unused_names(request.name_space, rings, absent, names)
+            statements += given_to(self.state.me, unused, takeover.number)
         return Command(
             removes=tuple(sorted(self.ignored)) if frees else (),
             statements=tuple(statement for statement in statements if statement.runs),
@@ -398,6 +445,7 @@ class Proposal:
             closes=() if frees else tuple(sorted(self.fenced)),
             all_promised=self.all_promised(rules) and not request.mixed,
             skips=skips,
+            kept=kept,
         )
 
     def _next_electors(self) -> tuple[Peer, ...]:
@@ -409,13 +457,17 @@ class Proposal:
             return chosen
         return choose_electors(current, answering, request.retired, request.leaving_soon)
 
-    def _freed(self, takeover: Takeover, rings: Known) -> Iterable[RingRuns]:
-        ignored, gone = self.ignored, self.gone
+    def _owners(self, rings: Known) -> Known:
+        """The owners of all addresses, by the proposer's rings and the promises."""
         merged = {
             ring: merge(rings.get(ring, EMPTY), self.known.get(ring, EMPTY)).ring
             for ring in rings.keys() | self.known.keys()
         }
-        for ring, owners in sorted(with_lost_owners(merged, self.state.pools, gone).items()):
+        return with_lost_owners(merged, self.state.pools, self.gone)
+
+    def _freed(self, takeover: Takeover, rings: Known) -> Iterable[RingRuns]:
+        ignored, gone = self.ignored, self.gone
+        for ring, owners in sorted(rings.items()):
             taken = takeover.removed_space(ring, owners)
             if self.differs:
                 # Not all members know what the fenced ones transferred last, and from now on all ignore

@@ -111,7 +111,7 @@ class Housekeeping:
 
     def _count(self, state: AcceptorState) -> None:
         vote = state.vote
-        unfinished = state.fenced or state.withholds or vote is not None
+        unfinished = state.fenced or state.withholds or state.freezes_names or vote is not None
         seen = (state.config.number, state.promised, None if vote is None else vote.ballot)
         self._looks = 0 if not unfinished else self._looks + 1 if seen == self._seen else 1
         self._seen = seen

@@ -159,6 +159,14 @@ class DecisionMember:
         leaving = electors_to_replace(names, self.acceptor.state, present)
         return self.proposer.replace_electors(leaving, now) if leaving else []
 
+    def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:
+        """Take the unused name addresses of absent members, unless another member's ballot has just begun."""
+        settings, state = self._settings, self.acceptor.state
+        is_fresh = now < self._promised_at + settings.donor_timeout_s + settings.repeat_s
+        if not state.admitted or (is_fresh and state.promised is not None):
+            return []
+        return self.proposer.take_names(owners, now)
+
     # Messages
 
     def heard(self, header: Header, now: float) -> list[Step]:
@@ -242,7 +250,7 @@ class DecisionMember:
         after, declined = state.accept(request)
         if declined is not None:
             return self._decline(header, declined)
-        return [*self.acceptor.save(after, now), accepted]
+        return [*self.acceptor.save_vote(after, request, now), accepted]
 
     def _decline(self, header: Header, declined: Declined) -> list[Step]:
         steps: list[Step] = [Tell(header.endpoint, declined)]

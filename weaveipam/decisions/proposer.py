@@ -22,6 +22,7 @@ from weaveipam.decisions.attendance import Attendance
 from weaveipam.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.decisions.change_queue import CHANGES_MAX, ChangeQueue, in_use, why_late
 from weaveipam.decisions.housekeeping import Housekeeping
+from weaveipam.decisions.names import name_space
 from weaveipam.decisions.obstacles import ask_for_survivors, has_heard, objection, owners_away
 from weaveipam.decisions.pool_change import request_for
 from weaveipam.protocol.decisions import MAJORITY_SINCE, Ballot, RingRanges
@@ -164,6 +165,18 @@ class Proposer:
         self.request, self._is_housekeeping = DecisionRequest(retired=leaving), False
         return self._propose(now)
 
+    def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:
+        """Take the unused name addresses of some members.  Nothing happens while a ballot makes progress."""
+        if self.proposal is not None and (
+            self.proposal.command is not None or self._patient_until < math.inf
+        ):
+            return []
+        self.request, self._is_housekeeping = (
+            replace(self.request or DecisionRequest(), names_of=owners),
+            False,
+        )
+        return self._propose(now)
+
     def avoid_as_electors(self, names: Collection[str], now: float) -> None:
         """Choose daemons of these names last when the next decisions choose electors."""
         self._leaving_soon, self._leaving_soon_until = frozenset(names), now + LEAVING_SOON_S
@@ -255,8 +268,9 @@ class Proposer:
         if self.request or self.changes.advance(state.config, partial(self._is_ready, now)):
             return self._propose(now)
         self._recheck_at = now + self._settings.inquiry_s if self.changes else math.inf
-        if state.withholds and state.promised is not None and state.promised.proposer == state.me:
-            self.request = DecisionRequest()  # members give these addresses out again after a decision
+        is_own = state.promised is not None and state.promised.proposer == state.me
+        if is_own and (state.withholds or state.freezes_names):
+            self.request = DecisionRequest()  # members give these out again only after a decision
             return self._propose(now)
         self._again_at = math.inf
         return []
@@ -267,6 +281,7 @@ class Proposer:
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
         request = replace(request, away=self.housekeeping.away, mixed=self._attendance.is_mixed)
+        request = replace(request, name_space=name_space(state.pools))
         if now < self._leaving_soon_until:
             request = replace(request, leaving_soon=self._leaving_soon)
         proposal = Proposal.begin(state, self._acceptor.rings, request, ballot_round, self._also_fenced)
@@ -354,7 +369,8 @@ class Proposer:
         if self._only_frees(now):
             return all(map(self._attendance.is_present, proposal.awaited))
         is_patient = now < self._patient_until < math.inf
-        return is_patient and any(self._attendance.is_expected(member, now) for member in proposal.awaited)
+        awaited = proposal.awaited - proposal.request.names_of
+        return is_patient and any(self._attendance.is_expected(member, now) for member in awaited)
 
     def _only_frees(self, now: float) -> bool:
         """Whether the ballot has no other purpose than to take the addresses of closed members."""
@@ -368,7 +384,8 @@ class Proposer:
         ):
             return False
         request = proposal.request
-        return not (request.changes_pools or request.retired or request.away or self._has_ready_change(now))
+        is_needed = request.changes_pools or request.retired or request.away or request.names_of
+        return not (is_needed or state.freezes_names or self._has_ready_change(now))
 
     def _can_free(self, now: float) -> bool:
         """Whether a ballot for the addresses of closed members may succeed, and would delay no change."""
@@ -395,13 +412,17 @@ class Proposer:
             self.changes.postpone_first()
             self.proposal, self._again_at = None, now + self._settings.repeat_s
             return []
+        if (more := proposal.with_names_question()) is not None:
+            self.proposal = more
+            return self._ask_all(now)
         proposal = proposal.with_command(self._acceptor.rings)
-        state, declined = self._acceptor.state.accept(proposal.accept(self._acceptor.me))
+        request = proposal.accept(self._acceptor.me)
+        state, declined = self._acceptor.state.accept(request)
         if declined is not None:
             return self._later(now)
         self.proposal = proposal.add_accepted(self._acceptor.me)
         self._tries, self._again_at = 0, now + self._settings.repeat_s
-        steps = [*self._acceptor.save(state, now)]
+        steps = [*self._acceptor.save_vote(state, request, now)]
         return [*steps, *self._ask(self.proposal.awaited), *self._finish(now)]
 
     def _wait_for_users(self, now: float) -> list[Step]:

@@ -2,6 +2,7 @@
 What happens to the addresses of removed members: a decision gives them to the members that remain.
 
 - An address that a pod or container of a remaining member still uses goes to that member.
+- The addresses of a sticky name go to one member, which keeps them for the name.
 - All others are shared out by `ring.changes.take_over`.  Small ranges go to the owner next to them, and
   members that own little come first.
 
@@ -11,7 +12,7 @@ The new owner gives an address out after the cooldown, see `LocalState.apply_dec
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ring.address import Range, union
 from ring.changes import take_over
@@ -36,6 +37,8 @@ class Takeover:
     """The members that can get them."""
     foreign_uses: Mapping[Peer, tuple[RingRanges, ...]]
     """Addresses that are allocated at these members, though others own them."""
+    keepers: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
+    """Addresses that these members keep for sticky names, unless they are in `foreign_uses`."""
 
     def removed_space(self, ring: RingId, known: Ring) -> Ring:
         """The new owners of all addresses that removed members own in a ring."""
@@ -47,7 +50,7 @@ class Takeover:
         return self._left_to_users(span.ring, take_over(new, [_NOBODY], owners, self.number))
 
     def _left_to_users(self, ring: RingId, taken: Ring) -> Ring:
-        for member, spans in sorted(self.foreign_uses.items()):
+        for member, spans in (*sorted(self.keepers.items()), *sorted(self.foreign_uses.items())):
             used = (addresses for span in spans if span.ring == ring for addresses in span.ranges)
             runs = [
                 run._replace(owner=member, author=member)

@@ -51,6 +51,7 @@ from weaveipam.protocol.messages import (
     forming,
     identity,
     membership,
+    names,
     remote,
     transfer,
     voting,
@@ -80,6 +81,14 @@ SINCE: Mapping[str, int] = {
     "Promise.owned": 3,
     "Promise.heard": 3,
     "Decided.ballot": 3,
+    "Command.kept": 3,
+    "ClusterConfig.kept": 3,
+    "Prepare.names": 3,
+    "Promise.names": 3,
+    "Accept.names": 3,
+    "SpaceRequest.name": 3,
+    "NameRequest": 3,
+    "NameReply": 3,
 }
 """
 The version that brought a message (`Grant`) or a field of any class (`Peer.name`).
@@ -166,6 +175,8 @@ _MESSAGES: Mapping[int, type] = {
     42: transfer.LeaveCancelled,
     43: transfer.CordonNotice,
     44: transfer.CordonNoticeAck,
+    61: names.NameRequest,
+    62: names.NameReply,
     70: remote.RemoteRequest,
     71: remote.RemoteAnswer,
 }
@@ -190,6 +201,7 @@ _RECORDS: Mapping[int, type] = {
     52: records.RosterEntry,
     53: records.Promised,
     54: records.Voted,
+    55: records.StoredName,
     30: records.RollbackMark,
     35: records.Lent,
     40: records.Leaving,
@@ -198,7 +210,7 @@ _RECORDS: Mapping[int, type] = {
 }
 """Tags of records. A tag is never used again for another record."""
 
-OPTIONAL_KINDS: frozenset[str] = frozenset()
+OPTIONAL_KINDS = frozenset(("StoredName",))
 """
 Kinds of records, as in `RecordKey`, that a release may not know. A released kind never changes sides.
 

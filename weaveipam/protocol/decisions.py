@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from ring.address import Range, union
 from ring.merge import merge
-from ring.ring import EMPTY, Peer, Ring
-from weaveipam.protocol.values import DEFAULT_NETWORK, Birth, Pool, RingId, RingRuns
+from ring.ring import EMPTY, Peer, Ring, Token
+from weaveipam.protocol.values import DEFAULT_NETWORK, Allocation, Birth, Pool, RingId, RingRuns
 
 ELECTORS_MAX = 7
 """
@@ -54,6 +54,24 @@ class RingRanges:
 
 
 @dataclass(frozen=True, slots=True)
+class NameRecord:
+    """That a sticky name or cluster-wide key is in use. A majority of the electors stores it."""
+
+    ring: RingId
+    address: Range
+    """The address that stands for the name."""
+    token: Token
+    """That of this address when its owner sent the record. A later use of the name has a higher one."""
+    kept: Allocation | None = None
+    """The addresses of a sticky name, as they are kept while no container uses them."""
+
+    @property
+    def place(self) -> tuple[RingId, Range]:
+        """The ring and the address."""
+        return self.ring, self.address
+
+
+@dataclass(frozen=True, slots=True)
 class Command:
     """What one decision changes."""
 
@@ -83,6 +101,8 @@ class Command:
     """Whether every remaining member has promised, and so has the statements of all earlier decisions."""
     skips: int = 0
     """Numbers to skip before that of this decision."""
+    kept: tuple[Allocation, ...] = ()
+    """Sticky names of the removed members. The member that gets all addresses of one keeps them for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +141,8 @@ class ClusterConfig:
     """Identities that are no members any more, and whose addresses are not taken yet; sorted."""
     statements: tuple[RingRuns, ...] = ()
     """The owners that decisions have named, as far as a member that was away may lack them; by ring."""
+    kept: tuple[Allocation, ...] = ()
+    """As in `Command`, for these statements."""
 
     @property
     def removed_peers(self) -> frozenset[Peer]:
@@ -159,6 +181,7 @@ class ClusterConfig:
             command.by_majority,
             tuple(sorted({*self.closed, *command.closes}.difference(command.removes))),
             _within((*earlier, *command.statements), by_name) if command.by_majority else (),
+            command.kept if command.all_promised or not command.by_majority else self.kept,
         )
 
 

@@ -135,6 +135,7 @@ _RULES: Mapping[type, Callable[..., bool]] = {
         and (not key or len(within) <= 1)
     ),
     decisions.RingRanges: lambda ring, ranges: _inside(ring.family, ranges),
+    decisions.NameRecord: lambda ring, address, *_: address.size == 1 and _inside(ring.family, (address,)),
     voting.AddressUse: lambda _key, ring, used: _inside(ring.family, (used,)),
     transfer.PieceSurvey: lambda _request, _pool, ring, pieces: (
         _inside(ring.family, pieces) and len(pieces) <= transfer.PIECES_MAX

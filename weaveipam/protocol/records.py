@@ -11,7 +11,7 @@ from typing import ClassVar, NamedTuple, TypeAlias
 
 from ring.address import Range
 from ring.ring import Peer, Run
-from weaveipam.protocol.decisions import Ballot, ClusterConfig, RingRanges, Vote
+from weaveipam.protocol.decisions import Ballot, ClusterConfig, NameRecord, RingRanges, Vote
 from weaveipam.protocol.values import (
     Allocation,
     Birth,
@@ -263,6 +263,8 @@ class Promised(Single):
     """Whether this daemon has admitted a member since."""
     vacates: tuple[RingRanges, ...] = ()
     """Addresses that this daemon does not allocate until the decision."""
+    names: bool = False
+    """Whether it stores and uses no new names until the decision."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,6 +277,18 @@ class Voted(Single):
 
     kind = "Voted"
     vote: Vote
+
+
+@dataclass(frozen=True, slots=True)
+class StoredName:
+    """A name in use, as this daemon, an elector, was told."""
+
+    name: NameRecord
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The address of the name."""
+        return RecordKey("StoredName", f"{self.name.ring}/{self.name.address.start:032x}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -360,6 +374,7 @@ Record: TypeAlias = (
     | RosterEntry
     | Promised
     | Voted
+    | StoredName
     | Leaving
     | Left
     | Departing

@@ -397,6 +397,10 @@ class Allocation(NamedTuple):
         """Whether no container uses it: it is reserved for a sticky name."""
         return bool(self.name) and self.key == kept_key(self.name)
 
+    def as_kept(self) -> Allocation:
+        """The allocation that reserves its addresses for its sticky name after a release."""
+        return self._replace(key=kept_key(self.name), durable=True, labels=(), ttl_s=None)
+
     @property
     def shared(self) -> bool:
         """Whether all containers with its sticky name use it together."""

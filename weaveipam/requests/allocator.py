@@ -18,6 +18,7 @@ from weaveipam.protocol.effects import Level, Persist, Reply, Report, Step, Take
 from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.anti_entropy import Ownership
 from weaveipam.protocol.messages.membership import FreeHint
+from weaveipam.protocol.messages.names import NameMessage
 from weaveipam.protocol.messages.transfer import (
     CordonNotice,
     CordonNoticeAck,
@@ -41,6 +42,7 @@ from weaveipam.protocol.values import Birth, Pool
 from weaveipam.requests.clients import ClientRequests
 from weaveipam.requests.cluster_keys import ClusterKeys
 from weaveipam.requests.confirmation import Confirmation
+from weaveipam.requests.name_claims import NameClaims
 from weaveipam.requests.node_block_limits import NodeBlockLimits
 from weaveipam.requests.sharing import join
 from weaveipam.state.arriving_names import ArrivingNames
@@ -48,7 +50,7 @@ from weaveipam.state.local_state import LocalState
 from weaveipam.state.neighbours import Neighbours
 from weaveipam.state.rings import RingChange
 from weaveipam.state.settings import AllocationSettings
-from weaveipam.state.sticky_names import is_name_address
+from weaveipam.state.sticky_names import is_name_address, name_place
 from weaveipam.transfer.cordon import Cordon
 from weaveipam.transfer.donor_choice import DonorChoice
 from weaveipam.transfer.gateway_claims import GatewayClaims
@@ -93,6 +95,7 @@ class Allocator:
         confirmation = Confirmation(self.local, self.reclaimer, neighbours)
         self._cluster_keys = ClusterKeys(self.local, self.waiting, self.giver, self.rollback, confirmation)
         self._arriving = ArrivingNames(self.local)
+        self.names = NameClaims(neighbours, rng, self.local, self.waiting, self.rollback)
         self.clients = ClientRequests(
             self.local,
             self.waiting,
@@ -101,6 +104,7 @@ class Allocator:
             self.rollback,
             confirmation,
             NodeBlockLimits(self.local, self._claims),
+            self.names,
         )
         self._gateway_claims = GatewayClaims(self.local, self._peer_requests, self.clients.gateways)
 
@@ -146,6 +150,14 @@ class Allocator:
         self._searches.follow_pools()
         self.giver.defragment_timer.start(now)
         return self._retry_all(now) if self.serving else []
+
+    def follow_name_owners(self, now: float) -> list[Step]:
+        """A decision may have given names to other members: ask these, and no longer the former owners."""
+        queries = dict.fromkeys(client.query for client in self.waiting if name_place(client.request))
+        for query in queries:
+            if query is not None and is_name_address(query.within):
+                self._searches.cancel(query)
+        return [*self.clients.retry(now, queries), *self._retry(now)] if queries else []
 
     def follow_pod_cidrs(self, ranges: Iterable[tuple[Family, Range]], now: float) -> list[Step]:
         """Take the blocks that Kubernetes has assigned to this node."""
@@ -282,6 +294,15 @@ class Allocator:
             case CordonNotice() | CordonNoticeAck():
                 return self._cordon.hear(header, message, now)
 
+    def hear_of_names(self, header: Header, message: NameMessage, now: float) -> list[Step]:
+        """Handle a message about the records of names."""
+        return [*self.names.receive(header, message, now), *self._retry_stored_names(now)]
+
+    def _retry_stored_names(self, now: float) -> list[Step]:
+        if not self.names.take_progress():
+            return []
+        return [*self.clients.retry_unconfirmed(now), *self._retry(now)]
+
     def _give(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """Grant addresses to a member that asks, or refuse."""
         if request.key:
@@ -371,6 +392,7 @@ class Allocator:
         if self.serving:  # `wake` does nothing about these before
             due += (
                 self.local.coalesce_at,
+                self.names.wake_at,
                 self._cordon.wake_at,
                 self.giver.defragment_timer.wake_at,
                 self.local.leases.expirations.wake_at,
@@ -393,6 +415,7 @@ class Allocator:
             self.giver.defragment_timer.start(now)
         if self.serving:
             steps += self.clients.expire(now)
+            steps += [*self.names.wake(now), *self._retry_stored_names(now)]
             steps += self.clients.retry(now) if cooled else []
             steps += self._searches.refill_all(now)
             steps += self.local.coalesce(now)

@@ -29,8 +29,10 @@ from weaveipam.requests.explain import (
     why_late,
     why_no_names,
     why_none,
+    why_unstored,
     why_unused,
 )
+from weaveipam.requests.name_claims import NameClaims
 from weaveipam.requests.node_block_limits import NodeBlockLimits
 from weaveipam.requests.resolve import AddressQuery, name_query, repeated, resolve, satisfies
 from weaveipam.requests.swap import exchange, reusable
@@ -38,7 +40,7 @@ from weaveipam.state.gateways import GatewayReservations
 from weaveipam.state.leasing import Leasing, Taken
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.rings import combine
-from weaveipam.state.sticky_names import is_name_address, lacks_name_pool, sticky_name_of
+from weaveipam.state.sticky_names import is_name_address, lacks_name_pool, name_place, sticky_name_of
 from weaveipam.transfer.give import Giver
 from weaveipam.transfer.search import Searches
 from weaveipam.transfer.space_query import SpaceQuery
@@ -48,7 +50,7 @@ from weaveipam.transfer.waiting_clients import WaitingClient, WaitingClients
 class ClientRequests:
     """Answers the clients of one node."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - the parts of the allocator
         self,
         local: LocalState,
         waiting: WaitingClients,
@@ -57,6 +59,7 @@ class ClientRequests:
         rollback: RollbackWitness,
         confirmation: Confirmation,
         block_limits: NodeBlockLimits,
+        names: NameClaims,
     ) -> None:
         self._names_until = -math.inf
         """Until when a grant with the addresses of a name may arrive, long after its client has gone."""
@@ -67,6 +70,7 @@ class ClientRequests:
         self._rollback = rollback
         self._confirmation = confirmation
         self._block_limits = block_limits
+        self._names = names
         self._leasing = Leasing(local)
         self.gateways = GatewayReservations(local, self._leasing, block_limits.assigned)
 
@@ -186,14 +190,17 @@ class ClientRequests:
                 return steps
         query, ready = waiting.query, self._local.readiness.serving and self._local.readiness.admitted
         holder = None if query is None else self._holder_of_name(query.pool_slice.ring, query.within)
-        if holder is None or holder in self._searches.reachable():
+        place = name_place(waiting.request)
+        if place is not None and (electors := self._names.why_waiting(place)):
+            why = why_unstored(waiting, electors)
+        elif holder is None or holder in self._searches.reachable():
             why = why_late(waiting, search, "" if ready else self._local.readiness.reason)
             if ready and query is None and not waiting.unconfirmed:
                 why = self._block_limits.why_waiting() or why
             if ready and lacks_name_pool(waiting.request, self._local.pools):
                 why = why_no_names(waiting.request)
         else:
-            why = why_away(waiting, holder)
+            why = why_away(waiting, holder, is_certain=place is not None and self._names.is_in_use(place))
         return [*steps, *self._refuse(waiting, Refusal(Reason.NOT_READY, why))]
 
     def refuse_waiting(self, detail: str) -> list[Reply]:
@@ -334,6 +341,10 @@ class ClientRequests:
             return self._refuse(waiting, allowed)
         if allowed is None:
             return self._wait(waiting)
+        place = None if own is None else name_place(request)
+        if place is not None and self._local.has_received(*place) and not self._names.may_use(place, now):
+            waiting.query, waiting.unconfirmed = None, True
+            return self._wait(waiting)
         taken, steps = self._take_all(allowed, waiting, now)
         if taken is None:
             return steps
@@ -455,6 +466,7 @@ class ClientRequests:
         if overloaded:
             return overloaded
         if is_name_address(query.within):
+            self._names.want((query.ring, query.within[0]), now)
             self._names_until = max(self._names_until, waiting.deadline + self._local.settings.cooldown_s)
         if not self._local.readiness.admitted:
             return []

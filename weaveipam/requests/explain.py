@@ -166,10 +166,16 @@ def _keeping(request: Allocate) -> str:
     return f"key {request.key}" if request.cluster_wide else f"name {sticky_name_of(request)}"
 
 
-def why_away(waiting: WaitingClient, keeper: Peer) -> str:
+def why_unstored(waiting: WaitingClient, electors: str) -> str:
+    """Why a request for a name has waited in vain for the electors; `electors` says for which."""
+    return f"{_keeping(waiting.request)} {electors}."
+
+
+def why_away(waiting: WaitingClient, keeper: Peer, *, is_certain: bool) -> str:
     """Why a request for the addresses of a name has waited in vain for the daemon that keeps them."""
+    has = "has its addresses" if is_certain else "may be in use"
     return (
-        f"{_keeping(waiting.request)} has its addresses at {keeper.name}, which did not answer "
+        f"{_keeping(waiting.request)} {has} at {keeper.name}, which did not answer "
         f"within {waiting.request.wait_s:g} s. {_start_or_remove(keeper.name)}"
     )
 

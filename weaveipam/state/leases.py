@@ -42,6 +42,8 @@ class Leases:
         """By network and key of such a container: the key of the allocation."""
         self.waiting: Counter[str] = Counter()
         """By pool: addresses that no client uses, as they wait for a sticky name or are gateways."""
+        self.changed_names: dict[tuple[RingId, Range], None] = {}
+        """The addresses of names whose allocation was added or removed. The reader deletes them."""
 
     def __len__(self) -> int:
         return sum(map(len, self._by_key.values()))
@@ -168,6 +170,8 @@ class Leases:
             self.share(allocation, containers)
         self._by_key.setdefault(allocation.network, {})[allocation.key] = allocation
         self.expirations.add(allocation)
+        if allocation.name:
+            self.changed_names[allocation.ranges[-1]] = None
         for assigned in allocation.given if _is_idle(allocation) else ():
             self.waiting[assigned.pool] += assigned.range.size
         for address in allocation.addresses:
@@ -185,6 +189,8 @@ class Leases:
         self.boots.pop((allocation.network, allocation.key), None)
         self.share(allocation, ())
         self.expirations.remove(allocation)
+        if allocation.name:
+            self.changed_names[allocation.ranges[-1]] = None
         for assigned in allocation.given if _is_idle(allocation) else ():
             self.waiting[assigned.pool] -= assigned.range.size
         for ring, addresses in allocation.ranges:

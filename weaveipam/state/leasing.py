@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from ring.address import Range
 from weaveipam.protocol.effects import Durability, Persist, Step
-from weaveipam.protocol.keys import kept_key
 from weaveipam.protocol.records import Leased, RecordKey
 from weaveipam.protocol.values import Allocation, RingId
 from weaveipam.state.local_state import LocalState
@@ -183,8 +182,7 @@ class Leasing:
         for allocation in allocations:
             keeps = allocation.name and not (allocation.waits or allocation.cluster_wide)
             if keeps and not local.foreign.includes(allocation):
-                kept = allocation._replace(key=kept_key(allocation.name), durable=True, labels=(), ttl_s=None)
-                steps.append(self.move_to_key(allocation, kept))
+                steps.append(self.move_to_key(allocation, allocation.as_kept()))
             else:
                 over.append(allocation)
         ended: list[RecordKey] = []

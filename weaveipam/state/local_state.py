@@ -21,7 +21,17 @@ from weaveipam.protocol.decisions import RingRanges
 from weaveipam.protocol.effects import Durability, Persist, Publish, Step
 from weaveipam.protocol.messages.anti_entropy import Ownership
 from weaveipam.protocol.messages.voting import AddressUse
-from weaveipam.protocol.records import Cooling, Departing, Frozen, Leased, Lent, Owned, Record, RecordKey
+from weaveipam.protocol.records import (
+    Cooling,
+    Departing,
+    Frozen,
+    Leased,
+    Lent,
+    Owned,
+    Record,
+    RecordKey,
+    StoredName,
+)
 from weaveipam.protocol.requests.conflicts import ReportVanished
 from weaveipam.protocol.values import NAMES, Allocation, Assigned, Birth, Pool, RingId, RingRuns
 from weaveipam.state.coalescing import Coalescing
@@ -31,6 +41,7 @@ from weaveipam.state.extent import merge_spans
 from weaveipam.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.state.grants import Grants
 from weaveipam.state.leases import Leases, ranges_held
+from weaveipam.state.name_store import NameStore
 from weaveipam.state.pools import Pools, PoolSlice
 from weaveipam.state.readiness import Readiness
 from weaveipam.state.rings import RingChange, Rings, combine
@@ -53,6 +64,8 @@ class LocalState:
         self.loans = LentAddresses()
         """Addresses that this daemon owns and that are in use at others. They are not free."""
         self.foreign = ForeignAllocations(me)
+        self.names = NameStore()
+        """The names in use in the cluster, if this daemon is an elector."""
         self.departing: dict[Peer, int] = {}
         """Members that are leaving, and the number of the attempt; stored."""
         self.cordons = Cordons(settings)
@@ -95,6 +108,7 @@ class LocalState:
         self.pools = self._pools_of(pools, birth)
         self.rings = Rings(self.me, digest_key(birth))
         self.rings.restore(record for record in records if isinstance(record, Owned))
+        self.names = NameStore(record.name for record in records if isinstance(record, StoredName))
         self.departing = {record.peer: record.attempt for record in records if isinstance(record, Departing)}
         for ring, run in self.rings.owned():
             self._coalescing.restore(ring, self.rings[ring], Range(run.start, run.stop), now)
@@ -115,8 +129,8 @@ class LocalState:
         return Pools(pools, self.settings.cooldown_s, birth.pools)
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
-        """The records that a new identity must delete: cooldowns and loans. Allocations stay."""
-        return (*self.cooldowns.keys(), *self.loans.keys())
+        """The records that a new identity must delete: cooldowns, loans and names. Allocations stay."""
+        return (*self.cooldowns.keys(), *self.loans.keys(), *self.names.keys())
 
     def _split(self, birth: Birth) -> list[Step]:
         steps: list[Step] = []
@@ -319,8 +333,11 @@ class LocalState:
         before = self.rings[decided.ring]
         runs = (part for run in decided.runs for part in self.pools.clip(decided.ring, run))
         change = self.merge(decided.ring, Ring.of(runs))
+        mine = (Range(run.start, run.stop) for run in change.won if run.owner == run.author == self.me)
+        for awaited in self.awaited(run for addresses in mine for run in before.within(addresses)):
+            self.receive_awaited(decided.ring, awaited, now)  # its grant is void
         for gained in change.gained:
-            for run in before.within(gained):
+            for run in () if gained.start in NAMES else before.within(gained):
                 self.start_cooldown(decided.ring, Range(run.start, run.stop), now)
         return self._with_cooldowns(change)
 
@@ -370,6 +387,13 @@ class LocalState:
         delta = grant(self.rings[ring], addresses, self.me, receiver)
         self.pools.lose(ring, addresses)
         return self._with_cooldowns(self.rings.merge(ring, delta))
+
+    def restate(self, ring: RingId, addresses: Range, now: float) -> list[Step]:
+        """Raise the token of addresses that this daemon owns."""
+        change = self.rings.merge(ring, grant(self.rings[ring], addresses, self.me, self.me))
+        assert change.persist is not None, "a higher epoch always changes the ring"
+        self._coalescing.expect(ring, addresses, now)
+        return [change.persist, Publish(Ownership(ring, change.won))]
 
     def has_received(self, ring: RingId, addresses: Range) -> bool:
         """Whether this daemon owns a whole range, and every grant of it has arrived."""
@@ -422,7 +446,8 @@ class LocalState:
     def announce(self, change: RingChange, now: float) -> list[Step]:
         """Publish a change that is on disk, report lost addresses, and coalesce gained ones later."""
         steps: list[Step] = [Publish(Ownership(change.ring, change.won))] if change.won else []
-        steps += [report_lost(change.ring, lost, self.rings, self.leases) for lost in change.lost]
+        lost = (part for part in change.lost if part.start not in NAMES)  # decisions take unused ones
+        steps += [report_lost(change.ring, part, self.rings, self.leases) for part in lost]
         for gained in change.gained:
             self._coalescing.expect(change.ring, gained, now)
         return steps

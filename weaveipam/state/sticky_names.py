@@ -2,7 +2,7 @@
 Sticky names keep their addresses on whichever node they are requested.
 
 A name is also an address: its hash, in `NAMES`. So a ring maps each name to an owner, and names move between
-daemons as addresses do: they are granted when a node leaves, and reassigned when it is removed.
+daemons as addresses do. The electors store which names are in use, and with which addresses (`name_store`).
 Each network that uses names has a pool of such addresses (`protocol.name_pools`).
 
 An allocation for a name includes the name's own address. After its release it stays allocated to a key of the
@@ -18,17 +18,22 @@ nothing is free, and the name then gets new ones.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b
 
 from ring.address import Family, Range, meeting
+from weaveipam.protocol.decisions import NameRecord
+from weaveipam.protocol.effects import Durability, Persist
 from weaveipam.protocol.keys import cluster_name, shared_key
 from weaveipam.protocol.messages.transfer import SpaceRequest
 from weaveipam.protocol.name_pools import automatic_name
+from weaveipam.protocol.records import Leased
 from weaveipam.protocol.requests.allocation import Allocate
 from weaveipam.protocol.values import NAMES, Allocation, RingId
 from weaveipam.state.local_state import LocalState
+from weaveipam.state.name_store import Place
 from weaveipam.state.pools import Pools
+from weaveipam.state.rings import RingChange, combine
 
 
 def sticky_name_of(request: Allocate) -> str:
@@ -56,6 +61,45 @@ def name_address(name: str) -> Range:
     digest = int.from_bytes(blake2b(name.encode(), digest_size=8).digest())
     start = NAMES.start + max(1, digest)
     return Range(start, start + 1)
+
+
+def name_place(request: Allocate) -> Place | None:
+    """The ring and address of the name of a request; None if it has no name."""
+    name = sticky_name_of(request)
+    return (RingId(request.network, Family.V6), name_address(name)) if name else None
+
+
+def name_record(local: LocalState, place: Place, allocation: Allocation | None = None) -> NameRecord:
+    """The record of a name whose owner is known, with an allocation or with that which the name has here."""
+    ring, address = place
+    run, allocation = local.rings[ring].at(address.start), allocation or local.leases.at(ring, address.start)
+    assert run is not None, "the address of the name has an owner"
+    is_sticky = allocation is not None and not allocation.cluster_wide
+    return NameRecord(ring, address, run.token, allocation.as_kept() if allocation and is_sticky else None)
+
+
+def own_names(local: LocalState) -> Iterator[NameRecord]:
+    """The records of the names that this daemon owns and uses, or has sent in a grant under way."""
+    here = (lease for ring in local.pools.rings() for lease in local.leases.within(ring, NAMES))
+    owned = (lease for lease in here if lease.name and local.has_received(*lease.ranges[-1]))
+    for lease in (*owned, *(lease for lease in local.grants.leases() if lease.name)):
+        ring, address = place = lease.ranges[-1]
+        if local.rings[ring].at(address.start) is not None:
+            yield name_record(local, place, lease)
+
+
+def keep_names(
+    local: LocalState, kept: Iterable[Allocation], changes: Sequence[RingChange]
+) -> Persist | None:
+    """Keep the addresses of sticky names of removed members, if a decision has just brought them here."""
+    stored: list[Leased] = []
+    for allocation in kept:
+        ring, address = allocation.ranges[-1]
+        is_new = any(change.ring == ring and meeting(change.gained, address) for change in changes)
+        if is_new and all(local.pools.is_unused(*addresses) for addresses in allocation.ranges):
+            local.receive_lease(allocation)
+            stored.append(Leased(allocation))
+    return combine(Persist(tuple(stored), (), Durability.HOST), local.record_cooldowns()) if stored else None
 
 
 def is_name_address(within: Sequence[Range]) -> bool:

@@ -31,7 +31,7 @@ from weaveipam.protocol.messages.transfer import Need, RefusalReason, SpaceRefus
 from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.records import Lent
 from weaveipam.protocol.requests.conflicts import Holder, UsedTwice
-from weaveipam.protocol.values import Allocation, CoolingRange, Loan, MemberState
+from weaveipam.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState
 from weaveipam.state.leasing import Leasing
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.neighbours import Neighbours, as_identity
@@ -135,7 +135,10 @@ class Reclaimer:
         found = self._local.pools.range_at(loan.ring, loan.range.start)
         if member is None or found is None:
             return []
-        return [Tell(member.endpoint, SpaceRequest(number, found[0], loan.ring, within, 1, need, loan.key))]
+        lease = self._local.leases.get(loan.ring.network, loan.key)
+        name = "" if lease is None or lease.waits or lease.shared else lease.name
+        request = SpaceRequest(number, found[0], loan.ring, within, 1, need, loan.key, name=name)
+        return [Tell(member.endpoint, request)]
 
     def refused(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step] | None:
         """Handle an owner's refusal. None: it answers a request that was not sent here."""
@@ -176,6 +179,11 @@ class Reclaimer:
             and request.need is not Need.LOOK
             and self._giver.can_receive(header.sender)
         )
+        if allocation is not None and allocation.waits and allocation.name == request.name:
+            # The sender was removed, and its container still runs. The name is kept until it can be granted.
+            if ready and addresses.start not in NAMES:
+                return [*Leasing(self._local).release([allocation], now), *self.answer(header, request, now)]
+            allocation = allocation if ready else None
         if ready and allocation is None and self._can_grant(loan):
             cooling = [CoolingRange(request.ring, addresses)]  # in case the key there was released meanwhile
             return self._giver.grant(request.ring, addresses, header.sender, request.request, now, cooling)

@@ -106,6 +106,10 @@ class Searches:
             if query.pool_slice not in self._local.pools.spaces:
                 self._end(query)
 
+    def cancel(self, query: SpaceQuery) -> None:
+        """End the search for a query, whose addresses may have another owner. Try its clients again."""
+        self._end(query)
+
     # Beginning
 
     def start(self, query: SpaceQuery, now: float) -> list[Step]:

@@ -14,6 +14,7 @@ from weaveipam.protocol.messages.anti_entropy import AntiEntropyMessage
 from weaveipam.protocol.messages.forming import FormingMessage
 from weaveipam.protocol.messages.identity import IdentityMessage
 from weaveipam.protocol.messages.membership import MembershipMessage
+from weaveipam.protocol.messages.names import NameMessage
 from weaveipam.protocol.messages.remote import RemoteMessage
 from weaveipam.protocol.messages.transfer import TransferMessage
 from weaveipam.protocol.messages.voting import DecisionMessage
@@ -47,5 +48,6 @@ Message: TypeAlias = (
     | TransferMessage
     | FormingMessage
     | DecisionMessage
+    | NameMessage
     | RemoteMessage
 )

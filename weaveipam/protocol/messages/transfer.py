@@ -58,6 +58,8 @@ class SpaceRequest:
 
     Earlier releases ignore it. Their answer then shows that the allocation is not durable.
     """
+    name: str = ""
+    """The sticky name of `key`. If the owner only keeps the range for this name, it lets the key have it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from typing import TypeAlias
 
 from ring.address import Range
 from ring.ring import Peer
-from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, RingRanges, Vote
+from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, NameRecord, RingRanges, Vote
 from weaveipam.protocol.values import RingId, RingRuns
 
 
@@ -76,6 +76,8 @@ class Prepare:
     """Fenced members that an operator removes although they were heard from recently; sorted."""
     vacates: tuple[RingRanges, ...] = ()
     """Addresses that will belong to no pool. Nobody allocates any of them until the decision."""
+    names: bool = False
+    """Whether to list the names in use, and to store and use no new ones until the decision."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +116,8 @@ class Promise:
     """Addresses to be vacated that the sender owns. It keeps them until it knows the decision."""
     heard: tuple[Peer, ...] = ()
     """Fenced members that the sender has just heard from, so that their addresses must not be taken yet."""
+    names: tuple[NameRecord, ...] = ()
+    """If asked for: the names that the sender stores as an elector, and those that it uses."""
 
 
 class Objection(IntEnum):
@@ -164,6 +168,8 @@ class Accept:
     command: Command
     roster: tuple[Peer, ...]
     """All members that any elector has admitted, sorted. Only sent to electors."""
+    names: tuple[NameRecord, ...] = ()
+    """All names in use, if the members were asked for them. Only sent to the next electors."""
 
 
 @dataclass(frozen=True, slots=True)

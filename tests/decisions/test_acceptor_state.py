@@ -223,6 +223,64 @@ def test_a_new_member_adopts_the_configuration() -> None:
     assert not one.admitted
 
 
+# Decisions of a majority
+
+MAJORITY = replace(ME, config=replace(ME.config, by_majority=True))
+
+
+def test_addresses_stay_withheld_until_the_decision() -> None:
+    """A higher ballot releases none of them, as a majority may have accepted the earlier one."""
+    some = (RingRanges(RingId("default", Family.V4), (Range(0, 4),)),)
+    one, _ = MAJORITY.promise(replace(prepare(LOW, X), vacates=some), ())
+    one = promised(one, HIGH)
+
+    assert some == one.withheld
+    assert () == one.adopt(replace(one.config, number=1)).withheld
+
+
+def test_only_the_proposer_declines_to_close_a_member_that_it_has_heard() -> None:
+    """Closing takes no address, so other members promise."""
+    assert None is why(MAJORITY.promise(prepare(LOW, X), (X,)), MAJORITY)
+    assert Objection.HEARD is why(MAJORITY.promise(prepare(Ballot(1, 1, B), X), (X,)), MAJORITY)
+
+
+def test_a_vote_is_complete_only_with_its_own_ballot() -> None:
+    """Under the rules of all members, the number of the decision is enough."""
+    one = accepted(MAJORITY)
+
+    assert [True, False, False] == [one.has_accepted(1, ballot=ballot) for ballot in (LOW, HIGH, None)]
+    assert not one.has_accepted(2, ballot=LOW)
+    assert accepted(ME).has_accepted(1)
+
+
+def test_a_member_may_miss_decisions_once_it_has_accepted_majorities() -> None:
+    """It may not have heard that this decision is complete."""
+    vote = Vote(LOW, replace(DECREE, by_majority=True))
+
+    assert not accepted(ME).may_miss_decisions
+    assert all(state.may_miss_decisions for state in (replace(ME, vote=vote), MAJORITY, NEWCOMER))
+
+
+def test_a_closed_member_is_ignored_only_during_ballots() -> None:
+    """It leaves the roster, and later ballots need not name it."""
+    closing = Command((), (), (A, B, C), by_majority=True, closes=(X,))
+    done = replace(promised(MAJORITY), vote=Vote(LOW, closing)).complete()
+    assert [{A, B, C}, set(), set()] == [done.roster, done.fenced, done.ignored]
+    again, declined = done.promise(prepare(LOW, number=2), ())
+
+    assert declined is None
+    assert {X} == again.ignored
+
+
+def test_a_member_adopts_decisions_that_it_has_missed() -> None:
+    """It stays admitted, and its vote is void. Only an elector keeps its roster."""
+    config = replace(MAJORITY.config, number=3, electors=(A, B, C), closed=(X,))
+    one = accepted(MAJORITY).adopt(config)
+
+    assert AcceptorState(B, config, frozenset((A, B, C)), admitted=True) == one
+    assert not accepted(MAJORITY).adopt(replace(config, electors=(A,))).roster
+
+
 # Disk
 
 DOUBLY = promised(ME, Ballot(2, 1, A), C, X)

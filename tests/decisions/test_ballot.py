@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import Any
 from zlib import crc32
 
 import pytest
@@ -12,7 +13,15 @@ from ring.address import Family, Range
 from ring.ring import TOTALS, Peer, Ring, Run, Token
 from weaveipam.decisions.acceptor import USES_MAX, AcceptorState, promise_reply
 from weaveipam.decisions.ballot import DecisionRequest, Proposal
-from weaveipam.protocol.decisions import Ballot, ClusterConfig, Command, Removal, RingRanges, Vote
+from weaveipam.protocol.decisions import (
+    SURVIVORS_SKIP,
+    Ballot,
+    ClusterConfig,
+    Command,
+    Removal,
+    RingRanges,
+    Vote,
+)
 from weaveipam.protocol.messages.voting import AddressUse, Promise
 from weaveipam.protocol.values import Birth, Pool, PoolRange, RingId, RingRuns
 
@@ -345,3 +354,137 @@ def test_a_promise_lists_some_addresses_in_use() -> None:
     promise = promise_reply(AcceptorState.new(B, BIRTH), ring(), begun().prepare(weigh), weigh, uses)
 
     assert tuple(uses[:USES_MAX]) == promise.uses
+
+
+# Decisions of a majority
+
+FIRST = AcceptorState.new(A, BIRTH)
+LATER = Command((), (), (A, B, X), open=("red",), by_majority=True)
+NOTHING = DecisionRequest()
+
+
+def by_majority(request: DecisionRequest, *promised: Peer, **config: Any) -> Proposal:
+    """A ballot of A among the electors A, B and X and the member C, after some further promises."""
+    state = replace(
+        FIRST, config=replace(FIRST.config, by_majority=True, **config), roster=FIRST.roster | {C}
+    )
+    one = Proposal.begin(state, ring(), request, 1)
+    for member in (A, *promised):
+        one = with_promise(one, member)
+    return one
+
+
+def with_promise(one: Proposal, member: Peer, **said: Any) -> Proposal:
+    """The ballot after a promise with these fields."""
+    promise = Promise(one.number, one.ballot, one.asked, True, (), None, ())
+    return one.add_promise(member, replace(promise, **said))
+
+
+def is_decided_by(one: Proposal, *members: Peer) -> bool:
+    """Whether a ballot is complete once these members have accepted its command."""
+    return replace(one.with_command(ring()), accepted=frozenset(members)).is_decided()
+
+
+def test_a_majority_of_the_electors_decides() -> None:
+    """Other members do not count. Only members that have promised are asked to accept."""
+    assert not by_majority(NOTHING, C).is_promised()
+    one = by_majority(NOTHING, B, C)
+
+    assert one.is_promised()
+    assert {A, B, C} == one.with_command(ring()).awaited
+    assert is_decided_by(one, A, B)
+    assert not is_decided_by(one, A, C)
+    assert [False, True] == [command_of(it).all_promised for it in (one, with_promise(one, X))]
+
+
+def test_an_absent_elector_is_replaced_only_on_request() -> None:
+    """It stays if it promises after all."""
+    away = DecisionRequest(away=frozenset({X}))
+
+    assert (A, B, X) == command_of(by_majority(NOTHING, B, C)).electors
+    assert (A, B, C) == command_of(by_majority(away, B, C)).electors
+    assert (A, B, X) == command_of(by_majority(away, B, C, X)).electors
+
+
+def test_a_majority_of_the_next_electors_must_take_part() -> None:
+    """The ballot repeats a proposal that chooses electors which its proposer did not know."""
+    vote = Vote(Ballot(0, 1, X), replace(LATER, electors=(B, D, Y)))
+    one = with_promise(by_majority(NOTHING), B, vote=vote)
+    assert {D, Y} <= one.awaited
+    assert not one.is_promised()
+    one = with_promise(one, D)
+
+    assert one.is_promised()
+    assert not is_decided_by(one, A, B)
+    assert is_decided_by(one, A, B, D)
+
+
+def test_a_removal_only_closes_while_a_promise_is_missing() -> None:
+    """A promise of a member that has just heard from the daemon counts as missing."""
+    one = by_majority(REMOVE_X, B)
+    for lacking in (one, with_promise(one, C, heard=(X,))):
+        closing = command_of(lacking)
+        assert ((X,), (), ()) == (closing.closes, closing.removes, closing.statements)
+    freeing = command_of(with_promise(with_promise(one, C, heard=(X,)), C))
+
+    assert ((), (X,), {*range(16, 24)}) == (freeing.closes, freeing.removes, set(owners(freeing)))
+
+
+def test_any_ballot_with_all_promises_frees_closed_members() -> None:
+    """It does not ask them."""
+    one = by_majority(DecisionRequest(open=("red",)), B, closed=(X,), electors=(A, B))
+    assert ({C}, ()) == (set(one.awaited), command_of(one).removes)
+
+    assert (X,) == command_of(with_promise(one, C)).removes
+
+
+def test_a_change_needs_the_owners_of_its_addresses() -> None:
+    """If all members have promised, nobody else can own any."""
+    vacates, some, rest = ((RingRanges(RING, (Range(*ends),)),) for ends in ((8, 16), (8, 12), (12, 16)))
+    one = with_promise(by_majority(DecisionRequest(drop=("p",), vacates=vacates)), B, owned=some)
+
+    assert one.lacks_owners()
+    assert not with_promise(one, C, owned=rest).lacks_owners()
+    assert not with_promise(with_promise(one, C), X).lacks_owners()
+    assert () == one.again().withheld
+
+
+def test_a_repeated_proposal_is_not_held_up_by_the_request() -> None:
+    """The addresses of the request are in use, and their owner is missing."""
+    vacates = (RingRanges(RING, (Range(0, 24),)),)
+    one = by_majority(DecisionRequest(drop=("p",), vacates=vacates))
+    one = with_promise(one, B, vote=Vote(Ballot(0, 1, X), LATER), uses=(AddressUse("k", RING, Range(8, 9)),))
+
+    assert (None, False, False) == (one.with_next_question(), one.is_blocked(), one.lacks_owners())
+    assert LATER == command_of(one)
+
+
+def test_the_return_to_the_rules_of_all_members_needs_all() -> None:
+    """That also holds for a ballot that repeats it. It removes closed members, which older daemons lack."""
+    one = by_majority(DecisionRequest(mixed=True), B, closed=(X,), electors=(A, B))
+    assert (False, (X,)) == (one.is_promised(), one.prepare(weigh).fenced)
+    back = command_of(with_promise(one, C))
+    assert Command((X,), back.statements, back.electors) == back
+
+    repeating = with_promise(by_majority(NOTHING), B, vote=Vote(Ballot(0, 1, X), back))
+    assert repeating.needs_all()
+
+
+def test_survivors_drop_the_proposals_of_lost_electors() -> None:
+    """They all must answer. Their own proposals are repeated."""
+    one = by_majority(DecisionRequest(removes=frozenset({B, X}), survivors=frozenset("ac")))
+    assert one.needs_all()
+    own = command_of(with_promise(one, C, vote=Vote(Ballot(0, 9, X), LATER)))
+    assert ((B, X), (), SURVIVORS_SKIP) == (own.removes, own.open, own.skips)
+    assert {Token(1 + SURVIVORS_SKIP, 0)} == {run.token for told in own.statements for run in told.runs}
+
+    earlier = replace(own, open=("blue",))
+    assert earlier == command_of(with_promise(one, C, vote=Vote(Ballot(2, 1, C), earlier)))
+
+
+def test_a_proposer_that_has_promised_a_higher_ballot_does_not_complete_its_own() -> None:
+    """The other ballot may rely on what it has promised."""
+    one = by_majority(NOTHING, B)
+
+    assert not one.is_overtaken(replace(one.state, promised=one.ballot))
+    assert one.is_overtaken(replace(one.state, promised=Ballot(0, 2, B)))

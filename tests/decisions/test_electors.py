@@ -64,3 +64,28 @@ def test_electors_stay_unless_they_retire(
     assert tuple(sorted(peers(chosen))) == choose_electors(
         peers(current), peers(members), peers(retired), leaving
     )
+
+
+@pytest.mark.parametrize(
+    ("current", "members", "away", "chosen"),
+    [
+        ("abc", "abcd", "a", "bcd"),
+        ("abc", "abc", "a", "abc"),  # no other member can take its place
+        ("abcde", "abcdef", "de", "abcdf"),
+        ("abc", "abcde", "a", "bcd"),  # four members that answer need only three electors
+        ("abc", "abcdef", "a", "bcdef"),
+    ],
+)
+def test_electors_that_are_away_are_chosen_last(current: str, members: str, away: str, chosen: str) -> None:
+    """The number of electors does not shrink for that."""
+    assert tuple(sorted(peers(chosen))) == choose_electors(
+        peers(current), peers(members), (), (), peers(away)
+    )
+
+
+def test_a_majority_replaces_electors_while_a_member_is_missing() -> None:
+    """The decision does not wait for that member."""
+    state = AcceptorState.new(Peer("a", 1), Birth(b"", tuple(sorted(peers("abc"))), ()))
+    state = replace(state, config=replace(state.config, by_majority=True))
+
+    assert peers("a") == electors_to_replace("a", state, peers("acde"))

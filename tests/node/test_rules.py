@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import combinations
+
 import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
-from weaveipam.protocol.decisions import Ballot, Command, RingRanges, Vote
-from weaveipam.protocol.values import RingId
+from weaveipam.protocol.decisions import SURVIVORS_SKIP, Ballot, Command, RingRanges, Vote
+from weaveipam.protocol.values import RingId, RingRuns
 from weaveipam.rules import RULES
 
 A, B, C, D = (Peer(name, 1) for name in "abcd")
@@ -100,6 +102,60 @@ def test_all_members_withhold_the_same_addresses() -> None:
     assert not RULES.all_withheld((), (some,))
     assert RULES.keeps_withholding(same_ballot=True)
     assert not RULES.keeps_withholding(same_ballot=False)
+
+
+@pytest.mark.parametrize(
+    ("answered", "enough"), [((B, C, D), True), ((A, D), True), ((B, C), False), ((A, Peer("x", 1)), False)]
+)
+def test_a_majority_of_the_electors_must_answer(answered: tuple[Peer, ...], enough: bool) -> None:
+    """This holds for the next electors too. Of two halves, the one with the first elector is enough."""
+    assert enough == RULES.is_majority((A, B, C, D), answered)
+    assert enough == RULES.has_roster((A, B, C, D), answered)
+
+
+@pytest.mark.parametrize("count", range(1, 8))
+def test_two_majorities_have_a_common_elector(count: int) -> None:
+    """So each ballot learns of earlier decisions, and of all admitted members."""
+    electors = [Peer(name, 1) for name in "abcdefg"[:count]]
+    groups = [set(group) for size in range(count + 1) for group in combinations(electors, size)]
+    deciding = [group for group in groups if RULES.is_majority(electors, group)]
+    admitting = [group for group in groups if RULES.is_admitted(electors, group)]
+
+    assert 2 * len(deciding) == len(groups)
+    assert all(group & other for group in deciding for other in (*deciding, *admitting))
+
+
+def test_addresses_of_closed_members_need_all_promises() -> None:
+    """Any other member may have received some."""
+    assert RULES.may_free(all_promised=True)
+    assert not RULES.may_free(all_promised=False)
+
+
+def test_a_pool_loses_only_addresses_that_their_owners_withhold() -> None:
+    """The owners do so until they know the decision."""
+    assert RULES.owners_suffice(())
+    assert not RULES.owners_suffice((RingRanges(RingId("default", Family.V4), (Range(0, 1),)),))
+    assert RULES.withholds_until_decided()
+
+
+def test_a_missed_decision_comes_with_its_owners() -> None:
+    """A member merges all of them."""
+    statements = (RingRuns(RingId("default", Family.V4), (Run(0, 4, Token(1, 0), A, A),)),)
+
+    assert statements == RULES.missed_statements(statements)
+
+
+def test_a_vote_is_the_decision_only_if_its_ballot_was_complete() -> None:
+    """Another ballot may have made another decision without this member."""
+    assert RULES.is_own_vote(same_ballot=True)
+    assert not RULES.is_own_vote(same_ballot=False)
+
+
+def test_decisions_of_lost_electors_do_not_count() -> None:
+    """Survivors do not learn them, and use higher numbers."""
+    assert not RULES.learns_from(A, {A, B})
+    assert RULES.learns_from(Peer("a", 2), {A, B})
+    assert SURVIVORS_SKIP == RULES.skips()
 
 
 def test_electors_admit_nobody_between_acceptance_and_decision() -> None:

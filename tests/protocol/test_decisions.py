@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from ring.ring import Peer
+from dataclasses import replace
+
+from ring.address import Family, Range
+from ring.ring import Peer, Run, Token
 from weaveipam.protocol.decisions import (
     ELECTORS_MAX,
     REMOVED_MAX,
@@ -12,7 +15,7 @@ from weaveipam.protocol.decisions import (
     Removal,
     first_config,
 )
-from weaveipam.protocol.values import Birth, Pool
+from weaveipam.protocol.values import Birth, Pool, PoolRange, RingId, RingRuns
 
 A, B, C = (Peer(name, 1) for name in "abc")
 
@@ -67,3 +70,60 @@ def test_networks_are_created_and_deleted() -> None:
     assert (("red",), ("default", "red")) == (config.networks, config.all_networks)
     after = config.after(Command((), (), (A,), open=("blue",), close=("red",)))
     assert ("blue",) == after.networks
+
+
+# Decisions of a majority
+
+POOL = Pool("p", "default", (PoolRange(Family.V4, Range(0, 16), 28),))
+EMPTY_COMMAND = Command((), (), (A,), by_majority=True)
+
+
+def stated(*runs: tuple[int, int, int, Peer]) -> tuple[RingRuns, ...]:
+    """Statements of decisions, each with its start, stop, number and owner."""
+    found = tuple(Run(start, stop, Token(number, 0), owner, owner) for start, stop, number, owner in runs)
+    return (RingRuns(RingId("default", Family.V4), found),)
+
+
+def test_a_member_is_closed_until_it_is_removed() -> None:
+    """It is a former member in both states."""
+    closed = ClusterConfig(1, (A,), ()).after(replace(EMPTY_COMMAND, closes=(B, C))).after(EMPTY_COMMAND)
+    assert [(B, C), set(), {B, C}] == [closed.closed, closed.removed_peers, closed.former_peers]
+    removed = closed.after(replace(EMPTY_COMMAND, removes=(B,)))
+
+    assert [(C,), {B}, {B, C}] == [removed.closed, removed.removed_peers, removed.former_peers]
+
+
+def test_the_configuration_keeps_the_newest_owners_within_its_pools() -> None:
+    """A member that has missed these decisions gets them in this way."""
+    config = ClusterConfig(1, (A,), (POOL,)).after(replace(EMPTY_COMMAND, statements=stated((0, 16, 2, A))))
+    config = config.after(replace(EMPTY_COMMAND, statements=stated((4, 12, 3, B))))
+    assert stated((0, 4, 2, A), (4, 12, 3, B), (12, 16, 2, A)) == config.statements
+
+    half = replace(POOL, ranges=(PoolRange(Family.V4, Range(0, 8), 28),))
+    assert stated((0, 4, 2, A), (4, 8, 3, B)) == config.after(replace(EMPTY_COMMAND, put=(half,))).statements
+    assert () == config.after(replace(EMPTY_COMMAND, drop=("p",))).statements
+
+
+def test_owners_that_all_members_know_are_dropped() -> None:
+    """Those of the decision itself stay, as a member may miss it after its promise."""
+    config = ClusterConfig(1, (A,), (POOL,), by_majority=True, statements=stated((0, 8, 1, A)))
+    new = stated((8, 16, 2, B))
+
+    assert new == config.after(replace(EMPTY_COMMAND, statements=new, all_promised=True)).statements
+    assert ClusterConfig(2, (A,), (POOL,)) == config.after(Command((), new, (A,)))
+
+
+def test_survivors_skip_numbers() -> None:
+    """Their removals have the number of the decision."""
+    config = ClusterConfig(4, (A, B), ()).after(replace(EMPTY_COMMAND, removes=(B,), skips=100))
+
+    assert (105, (Removal(105, B),)) == (config.number, config.removed)
+
+
+def test_a_full_list_may_lack_removals_before_its_first_one() -> None:
+    """A member that has missed these may be among them."""
+    removed = tuple(Removal(10 + number, Peer("x", number)) for number in range(REMOVED_MAX))
+
+    assert ClusterConfig(20_000, (A,), (), removed).has_forgotten_since(8)
+    assert not ClusterConfig(20_000, (A,), (), removed).has_forgotten_since(10)
+    assert not ClusterConfig(20_000, (A,), (), removed[1:]).has_forgotten_since(0)

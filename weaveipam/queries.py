@@ -200,7 +200,8 @@ class Queries:
 
     def _decision_view(self, query: GetDecisionProgress, now: float) -> DecisionProgress:
         removed = tuple(self._removed(query.names))
-        view = replace(self._decisions.view(now), removed=removed)
+        absent = unremoved(self._admitted(), self._decisions.acceptor.state, self._gossip.members)
+        view = replace(self._decisions.view(now), removed=removed, absent=tuple(absent))
         left = [peer for name in query.names for peer in self._left_over(name, removed, view.fenced)]
         if not left:
             return view

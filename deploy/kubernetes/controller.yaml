@@ -22,6 +22,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  # Only for a node whose daemon has lost its disk: to see whether pods still have addresses from before.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
   - apiGroups: [weaveipam.io]
     resources: [weavepools]
     verbs: [list, watch, create, patch, delete]

@@ -94,3 +94,32 @@ subjects:
   - kind: ServiceAccount
     name: weaveipam
     namespace: kube-system
+---
+# To say in the events of a Node why it waits for its daemon.  These events are in the namespace `default`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: weaveipam-events
+  namespace: default
+  labels:
+    app.kubernetes.io/name: weaveipam
+rules:
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: weaveipam-events
+  namespace: default
+  labels:
+    app.kubernetes.io/name: weaveipam
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: weaveipam-events
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam
+    namespace: kube-system

@@ -255,6 +255,7 @@ ANSWERS: list[tuple[Answer, object]] = [
             "detail": "a sentence",
             "electors": [{"name": "n2", "incarnation": "0000000000000001"}],
             "removed": [{"name": "n1", "incarnation": "0000000000000001"}],
+            "absent": [],
         },
     ),
     (

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -18,9 +19,20 @@ from simulations.apiserver import ApiServer
 from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.installation import install_controller
+from weaveipam.controller.pool_deletion import POOLS
 from weaveipam.controller.process import LEASE
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import CONFIG_MAPS, DAEMON_SETS, EVENTS, LEASES, NODES, Client, ExistsError
+from weaveipam.kube.client import (
+    CONFIG_MAPS,
+    DAEMON_SETS,
+    EVENTS,
+    LEASES,
+    NODES,
+    PODS,
+    Client,
+    ExistsError,
+    Kind,
+)
 
 MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
 
@@ -34,9 +46,12 @@ LATE_S = 90.0
 
 @pytest_asyncio.fixture
 async def client(api_server: ApiServer) -> AsyncIterator[Client]:
-    """A client of the API server with all rights."""
+    """A client of the API server with all rights. Other tests get no events and pools of this one."""
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
         yield client
+        for kind, namespace in ((EVENTS, SPACE), (POOLS, None)):
+            for item in (await client.listing(kind, namespace)).items:
+                await client.delete(kind, item["metadata"]["name"], namespace)
 
 
 @pytest.fixture
@@ -88,21 +103,29 @@ async def until(holds: Callable[[], Awaitable[bool]]) -> None:
             await asyncio.sleep(0.5)
 
 
-async def test_the_daemon_of_a_deleted_node_is_removed(
-    client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
-) -> None:
-    """This needs no command, and goes on after a restart of the controller."""
-    kubeconfig = await install(client, api_server)
+async def start_nodes(client: Client, daemons: dict[str, Daemon]) -> None:
+    """Starts all daemons, each with a Node."""
     for name in HOSTS:
-        await client.create(NODES, {"metadata": {"name": name}})
+        with contextlib.suppress(ExistsError):  # as above
+            await client.create(NODES, {"metadata": {"name": name}})
     for daemon in daemons.values():
         daemon.start()
     for daemon in daemons.values():
         await asyncio.to_thread(daemon.wait_ready)
 
-    async def bound() -> bool:
-        data = (await client.get(CONFIG_MAPS, "weaveipam-nodes", SPACE)).get("data") or {}
-        return len(data.get("bindings", "").splitlines()) == len(HOSTS)
+
+async def are_bound(client: Client) -> bool:
+    """Whether a controller has stored the Nodes of all daemons."""
+    data = (await client.get(CONFIG_MAPS, "weaveipam-nodes", SPACE)).get("data") or {}
+    return len(data.get("bindings", "").splitlines()) == len(HOSTS)
+
+
+async def test_the_daemon_of_a_deleted_node_is_removed(
+    client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
+) -> None:
+    """This needs no command, and goes on after a restart of the controller."""
+    kubeconfig = await install(client, api_server)
+    await start_nodes(client, daemons)
 
     async def removed() -> bool:
         members = await asyncio.to_thread(daemons["n1"].ask, "GET", "/v1/members")
@@ -114,7 +137,7 @@ async def test_the_daemon_of_a_deleted_node_is_removed(
 
     controllers = [start(kubeconfig, daemons["n1"])]
     try:
-        await until(bound)
+        await until(lambda: are_bound(client))
         controllers[0].kill()
         controllers.append(start(kubeconfig, daemons["n2"]))
         daemons["n4"].kill()
@@ -135,3 +158,43 @@ async def test_the_daemon_of_a_deleted_node_is_removed(
     assert "" == lease["spec"].get("holderIdentity", "")
     assert ["not-leading", "leading", "nodes"] == list(dict.fromkeys(events))
     assert 0 == max(pool["unreachable"] for pool in daemons["n1"].ask("GET", "/v1/pools"))
+
+
+async def test_a_daemon_that_lost_its_disk_is_removed_after_its_pods(
+    client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
+) -> None:
+    """Meanwhile an event of its Node names the pods that have addresses from before."""
+    kubeconfig = await install(client, api_server)
+    await start_nodes(client, daemons)
+    old = daemons["n4"].ask("GET", "/v1/status")["incarnation"]
+    address = daemons["n4"].ask("POST", "/v1/allocations", {"key": "pod"})["addresses"][0]["range"]
+    with contextlib.suppress(ExistsError):  # this server has no controller that creates it
+        await client.create(Kind("serviceaccounts"), {"metadata": {"name": "default"}}, "default")
+    spec = {"nodeName": "n4", "terminationGracePeriodSeconds": 0, "containers": [{"name": "a", "image": "a"}]}
+    await client.create(PODS, {"metadata": {"name": "web"}, "spec": spec}, "default")
+    await client.patch(PODS, "web/status", {"status": {"podIPs": [{"ip": address}]}}, "default")
+
+    async def owns() -> bool:
+        runs = await asyncio.to_thread(daemons["n1"].ask, "GET", "/v1/ring")
+        return old in {run["owner_incarnation"] for run in runs if run["owner"] == "n4"}
+
+    async def told() -> bool:
+        events = (await client.listing(EVENTS, "default", fields="involvedObject.name=n4")).items
+        return any("`kubectl -n default delete pod web`" in event["message"] for event in events)
+
+    async def removed() -> bool:
+        return not await owns()
+
+    controller = start(kubeconfig, daemons["n1"])
+    try:
+        await until(lambda: are_bound(client))
+        daemons["n4"].kill()
+        shutil.rmtree(daemons["n4"].plan.directory / "data")
+        daemons["n4"].start()
+        await until(told)
+        assert await owns()
+        await client.delete(PODS, "web", "default")
+        await until(removed)
+    finally:
+        controller.kill()
+        controller.wait()

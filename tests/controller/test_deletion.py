@@ -12,7 +12,6 @@ from weaveipam.controller.deletion import (
     Member,
     Node,
     Plan,
-    progress,
 )
 
 BORN_S = 1_700_000_000.0
@@ -235,7 +234,7 @@ def test_without_bindings_nobody_is_removed() -> None:
     """
     Bindings can be lost with the API server.
 
-    For daemons that were dead then, the finding has the command.
+    For daemons that were dead then, the plan asks for an operator.
     """
     cluster = Cluster()
     cluster.bindings.clear()
@@ -245,7 +244,7 @@ def test_without_bindings_nobody_is_removed() -> None:
     plan = cluster.look(10 * GRACE_S)
 
     assert () == plan.remove
-    assert f"weaveipam peer remove {cluster.members['d'].identity}" in plan.findings[0].message
+    assert (cluster.members["d"].identity,) == plan.unknown
 
 
 @pytest.mark.parametrize("change", [{"state": "left"}, {"is_removed": True}])
@@ -269,30 +268,54 @@ def test_cordoned_nodes_are_named() -> None:
     assert ("b",) == cluster.look().leaving
 
 
-@pytest.mark.parametrize(
-    ("view", "reasons", "said"),
-    [
-        ({"detail": "", "awaited": []}, [], ""),
-        ({"detail": "", "awaited": ["a"]}, [], ""),
-        ({"detail": "", "awaited": ["b"]}, ["RemovalWaits"], "Start their daemons, or delete their nodes"),
-        ({"detail": "", "awaited": ["b#1"]}, ["RemovalWaits"], "weaveipam peer remove d#1 b#1"),
-        (
-            {"detail": "name all remaining daemons with --survivors", "awaited": []},
-            ["RemovalNeedsOperator"],
-            "weaveipam peer remove d#1 --survivors a,c",
-        ),
-    ],
-)
-def test_a_removal_says_what_it_waits_for(view: dict[str, object], reasons: list[str], said: str) -> None:
-    """The finding says what an operator can do. It does not mention reasons that end by themselves."""
-    found = progress(["d#1"], [], view, [node("a"), node("b"), node("c")], {"a", "c"})
+def test_a_daemon_that_lost_its_disk_is_over() -> None:
+    """Its Node runs a new identity for the grace time, and its kubelet reports which pods are there."""
+    cluster = Cluster()
+    old = cluster.members["d"].identity
+    cluster.members["d"] = member("d", later_s=100)
+    cluster.look()
 
-    assert reasons == [finding.reason for finding in found]
-    assert all(said in finding.message for finding in found)
+    assert () == cluster.look(GRACE_S - 1).earlier
+    plan = cluster.look(1)
+    assert ((old,), (), (), ()) == (plan.earlier, plan.remove, plan.away, plan.unknown)
+
+    cluster.nodes["d"] = node("d", is_reporting=False)
+    assert () == cluster.look().earlier
+
+    cluster.nodes["d"] = node("d")
+    cluster.dies("d")
+    cluster.look()
+    assert () == cluster.look(GRACE_S).earlier
 
 
-def test_a_removal_that_is_done_is_told() -> None:
-    """The finding is not a warning."""
-    (finding,) = progress(["d#1"], ["d#1"], {"detail": "", "awaited": []}, [], {"a"})
+def test_a_removal_that_waits_shortens_no_grace_time() -> None:
+    """While a node is away for weeks, each deleted node is still removed, and no sooner than otherwise."""
+    cluster = Cluster("abcdef")
+    del cluster.nodes["e"]
+    cluster.dies("d", "e")
+    assert ["e"] == cluster.removed(100 * GRACE_S)
+    assert (cluster.members["d"].identity,) == cluster.look().away
 
-    assert ("NodeRemoved", False) == (finding.reason, finding.is_warning)
+    del cluster.nodes["f"]
+    cluster.dies("f")
+
+    assert ["e"] == cluster.removed(GRACE_S - 1)
+    assert ["e", "f"] == cluster.removed(1)
+
+
+def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:
+    """No daemon was seen there, but the operator says that the host is off."""
+    cluster = Cluster()
+    cluster.nodes["d"] = node("d", "uid-new", is_off=True)
+    cluster.dies("d")
+
+    assert ["d"] == cluster.removed()
+
+
+def test_daemons_from_before_a_restart_are_unknown_too() -> None:
+    """A daemon that has restarted lists no member that it has not heard of since."""
+    cluster = Cluster()
+    facts = (tuple(cluster.members.values()), tuple(cluster.nodes.values()), cluster.bindings)
+    plans = [cluster.deletions.plan(*facts, now, LONG_AFTER_S, absent=["x#01"]) for now in (0, GRACE_S)]
+
+    assert [(), ("x#01",)] == [plan.unknown for plan in plans]

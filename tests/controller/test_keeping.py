@@ -26,7 +26,16 @@ def test_a_node_is_read(spec: dict[str, Any], is_leaving: bool, is_off: bool) ->
     about = {"name": "n1", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"}
     node = node_of({"metadata": about, "spec": spec})
 
-    assert ("n1", "u", 1767225600.0, is_leaving, is_off) == node
+    assert ("n1", "u", 1767225600.0, is_leaving, is_off, True) == node
+
+
+@pytest.mark.parametrize(("ready", "is_reporting"), [("True", True), ("False", True), ("Unknown", False)])
+def test_a_silent_kubelet_is_noticed(ready: str, is_reporting: bool) -> None:
+    """A node that waits for its network is not ready, but its kubelet reports."""
+    about = {"name": "n1", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"}
+    status = {"conditions": [{"type": "Ready", "status": ready}]}
+
+    assert is_reporting == node_of({"metadata": about, "status": status}).is_reporting
 
 
 def test_a_released_daemon_is_of_no_use() -> None:

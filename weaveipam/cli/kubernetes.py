@@ -34,6 +34,7 @@ from weaveipam.kube.formation import (
 )
 from weaveipam.kube.labels import follow_labels, with_labels
 from weaveipam.kube.node import FILE_NAME, learn_pod_cidrs, notice_new_node, with_pod_cidrs
+from weaveipam.kube.node_events import tell_why_waiting
 from weaveipam.kube.pods import Directory
 from weaveipam.kube.waiting import why_differing, why_waiting
 from weaveipam.node_settings import NodeSettings
@@ -177,12 +178,14 @@ async def follow_node(config: Config, ask: Ask, report: Callable[[Report], None]
     if config.kubernetes:
         access, folder = from_pod(os.environ), config.data_dir
         labels = asyncio.ensure_future(follow_labels(config.name, folder, access, ask, report))
+        waiting = asyncio.ensure_future(tell_why_waiting(config.name, access, ask))
         try:
             await notice_new_node(config.name, folder / FILE_NAME, access, ask, report)
             await learn_pod_cidrs(config.name, folder, access, ask, report)
             await labels
         finally:
             labels.cancel()
+            waiting.cancel()
 
 
 def with_node(settings: NodeSettings, data_dir: Path) -> NodeSettings:

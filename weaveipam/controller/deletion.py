@@ -1,5 +1,5 @@
 """
-Decides which daemons are removed because their Kubernetes nodes were deleted.
+Decides which daemons are removed because their Kubernetes nodes were deleted, or run new daemons.
 
 This module has no I/O: it gets evidence and returns a plan.  A daemon is removed only if all of this holds:
 
@@ -10,6 +10,9 @@ This module has no I/O: it gets evidence and returns a plan.  A daemon is remove
 - At most one running daemon has no Node object, and others have one.  Otherwise this may be the wrong API
   server, or one that was restored from a backup.
 
+A Node can also run a new identity, if its host has lost the daemon's disk.  A host runs one daemon, so the
+earlier identity is over.  But its pods may still run: the caller removes it only if none has its addresses.
+
 After that the members decide, as if an operator had run `weaveipam peer remove`.
 """
 
@@ -18,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from weaveipam.protocol.suggesting import listed
 
@@ -52,6 +55,8 @@ class Node(NamedTuple):
     """Cordoned, as nodes are before they are drained and deleted."""
     is_off: bool = False
     """Tainted as out of service, by which an operator confirms that the host is off."""
+    is_reporting: bool = True
+    """Whether its kubelet is heard, so that the API server has the addresses of its pods."""
 
 
 class Member(NamedTuple):
@@ -101,9 +106,19 @@ class Plan:
     """Must be stored before the other steps."""
     remove: tuple[str, ...] = ()
     """Identities to remove, all in one decision; sorted."""
+    earlier: tuple[str, ...] = ()
+    """Identities on whose Nodes new ones run; sorted. Remove each when no pod has its addresses."""
     leaving: tuple[str, ...] = ()
     """Names of daemons on cordoned nodes, which should not be electors; sorted."""
     findings: tuple[Finding, ...] = ()
+    silent: tuple[str, ...] = ()
+    """All identities that do not answer. Those in the next fields have done so for the grace time."""
+    away: tuple[str, ...] = ()
+    """There is a Node of their name, on which no daemon runs."""
+    unknown: tuple[str, ...] = ()
+    """They were never seen with a Node object, and none is waiting for them."""
+    outside: tuple[str, ...] = ()
+    """They are not on nodes of this Kubernetes cluster."""
 
 
 @dataclass(slots=True)
@@ -115,6 +130,9 @@ class Deletions:
     """Patterns for the names of daemons on hosts outside this Kubernetes cluster."""
     _gone_since: dict[str, float] = field(default_factory=dict)
     """Start of the grace time of silent daemons, by identity."""
+    _earlier_since: dict[str, float] = field(default_factory=dict)
+    """Since when a new identity runs on the Node of each of these."""
+    _silent_since: dict[str, float] = field(default_factory=dict)
     _stray_since: dict[str, float] = field(default_factory=dict)
     """When running daemons were first seen without a Node object, by identity."""
 
@@ -125,6 +143,8 @@ class Deletions:
         bindings: Bindings,
         now: float,
         wall_s: float,
+        *,
+        absent: Collection[str] = (),
     ) -> Plan:
         """
         Plans the next steps.
@@ -136,18 +156,19 @@ class Deletions:
                 together.
             now: Monotonic, in seconds.
             wall_s: Seconds since 1970.
+            absent: Identities that do not answer. A daemon that has restarted lists none of them as members.
         """
         by_uid = {node.uid: node for node in nodes}
         inside = [member for member in members if not self._is_outside(member.name)]
         there = {member.identity for member in inside if member.is_there}
         bound = _bind(inside, by_uid, bindings, wall_s)
-        gone = [
-            identity
-            for identity, uid in sorted(bound.items())
-            if identity not in there and (uid not in by_uid or by_uid[uid].is_off)
-            if not self._is_outside(identity.partition("#")[0])
-        ]
+        unheard = [identity for identity in sorted(bound.keys() - there) if not self._is_outside(identity)]
+        gone = [identity for identity in unheard if _is_gone(bound[identity], by_uid)]
         self._gone_since = _since(self._gone_since, gone, now)
+        earlier = _earlier(unheard, there, by_uid, bound)
+        self._earlier_since = _since(self._earlier_since, earlier, now)
+        silent = _silent(members, {*absent, *unheard})
+        self._silent_since = _since(self._silent_since, silent, now)
         strays = [member for member in inside if member.is_there and not _has_node(member, by_uid, bound)]
         self._stray_since = _since(self._stray_since, [member.identity for member in strays], now)
         if _are_too_many(strays, there):
@@ -159,29 +180,69 @@ class Deletions:
                 return Plan(bindings=bound)
             self._gone_since.clear()
             return Plan(bindings=bound, findings=(_doubt(sorted(member.name for member in lasting)),))
+        going = [identity for identity in gone if not _may_be_back(identity, by_uid, bound)]
         done = [member.identity for member in members if member.is_removed and member.identity in bindings]
+        staying = [name for name in self._lasting(self._silent_since, now) if name not in {*going, *earlier}]
+        idle = {node.name for node in nodes}.difference(map(name_of, there))
+        left = [identity for identity in staying if not self._is_outside(identity)]
         return Plan(
             bindings=bound,
-            remove=tuple(
-                identity for identity in self._due(now) if not _may_be_back(identity, by_uid, bound)
-            ),
+            remove=self._due(going, now, is_blocked=len(silent) > len(going)),
+            earlier=self._lasting(self._earlier_since, now),
             leaving=tuple(sorted(node.name for node in nodes if node.is_leaving)),
-            findings=(*_removed(done), *_unknown(inside, by_uid, bound)),
+            findings=removed_finding(done),
+            silent=tuple(silent),
+            away=tuple(identity for identity in left if name_of(identity) in idle),
+            unknown=tuple(name for name in left if name_of(name) not in idle and name not in bound),
+            outside=tuple(filter(self._is_outside, staying)),
         )
 
-    def _due(self, now: float) -> tuple[str, ...]:
+    def _due(self, going: Sequence[str], now: float, *, is_blocked: bool) -> tuple[str, ...]:
         """
         Daemons whose grace time is over. If one has waited for twice as long, all others are included.
 
         The members wait for each silent daemon that is not named. In a large cluster, nodes may be deleted
         again and again before the grace time of the last one is over.
-        """
-        longest_s = now - min(self._gone_since.values(), default=now)
-        least_s = 0.0 if longest_s >= 2 * self.grace_s else self.grace_s
-        return tuple(identity for identity, since in self._gone_since.items() if now >= since + least_s)
 
-    def _is_outside(self, name: str) -> bool:
-        return any(fnmatchcase(name, pattern) for pattern in self.outside)
+        `is_blocked`: the members also wait for a daemon that stays, so a shorter grace time would not help.
+        """
+        longest_s = now - min((self._gone_since[identity] for identity in going), default=now)
+        least_s = 0.0 if longest_s >= 2 * self.grace_s and not is_blocked else self.grace_s
+        return tuple(identity for identity in going if now >= self._gone_since[identity] + least_s)
+
+    def _lasting(self, since: Mapping[str, float], now: float) -> tuple[str, ...]:
+        return tuple(identity for identity, at in since.items() if now >= at + self.grace_s)
+
+    def _is_outside(self, identity: str) -> bool:
+        return any(fnmatchcase(name_of(identity), pattern) for pattern in self.outside)
+
+
+def name_of(identity: str) -> str:
+    """The name of a daemon, and so of its node."""
+    return identity.partition("#")[0]
+
+
+def _is_gone(uid: str, by_uid: Mapping[str, Node]) -> bool:
+    return uid not in by_uid or by_uid[uid].is_off
+
+
+def _silent(members: Collection[Member], others: Collection[str]) -> list[str]:
+    """The identities that do not answer, and have neither left nor were removed; sorted."""
+    dead = {member.identity for member in members if member.state == "dead"}
+    fine = (member.identity for member in members if member.state != "dead" or member.is_removed)
+    return sorted(dead.union(others).difference(fine))
+
+
+def _earlier(
+    unheard: Sequence[str], there: Collection[str], by_uid: Mapping[str, Node], bound: Bindings
+) -> list[str]:
+    """The silent identities on whose Node another one runs, while its kubelet reports the pods."""
+    used = {bound[identity] for identity in there if identity in bound}
+    return [
+        identity
+        for identity in unheard
+        if (uid := bound[identity]) in used and not _is_gone(uid, by_uid) and by_uid[uid].is_reporting
+    ]
 
 
 def _since(before: Mapping[str, float], identities: Collection[str], now: float) -> dict[str, float]:
@@ -205,8 +266,8 @@ def _may_be_back(identity: str, by_uid: Mapping[str, Node], bound: Bindings) -> 
 
     This is possible until a daemon is seen on a Node object with that name.
     """
-    name, used = identity.partition("#")[0], set(bound.values())
-    return any(node.name == name and node.uid not in used for node in by_uid.values())
+    name, used = name_of(identity), set(bound.values())
+    return any(node.name == name and node.uid not in used and not node.is_off for node in by_uid.values())
 
 
 def _bind(
@@ -235,74 +296,12 @@ def _doubt(strays: Sequence[str]) -> Finding:
     )
 
 
-def _removed(identities: Sequence[str]) -> tuple[Finding, ...]:
+def removed_finding(identities: Sequence[str]) -> tuple[Finding, ...]:
+    """That some daemons were removed; nothing if there are none."""
     if not identities:
         return ()
     message = (
-        f"{listed(identities)} had no Node object any more and was removed. "
+        f"{listed(identities)} was removed, as its Node is deleted, is out of service, or runs a new daemon. "
         "Other daemons took over its addresses"
     )
     return (Finding("NodeRemoved", message, is_warning=False),)
-
-
-def _unknown(members: Collection[Member], by_uid: Mapping[str, Node], bound: Bindings) -> tuple[Finding, ...]:
-    """Daemons that stopped before their Node object was known."""
-    names = {node.name for node in by_uid.values()}
-    lost = sorted(
-        member.identity
-        for member in members
-        if member.state == "dead" and not member.is_removed
-        if member.identity not in bound and member.name not in names
-    )
-    if not lost:
-        return ()
-    message = (
-        f"{listed(lost)} do not answer, and were never seen with a Node object. If their hosts are off for "
-        f"good, run weaveipam peer remove {' '.join(lost)}"
-    )
-    return (Finding("UnknownNode", message),)
-
-
-def progress(
-    asked: Collection[str],
-    removed: Collection[str],
-    view: Mapping[str, Any],
-    nodes: Collection[Node],
-    alive: Collection[str],
-) -> list[Finding]:
-    """
-    The progress of a removal: what it waits for, and what an operator can do.
-
-    Args:
-        asked: Identities to remove.
-        removed: Those that are removed already.
-        view: The daemon's answer, a *roll call* of the HTTP API.
-        nodes: All Node objects.
-        alive: Names of the running members.
-    """
-    left = " ".join(sorted(set(asked).difference(removed)))
-    waits = _waits(left, view, {node.name for node in nodes}, alive) if left else None
-    return [*_removed(sorted(set(removed).intersection(asked))), *((waits,) if waits else ())]
-
-
-def _waits(
-    left: str, view: Mapping[str, Any], nodes: Collection[str], alive: Collection[str]
-) -> Finding | None:
-    if "--survivors" in view["detail"]:
-        return Finding(
-            "RemovalNeedsOperator",
-            "half of the electors or more were deleted at once, so you must name the remaining ones. If "
-            f"these are all, run weaveipam peer remove {left} --survivors {','.join(sorted(alive))}",
-        )
-    silent = [name for name in view["awaited"] if name not in alive]
-    if not silent:
-        return None
-    # Earlier identities, as `name#incarnation`, and daemons without a Node object.
-    by_hand = [name for name in silent if name not in nodes]
-    advice = "Start their daemons, or delete their nodes if the hosts are off for good"
-    if by_hand:
-        advice = (
-            f"When no pod has an address from {listed(by_hand)} any more, run "
-            f"weaveipam peer remove {left} {' '.join(by_hand)}"
-        )
-    return Finding("RemovalWaits", f"the removal of {left} waits for {listed(silent)}. {advice}")

@@ -1,5 +1,5 @@
 """
-The work of the leading controller: it removes the daemons of deleted nodes.
+The work of the leading controller: it removes the daemons of deleted nodes, and those that lost their disk.
 
 If all nodes were deleted, it allows another cluster to form.
 
@@ -11,20 +11,23 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, UnreachableError, path_of
 from weaveipam.controller import bindings
+from weaveipam.controller.advice import NAMED_MAX, OFF, Advice, identities
 from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.deletion import Deletions, Finding, Member, Node, Plan, progress
+from weaveipam.controller.deletion import Deletions, Finding, Member, Node, Plan, name_of
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.ending import Ending, over, unbound
+from weaveipam.controller.old_pods import pods_of
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import NODES, ApiError, Client, ConflictError, Object
+from weaveipam.kube.client import NODES, PODS, ApiError, Client, ConflictError, Object
 from weaveipam.kube.discovery import Discovery
 from weaveipam.kube.formation import Entry
 from weaveipam.kube.node import is_cordoned, taints_of
@@ -35,9 +38,6 @@ LOOK_S = 5.0
 
 RESIGN_S = 30.0
 """Seconds without an answer of its daemon after which a leader lets another controller lead."""
-
-OFF = "node.kubernetes.io/out-of-service"
-"""The taint with which an operator says that a host is off."""
 
 
 class Keeper:
@@ -115,16 +115,37 @@ class Keeper:
                     await self._tell([_foreign(stored.cluster, cluster)])
                 return
             stored = bindings.Stored(source=stored.source)  # they belong to the previous cluster
-        plan = self._plan(members, self._nodes, stored)
-        if plan.remove:
+        await self._keep(cluster, members, self._nodes, stored)
+
+    async def _keep(
+        self, cluster: str, members: Collection[Member], nodes: Collection[Node], stored: bindings.Stored
+    ) -> None:
+        """Plans, stores the bindings, removes daemons, and tells operators."""
+        view = await self._ask("GET", "/v1/decisions")
+        plan = self._plan(members, nodes, stored, view)
+        if plan.remove or plan.earlier:
             # The watch may be late, and a node may have registered again.
-            plan = self._plan(members, await self._list_nodes(), stored)
+            plan = self._plan(members, await self._list_nodes(), stored, view)
         others = unbound(members, plan.bindings, stored.unbound)
         noted = bindings.Stored(cluster, plan.bindings, stored.status, others)
         stored = await bindings.write(self._client, self._namespace, stored, noted)
-        removed, findings = await self._act(plan, members)
-        await self._tell(findings)
+        if plan.leaving:
+            await self._ask("POST", "/v1/electors/replace", {"names": list(plan.leaving)})
+        pods = await self._old_pods(set(plan.earlier).difference(identities(view["fenced"])))
+        names = sorted({*plan.remove, *plan.earlier}.difference(pods, self._unknown))
+        view = await self._remove(names) if names else view
+        advice = Advice(plan, members, view, self._namespace)
+        of_nodes = advice.away()
+        of_nodes |= {name_of(old): advice.pods_in_the_way(old, its) for old, its in pods.items() if its}
+        findings = [*plan.findings, *advice.progress(names), *advice.unknown()]
+        findings += islice(of_nodes.values(), NAMED_MAX)
+        removed = identities(view["removed"])
         left = {identity: uid for identity, uid in plan.bindings.items() if identity not in removed}
+        await self._tell([advice.shortened(finding) for finding in findings])
+        for node in self._nodes or ():
+            if finding := of_nodes.get(node.name):
+                subject = {"metadata": {"name": node.name, "uid": node.uid}}
+                await self._announcer.tell_about(NODES, subject, advice.shortened(finding))
         noted = bindings.Stored(cluster, left, bindings.status_of(findings), others)
         await bindings.write(self._client, self._namespace, stored, noted)
 
@@ -149,24 +170,35 @@ class Keeper:
         self._nodes = tuple(map(node_of, listing.items))
         return self._nodes
 
-    def _plan(self, members: Collection[Member], nodes: Collection[Node], stored: bindings.Stored) -> Plan:
-        return self._deletions.plan(members, nodes, stored.bindings, time.monotonic(), time.time())
+    def _plan(
+        self, members: Collection[Member], nodes: Collection[Node], stored: bindings.Stored, view: Object
+    ) -> Plan:
+        absent = identities(view.get("absent", ()))  # earlier releases do not list them
+        now, wall_s = time.monotonic(), time.time()
+        return self._deletions.plan(members, nodes, stored.bindings, now, wall_s, absent=absent)
 
-    async def _act(self, plan: Plan, members: Collection[Member]) -> tuple[frozenset[str], list[Finding]]:
-        """Carries out a plan. Returns the removed identities, and messages for operators."""
-        if plan.leaving:
-            await self._ask("POST", "/v1/electors/replace", {"names": list(plan.leaving)})
-        names = [identity for identity in plan.remove if identity not in self._unknown]
-        if not names:
-            return frozenset(), [*plan.findings]
+    async def _old_pods(self, earlier: Collection[str]) -> dict[str, list[str]]:
+        """The identities that must stay, each with the pods that have its addresses; none if unknown."""
+        runs = await self._ask("GET", "/v1/ring") if earlier else ()
+        found: dict[str, list[str]] = {}
+        for identity in sorted(earlier):
+            try:
+                listing = await self._client.listing(PODS, fields=f"spec.nodeName={name_of(identity)}")
+            except ApiError as error:  # other removals go on
+                self._diary.api_failed(error)
+                found[identity] = []
+                continue
+            if pods := pods_of(identity, listing.items, runs):
+                found[identity] = pods
+        return found
+
+    async def _remove(self, names: Sequence[str]) -> Any:
+        """Begins or repeats the removal of some identities. Returns a *roll call* of the HTTP API."""
         try:
-            view = await self._ask("POST", path_of("v1", "peers", names[0], "remove"), {"also": names[1:]})
+            return await self._ask("POST", path_of("v1", "peers", names[0], "remove"), {"also": names[1:]})
         except RefusedError as error:
             self._unknown.update(identity for identity in names if f"no member {identity}." in str(error))
             raise
-        alive = {member.name for member in members if member.is_there}
-        removed = frozenset(f"{member['name']}#{member['incarnation']}" for member in view["removed"])
-        return removed, [*plan.findings, *progress(names, removed, view, self._nodes or (), alive)]
 
     async def _tell(self, findings: Collection[Finding]) -> None:
         for finding in findings:
@@ -206,6 +238,7 @@ def node_of(item: Object) -> Node:
         datetime.fromisoformat(about["creationTimestamp"]).timestamp(),
         is_leaving=is_cordoned(item),
         is_off=OFF in taints_of(item),
+        is_reporting=all(condition["status"] != "Unknown" for condition in _readiness(item)),
     )
 
 
@@ -218,4 +251,11 @@ def _trimmed(item: Object) -> Object:
     names = ("name", "uid", "resourceVersion", "creationTimestamp", "deletionTimestamp")
     about = {name: item["metadata"].get(name) for name in names}
     spec = item.get("spec") or {}
-    return {"metadata": about, "spec": {name: spec.get(name) for name in ("unschedulable", "taints")}}
+    kept = {name: spec.get(name) for name in ("unschedulable", "taints")}
+    return {"metadata": about, "spec": kept, "status": {"conditions": _readiness(item)}}
+
+
+def _readiness(node: Object) -> list[Object]:
+    """The condition `Ready`, if there is one. It is `Unknown` while the kubelet is silent."""
+    conditions = (node.get("status") or {}).get("conditions") or ()
+    return [{"type": "Ready", "status": found["status"]} for found in conditions if found["type"] == "Ready"]

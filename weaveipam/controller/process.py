@@ -7,6 +7,7 @@ Its rights at the API server:
 | --- | --- | --- |
 | Lease `weaveipam-controller` | get, update | elects one of several controllers |
 | Nodes | list, watch | the daemons of deleted ones are removed |
+| Pods | list | a daemon that lost its disk is removed when no pod has its addresses |
 | ConfigMap `weaveipam-nodes` | get, update | stores on which Node each daemon runs |
 | ConfigMap `weaveipam-cluster` | get, update | allows another cluster once all nodes were deleted |
 | DaemonSet `weaveipam` | get | its UID, so that `kubectl describe` shows the events |

@@ -64,7 +64,7 @@ IPAM_CLAIMS = Kind("ipamclaims", "k8s.cni.cncf.io", "v1alpha1", "IPAMClaim")
 LEASES = Kind("leases", "coordination.k8s.io")
 DAEMON_SETS = Kind("daemonsets", "apps", name="DaemonSet")
 NAMESPACES = Kind("namespaces")
-NODES = Kind("nodes")
+NODES = Kind("nodes", name="Node")
 PODS = Kind("pods")
 
 

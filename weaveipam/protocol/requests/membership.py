@@ -64,6 +64,8 @@ class DecisionProgress:
     """The members that admit new ones; sorted."""
     removed: tuple[Peer, ...] = ()
     """Removed identities of the daemons that the request named; sorted."""
+    absent: tuple[Peer, ...] = ()
+    """Members that do not answer, and have neither left nor were removed; sorted."""
 
 
 @dataclass(frozen=True, slots=True)

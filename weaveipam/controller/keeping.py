@@ -10,6 +10,7 @@ daemon's cluster decides.  If the API server or the daemon does not answer, noth
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
@@ -35,6 +36,9 @@ from weaveipam.kube.watch import watch
 
 LOOK_S = 5.0
 """Seconds between two checks."""
+
+SOON_S = 0.5
+"""The same while nodes are being cordoned."""
 
 RESIGN_S = 30.0
 """Seconds without an answer of its daemon after which a leader lets another controller lead."""
@@ -73,6 +77,7 @@ class Keeper:
         self._announcer = announcer
         self._diary = diary
         self._nodes: tuple[Node, ...] | None = None
+        self._cordoned = asyncio.Event()
         self._heard_at = time.monotonic()
         """When the daemon last answered as a member, or its cluster seemed to have ended."""
         self._unknown: set[str] = set()
@@ -83,7 +88,7 @@ class Keeper:
         async with asyncio.TaskGroup() as group:
             following = group.create_task(self._follow_nodes())
             while time.monotonic() < self._heard_at + RESIGN_S:
-                await asyncio.sleep(LOOK_S)
+                await self._rest()
                 try:
                     await self._look()
                 except ConflictError:
@@ -94,9 +99,20 @@ class Keeper:
                     self._diary.daemon_failed(error)
             following.cancel()
 
+    async def _rest(self) -> None:
+        """Waits for the next check. An elector whose node was cordoned may be gone within seconds."""
+        await asyncio.sleep(SOON_S)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._cordoned.wait(), LOOK_S - SOON_S)
+        self._cordoned.clear()
+
     async def _follow_nodes(self) -> None:
+        cordoned: set[str] = set()
         async for nodes in watch(self._client, NODES, keep=_trimmed, failed=self._diary.api_failed):
             self._nodes = tuple(map(node_of, nodes.values()))
+            before, cordoned = cordoned, {node.name for node in self._nodes if node.is_leaving}
+            if cordoned - before:
+                self._cordoned.set()
 
     async def _look(self) -> None:
         cluster = (await self._ask("GET", "/v1/status"))["cluster_id"]

@@ -105,6 +105,13 @@ class Cluster:
         node.boot()
         self._start_agents(node)
 
+    def add(self) -> Node:
+        """Starts one more node; errors as of `start`."""
+        node = self.node(self.nodes[-1].number + 1)
+        self._boot_anew(node)
+        self._start_agents(node)
+        return node
+
     def replace(self, node: Node) -> None:
         """Starts another node in place of a halted one, with an empty disk; errors as of `start`."""
         shutil.rmtree(node.directory)

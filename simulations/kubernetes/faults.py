@@ -13,8 +13,8 @@ from simulations.kubernetes import controlgroups
 from simulations.kubernetes.cluster import Cluster
 from simulations.kubernetes.looking import objects
 from simulations.kubernetes.node import CONTAINERD, KUBELET, Node
+from simulations.kubernetes.outages import OUTAGES, Say
 
-Say = Callable[[str], None]
 Fault = Callable[[Cluster, Random, Say], None]
 
 _WHILE_S = 5.0
@@ -96,6 +96,7 @@ def _rolling_update(cluster: Cluster, _chance: Random, say: Say) -> None:
 
 
 FAULTS: Mapping[str, Fault] = {
+    **OUTAGES,
     "api-server": _stop_api_server,
     "containerd": _kill_containerd,
     "daemon": _kill_daemon,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -99,7 +99,7 @@ def network_namespace(node: Node, pod: Pod) -> Path:
     raise OSError(f"{pod.name} has no process on {node.name}")
 
 
-def ask(node: Node, path: str) -> Any:
+def ask(node: Node, path: str, method: str = "GET", body: Mapping[str, Any] | None = None) -> Any:
     """
     The answer of a node's daemon.
 
@@ -107,7 +107,7 @@ def ask(node: Node, path: str) -> Any:
         OSError: it does not answer, or refuses.
     """
     try:
-        return http_request(node.directory / "disk" / DAEMON_SOCKET, "GET", path)
+        return http_request(node.directory / "disk" / DAEMON_SOCKET, method, path, body)
     except HttpError as error:
         raise OSError(f"the daemon of {node.name}: {error}") from None
 

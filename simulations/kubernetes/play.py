@@ -11,6 +11,7 @@ from random import Random
 from simulations.kubernetes import checks, installing, workload
 from simulations.kubernetes.cluster import Cluster
 from simulations.kubernetes.faults import FAULTS
+from simulations.kubernetes.outages import NODES_MIN, OUTAGES, OutageError
 
 PODS_A_NODE = 3
 
@@ -33,11 +34,12 @@ class Plan:
 
 
 def draw(plan: Plan) -> list[str]:
-    """The faults of a run, in order: every kind once before any is repeated."""
+    """The faults of a run, in order: every kind that the nodes suffice for, before any is repeated."""
     chance = Random(f"{plan.seed} order")
     drawn: list[str] = []
-    while plan.faults and len(drawn) < plan.count:
-        drawn += chance.sample(sorted(plan.faults), len(plan.faults))
+    kinds = sorted(name for name in plan.faults if plan.nodes >= NODES_MIN or name not in OUTAGES)
+    while kinds and len(drawn) < plan.count:
+        drawn += chance.sample(kinds, len(kinds))
     return drawn[: plan.count]
 
 
@@ -64,7 +66,10 @@ def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
         if wrong:
             return wrong
         say(f"all is well: {pods_count} pods reach each other and their Service")
-        FAULTS[name](cluster, chance, say)
+        try:
+            FAULTS[name](cluster, chance, say)
+        except (OutageError, OSError) as error:
+            return _judge(f"during the fault {name}", [str(error)])
         _replace_pods(cluster, chance)
         wrong = _judge(f"after the fault {name}", checks.wait_well(cluster, pods_count))
     if not wrong:

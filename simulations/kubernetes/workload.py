@@ -38,6 +38,17 @@ def apply(cluster: Cluster, documents: list[dict[str, Any]]) -> None:
         raise CannotStartError(f"kubectl apply: {answer.stderr.strip()}")
 
 
+def sticky_pod(name: str, node: str) -> dict[str, Any]:
+    """A pod on a certain node, whose address belongs to its name."""
+    container = {"name": "idle", "image": BUSYBOX, "imagePullPolicy": "Never", "command": ["sleep", "86400"]}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "namespace": "default", "annotations": {"weaveipam.io/sticky": "true"}},
+        "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0, "containers": [container]},
+    }
+
+
 def _deployment(pods_count: int) -> dict[str, Any]:
     labels = {"app": NAME}
     container = {

@@ -263,3 +263,25 @@ async def uninstall(cluster: Cluster) -> None:
     await cluster.client.create(DEFINITIONS, {**definition, "metadata": about, "status": None})
     await cluster.until("pods", bool)
     assert before == cluster.ask("GET", "/v1/pools")
+
+
+async def test_a_pool_works_while_its_change_waits(
+    own_api_server: ApiServer, pair: list[Daemon], tmp_path: Path
+) -> None:
+    """Its object stays ready and names the node that is away. The change is made when that one is back."""
+    here, away = pair
+    async with controlled(own_api_server.kubeconfig, here, tmp_path / "kubeconfig") as cluster:
+        await cluster.client.create(POOLS, {**new("lan", ranges=["10.1.0.0/24"]), "kind": POOLS.name})
+        await cluster.until_reason("lan", "Ready")
+        away.wait(lambda: "lan" in str(away.ask("GET", "/v1/pools")), "knows the pool")
+        away.ask("POST", "/v1/allocations", {"key": "k", "address": "10.1.0.200"})  # so it owns the address
+        away.ask("DELETE", "/v1/allocations/k")
+        away.kill()
+        await cluster.client.patch(POOLS, "lan", {"spec": {"ranges": ["10.1.0.0/26"]}})
+
+        assert "earlier settings" in await cluster.until_reason("lan", "ChangeWaits")
+        assert "True" == condition_of(await cluster.item("lan"), "Ready")["status"]
+
+        away.start()
+        await cluster.until_reason("lan", "Ready")
+        assert "10.1.0.0/26" in str(cluster.definition("lan")["ranges"])

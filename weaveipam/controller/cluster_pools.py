@@ -10,13 +10,18 @@ from typing import Any
 from weaveipam.api.client import Client as Daemon
 from weaveipam.api.client import RefusedError, path_of, query_of
 from weaveipam.controller.deletion import Finding
-from weaveipam.controller.pool_spec import Places, Table, camel, texts_of
+from weaveipam.controller.pool_spec import Places, Table, camel, texts_of, usable_in, without
+from weaveipam.kube.objects import Condition
 from weaveipam.planning.naming import MANAGED
 from weaveipam.protocol.keys import KEPT
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
 AGREE_S = 8.0
 """Seconds that the members have to agree to a change. After that it is refused, and can be tried again."""
+AWAY_S = 2.0
+"""The same if the change may wait for a node that is off. Other work goes on sooner."""
+WAITS = "NotReady"
+"""The reason of a refusal that ends by itself when members answer."""
 
 
 class ClusterPools:
@@ -40,7 +45,11 @@ class ClusterPools:
         """The last event of the daemon that was seen."""
         self._daemon = daemon
         self._turn = asyncio.Lock()
-        """An answer from before a change must not replace what the change has returned."""
+        """For looks. Changes do not take it, as one that waits for a node would delay all others."""
+        self._overtaken: set[str] = set()
+        """Pools that were changed here since the last look began. Its answer may be older."""
+        self._unreachable: set[str] = set()
+        """Pools with addresses whose owner did not answer at the last look."""
 
     async def has_news(self) -> bool:
         """Whether anything has happened since the last call. This is quick, even with very many pools."""
@@ -52,6 +61,7 @@ class ClusterPools:
     async def look(self) -> Collection[str]:
         """Reads the pools. Returns the names of those that are new, different or gone since the last look."""
         async with self._turn:
+            self._overtaken.clear()
             status = await self._ask("GET", "/v1/status")
             if status["state"] != "ready":  # it may not know the latest pools yet
                 return ()
@@ -62,6 +72,10 @@ class ClusterPools:
                 for pool in status["pools"]
                 if MANAGED not in (pool["definition"].get("labels") or {}).items()
             }
+            for name in self._overtaken:
+                read.pop(name, None)
+                read |= {name: self.tables[name]} if name in self.tables else {}
+            self._unreachable = {pool["name"] for pool in status["pools"] if pool["unreachable"]}
             self.cluster = status["cluster_id"]
             self.members = (status["members_alive"], status["members_total"])
             self.tables = {
@@ -86,16 +100,14 @@ class ClusterPools:
 
     async def put(self, name: str, table: Table) -> None:
         """Creates a pool, or replaces all its settings. Raises RefusedError with the reason."""
+        before = self.tables.get(name)
+        if before is not None:
+            await self._change("PUT", name, table, takes=bool(without(usable_in(before), usable_in(table))))
+            return
         wait = query_of(wait=f"{AGREE_S:g}")
-        async with self._turn:
-            if name in self.tables:
-                answer = await self._ask("PUT", path_of("v1", "pools", name) + wait, table)
-            else:
-                if table["network"] != DEFAULT_NETWORK:
-                    await self._ask("POST", "/v1/networks" + wait, {"name": table["network"]})
-                answer = await self._ask("POST", "/v1/pools" + wait, table)
-            self.tables[name] = answer["pool"]["definition"]
-            self.changed.set()
+        if table["network"] != DEFAULT_NETWORK:
+            await self._ask("POST", "/v1/networks" + wait, {"name": table["network"]})
+        self._note(name, await self._ask("POST", "/v1/pools" + wait, table))
 
     async def reserve(self, name: str, addresses: Collection[str]) -> None:
         """
@@ -103,17 +115,27 @@ class ClusterPools:
 
         So it loses no change that somebody else makes at the same time.  Raises as `put`.
         """
-        async with self._turn:
-            target = path_of("v1", "pools", name) + query_of(wait=f"{AGREE_S:g}")
-            answer = await self._ask("PATCH", target, {"reserve": list(addresses) or None})
-            self.tables[name] = answer["pool"]["definition"]
-            self.changed.set()
+        await self._change("PATCH", name, {"reserve": list(addresses) or None})
 
     async def delete(self, name: str) -> None:
         """Deletes a pool. Raises RefusedError with the reason, for example that addresses are in use."""
-        async with self._turn:
-            await self._ask("DELETE", path_of("v1", "pools", name) + query_of(wait=f"{AGREE_S:g}"))
+        await self._change("DELETE", name, None, takes=True)
+
+    async def _change(self, method: str, name: str, body: object, *, takes: bool = False) -> None:
+        """Changes a pool that exists. `takes`: it loses addresses, so their owners must answer."""
+        wait_s = AWAY_S if takes and name in self._unreachable else AGREE_S
+        target = path_of("v1", "pools", name) + query_of(wait=f"{wait_s:g}")
+        self._note(name, await self._ask(method, target, body))
+
+    def _note(self, name: str, answer: Mapping[str, Any]) -> None:
+        """Notes the answer to a change."""
+        if answer["pool"] is None:
             self.tables.pop(name, None)
+        else:
+            self.tables[name] = answer["pool"]["definition"]
+        self._overtaken.add(name)
+        self._event = None  # a look may have seen a later change, which this answer has replaced
+        self.changed.set()
 
     async def users(self, network: str, places: Places) -> list[str]:
         """The addresses in use among some, each with its user and node, of all members that answer."""
@@ -133,9 +155,7 @@ class ClusterPools:
 
     async def release(self, pool: str, allocations: Iterable[Mapping[str, Any]]) -> None:
         """Disables a pool, so that nobody gets its addresses, and releases allocations in it."""
-        async with self._turn:
-            target = path_of("v1", "pools", pool) + query_of(wait=f"{AGREE_S:g}")
-            self.tables[pool] = (await self._ask("PATCH", target, {"disabled": True}))["pool"]["definition"]
+        await self._change("PATCH", pool, {"disabled": True})
         for allocation in allocations:
             query = query_of(node=allocation["node"], network=allocation["network"])
             await self._ask("DELETE", path_of("v1", "cluster", "allocations", allocation["key"]) + query)
@@ -153,6 +173,12 @@ def user_of(allocation: Mapping[str, Any]) -> str:
     is_pod = "namespace" in labels and "pod" in labels
     user = f"pod {labels['namespace']}/{labels['pod']}" if is_pod else allocation["key"]
     return f"{addresses} by {user} on {allocation['node']}"
+
+
+def change_waits(why: str) -> Condition:
+    """The condition of a pool that works, while its change waits for members."""
+    message = f"the pool works with its earlier settings. The change waits: {why}"
+    return Condition("Ready", is_true=True, reason="ChangeWaits", message=message)
 
 
 def refusal_of(error: RefusedError) -> Finding:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from weaveipam.api.client import RefusedError
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.cluster_pools import ClusterPools, refusal_of
+from weaveipam.controller.cluster_pools import WAITS, ClusterPools, change_waits, refusal_of
 from weaveipam.controller.deletion import Finding
 from weaveipam.controller.pool_deletion import POOLS, advice
 from weaveipam.controller.pool_spec import (
@@ -141,6 +141,9 @@ class Equality:
             self._refused[key] = self._cluster.tables.get(pool)
             refusal = await self._explain(pool, wanted, refusal_of(error))
             condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
+            if refusal.reason == WAITS and pool in self._cluster.tables:
+                condition = change_waits(refusal.message)
+                refusal = Finding(condition.reason, condition.message)
             item = await self.write(item, pool, condition)
             await self._announcer.tell_about(POOLS, item, refusal)
             raise RepeatError from None
@@ -148,7 +151,7 @@ class Equality:
             return item
         self._reservations.assign()  # the pool may have other addresses now
         generation = item["metadata"]["generation"]  # so that each change has an event of its own
-        message = f"all members have agreed to generation {generation} of pool {pool}"
+        message = f"the members have agreed to generation {generation} of pool {pool}"
         await self._announcer.tell_about(POOLS, item, Finding("Changed", message, is_warning=False))
         return item
 

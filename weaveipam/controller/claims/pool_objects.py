@@ -10,7 +10,7 @@ from weaveipam.controller.claims import refusals
 from weaveipam.controller.claims.contract import PoolFormat, is_paused
 from weaveipam.controller.claims.pools import Pool
 from weaveipam.controller.claims.shared import Shared
-from weaveipam.controller.cluster_pools import refusal_of
+from weaveipam.controller.cluster_pools import WAITS, change_waits, refusal_of
 from weaveipam.controller.reconciling import Key, Reconciler, RepeatError
 from weaveipam.kube.client import Object
 from weaveipam.kube.objects import (
@@ -127,29 +127,30 @@ class PoolObjects:
                 pool, item, error="the cluster does not have the addresses of the pool yet"
             )
         offer, error = refusals.read(self.form, item)
-        refusal = ""
+        refusal, waits = "", None
         if offer != pool.offer or key in self._moved:
             pool.coming = offer
             try:
                 await self._shared.allocations.cover()
                 self._moved.discard(key)
             except RefusedError as refused:
-                refusal = f"the cluster does not take the addresses yet: {refusal_of(refused).message}"
-                offer = pool.offer
+                reason, why, _ = refusal_of(refused)
+                refusal, offer = f"the cluster does not take the addresses yet: {why}", pool.offer
+                waits = change_waits(why) if reason == WAITS and offer.spans and not error else None
             finally:
                 pool.coming = None
         is_new = offer != pool.offer
         self._shared.pools.note(pool, item, offer, error or ("" if offer.spans else refusal))
         if is_new:
             await self._shared.allocations.cover()  # now without the addresses that it had before
-        await self._write(pool, item, error or refusal)
+        await self._write(pool, item, error or refusal, waits)
         if refusal:
             raise RepeatError
         return None
 
-    async def _write(self, pool: Pool, item: Object, error: str) -> None:
-        """Writes the counts, and whether the settings are in force."""
-        conditions = with_conditions(item, _readiness(pool, item, error))
+    async def _write(self, pool: Pool, item: Object, error: str, waits: Condition | None = None) -> None:
+        """Writes the counts, and whether the settings are in force, or that their change `waits`."""
+        conditions = with_conditions(item, waits or _readiness(pool, item, error))
         status = {**self.form.status(item, pool.counts()), "conditions": conditions}
         self.objects.wrote(await write_status(self._shared.client, self.form.kind, item, status))
 

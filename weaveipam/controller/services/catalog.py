@@ -123,7 +123,8 @@ class Catalog:
             raise WaitError(
                 "NoPool",
                 f"no pool serves this Service, and there is no group default{self._why(DEFAULT_GROUP)}. "
-                f"Create a WeavePool with `services: local`, or name a pool in the annotation {POOLS}",
+                f"Create a WeavePool with `services: local`, or name a pool in the annotation {POOLS}. "
+                "To see what a new pool waits for: kubectl get weavepools -o wide",
                 ("namespace", service.key[0]),
             )
         return sorted(pools, key=lambda pool: (not any(pool.selectors), pool.name))
@@ -162,7 +163,11 @@ class Catalog:
             )
             raise WaitError("NoGroup", message)
         hint = did_you_mean(name, list(self.pools))
-        raise WaitError("NoPool", f"there is no pool {name}.{hint} To list the pools: kubectl get weavepools")
+        message = (
+            f"the daemons have no pool {name} so far.{hint} To list the pools, and to see what a new one "
+            "waits for: kubectl get weavepools -o wide"
+        )
+        raise WaitError("NoPool", message)
 
     def _why(self, name: str) -> str:
         """Why a group of this name does not count, as the end of a sentence."""

@@ -37,7 +37,7 @@ spec:
           jsonPath: .status.free
         - name: State
           type: string
-          description: Ready, Disabled, Deleting, ChangeWaits, or why the cluster does not have these settings.
+          description: Ready, Disabled, Deleting, ChangeWaits, or why the cluster refuses these settings.
           jsonPath: .status.conditions[?(@.type=="Ready")].reason
         - name: Age
           type: date

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from simulations.kubernetes.faults import FAULTS
+from simulations.kubernetes.outages import OUTAGES
 from simulations.kubernetes.play import Plan, draw
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -21,6 +22,11 @@ def test_every_kind_of_fault_comes_before_any_comes_again() -> None:
     assert sorted(FAULTS) == sorted(draw(PLAN))
     assert draw(PLAN) == draw(PLAN)
     assert any(draw(PLAN) != draw(replace(PLAN, seed=seed)) for seed in range(2, 5))
+
+
+def test_two_nodes_have_no_outages() -> None:
+    """They have no majority while one is off."""
+    assert FAULTS.keys() - OUTAGES.keys() == set(draw(replace(PLAN, nodes=2)))
 
 
 def test_there_may_be_no_faults() -> None:
@@ -37,9 +43,9 @@ def test_there_may_be_no_faults() -> None:
 @pytest.mark.usefixtures("kubernetes_machine")
 def test_a_small_run_holds() -> None:
     """A cluster of three nodes with the shipped manifests survives a few faults."""
-    command = [sys.executable, "-m", "simulations", "kubernetes", "--seed", "1", "--count", "3"]
+    command = [sys.executable, "-m", "simulations", "kubernetes", "--seed", "1", "--count", "4"]
     done = subprocess.run(
-        [*command, "--faults", "daemon,routes,partition"],
+        [*command, "--faults", "daemon,routes,partition,away-pools"],
         check=False,
         capture_output=True,
         text=True,

@@ -238,7 +238,9 @@ class Queries:
         if state == "ready":
             gone = unremoved(self._admitted(), self._decisions.acceptor.state, self._gossip.members)
             problems += audit(self._local, self._reachable(), gone)
-            problems += unremoved_problems(gone, self._local.rings.sizes())
+            problems += unremoved_problems(
+                gone, {peer for peer, size in self._local.rings.sizes().items() if size}
+            )
         else:
             problems += audit(self._local, None)
         problems += [

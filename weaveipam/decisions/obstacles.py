@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from ring.address import format_range
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import AcceptorState
 from weaveipam.protocol.decisions import RingRanges
 from weaveipam.protocol.messages.voting import Declined, Objection
+from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.requests.conflicts import Problem
 from weaveipam.protocol.suggesting import listed
 from weaveipam.protocol.values import MemberState
@@ -48,7 +48,7 @@ def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Neighbo
     """Which addresses a change of pools cannot take because their owners are away; empty if none."""
     sentences = []
     for owner in sorted(owners):
-        ranges = [format_range(span.ring.family, part) for span in owners[owner] for part in span.ranges]
+        ranges = [range_in_words(span.ring.family, part) for span in owners[owner] for part in span.ranges]
         sentences.append(f"{display_name(owner, neighbours)} does not answer, and may use {listed(ranges)}")
     return "; ".join(sentences)
 

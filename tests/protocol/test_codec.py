@@ -26,6 +26,7 @@ from weaveipam.protocol.messages import (
     forming,
     identity,
     membership,
+    names,
     remote,
     transfer,
     voting,
@@ -194,6 +195,14 @@ COMMAND = st.builds(
     decisions.Command,
     *(some(PEER), some(STATEMENTS), some(PEER), some(POOL), some(TEXT), some(TEXT), some(TEXT)),
 )
+NAME_RECORD = st.builds(
+    decisions.NameRecord,
+    ring(Family.V6),
+    st.integers(0, (1 << 128) - 1).map(lambda start: Range(start, start + 1)),
+    TOKEN,
+    st.none() | ALLOCATION,
+)
+NAME_ENTRY = st.builds(names.NameEntry, U64, st.sampled_from(names.NameAction), NAME_RECORD)
 VOTE = st.builds(decisions.Vote, BALLOT, COMMAND)
 REMOVAL = st.builds(decisions.Removal, U64, PEER)
 CONFIG = st.builds(decisions.ClusterConfig, U64, some(PEER), some(POOL), some(REMOVAL), some(TEXT))
@@ -303,6 +312,8 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
         st.booleans(),
         st.none() | PEER,
     ),
+    names.NameRequest: st.builds(names.NameRequest, U64, some(NAME_ENTRY)),
+    names.NameReply: st.builds(names.NameReply, some(U64), some(U64)),
     voting.AdmissionRequest: st.builds(voting.AdmissionRequest, U64),
     voting.AdmissionVote: st.builds(voting.AdmissionVote, U64, PEER),
     voting.Prepare: st.builds(
@@ -358,6 +369,7 @@ RECORDS: dict[type, st.SearchStrategy[Record]] = {
     records.Admitted: st.builds(records.Admitted, U64),
     records.RosterEntry: st.builds(records.RosterEntry, PEER),
     records.Promised: st.builds(records.Promised, st.none() | BALLOT, some(PEER), st.booleans()),
+    records.StoredName: st.builds(records.StoredName, NAME_RECORD),
     records.Voted: st.builds(records.Voted, VOTE),
     records.Leaving: st.builds(records.Leaving, U64, st.booleans()),
     records.Left: st.builds(records.Left, PEER),

@@ -13,7 +13,7 @@ from typing import Literal, TypeAlias
 
 from weaveipam.protocol.codec import OPTIONAL_KINDS, SINCE, WIRE_VERSION, Schema, Wire
 from weaveipam.protocol.messages import Header, Message
-from weaveipam.protocol.records import ConfigRecord, Record, Voted
+from weaveipam.protocol.records import ConfigRecord, Promised, Record, Voted
 
 Release: TypeAlias = Literal["older", "newer"]
 
@@ -52,9 +52,11 @@ def as_read_before(records: Iterable[Record]) -> tuple[Record, ...]:
 def _as_before(record: Record) -> Record:
     match record:
         case ConfigRecord(config):
-            return ConfigRecord(replace(config, by_majority=False, closed=(), statements=()))
+            return ConfigRecord(replace(config, by_majority=False, closed=(), statements=(), kept=()))
         case Voted(vote):
-            command = replace(vote.command, by_majority=False, closes=(), all_promised=False, skips=0)
-            return Voted(replace(vote, command=command))
+            command = replace(vote.command, by_majority=False, closes=(), all_promised=False)
+            return Voted(replace(vote, command=replace(command, skips=0, kept=())))
+        case Promised():
+            return replace(record, names=False)
         case _:
             return record

@@ -14,6 +14,7 @@ from ring.address import Family, format_range
 from simulations import faults, landmarks, policies, scenarios
 from simulations.absence import has_majority, help_without_majority
 from simulations.checkers.cooldown import DRIFT_MARGIN
+from simulations.checkers.names import STORED_S
 from simulations.checkers.together import AllCheckers, all_checkers
 from simulations.clients import Habits
 from simulations.cluster_keys import NameClients
@@ -69,6 +70,8 @@ LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
 """The ranges of the pool that is created and widened at the end."""
 SPREAD_S = 0.5
 """Seconds in which a decision reaches all members that are connected."""
+REMOVAL_S = 120.0
+"""Seconds within which the last removal is done."""
 NEGLECTED = 0.75
 """Chance that machines which are off are not removed at the end either, if the others can do without them."""
 CORE = "core"
@@ -230,7 +233,11 @@ def _live(
 
 
 def _grow(stage: SimulatedStage, rng: Random) -> None:
-    """Ask for all that most members can do without the others: a new member, a new pool, and a new name."""
+    """
+    Ask for all that most members can do without the others: a new pool, a new member, and a new name.
+
+    Then remove that member with all that are away, and ask for its name again.
+    """
     world = stage.world
     names = [machine.name for machine in world.running()]
     world.layout = replace(world.layout, wire=world.machines[names[0]].settings.wire)
@@ -239,9 +246,16 @@ def _grow(stage: SimulatedStage, rng: Random) -> None:
         stage.set_pool("last", LAST_RANGES[: count + 1], rng.choice(names))
         stage.run(SPREAD_S)
     (new,) = stage.join(1)
-    stage.use_name("", new, "last")
+    for at in (new, rng.choice(names), new):
+        stage.use_name("last", at, "last")
+    stage.run(STORED_S)
     world.hear(Connected(world.now, holds=False))
     stage.trouble.count("served-by-majority")
+    stage.trouble.off.clear()
+    stage.lose(new)
+    lost = sorted(stage.trouble.gone - stage.trouble.removed)
+    stage.claim("all lost daemons can be removed", stage.remove(lost, rng.choice(names), REMOVAL_S))
+    stage.use_name("last", rng.choice(names), "last")
 
 
 def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:

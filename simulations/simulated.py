@@ -138,7 +138,7 @@ class SimulatedStage:
 
     def use_name(self, name: str, at: str, pool: str = "default") -> None:
         """As `Stage.use_name`."""
-        wish = Wish(wants=(Want(pools=(pool,)),), name=name, sticky=bool(name))
+        wish = Wish(wants=(Want(pools=(pool,)),), name=name, sticky=True)
         client = self.clients.wish(self.world.machines[at], wish)
         self._wait(partial(_told, [client]), ANSWERS_S, ANSWER_SLICE_S)
         self.clients.leave(client)

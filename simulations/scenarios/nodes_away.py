@@ -24,19 +24,21 @@ def play(stage: Stage) -> None:
     """A tenth of the time with all nodes, and a tenth at the end. Then the nodes that are off are removed."""
     first = stage.names
     count = min(OFF_MAX, (len(first) - 1) // 2)
-    off = [*first[: min(count, SEEDS)], *first[len(first) - max(0, count - SEEDS) :]]
+    last = sorted(first, reverse=True)  # further electors are chosen in the order of their names
+    off = [*first[: min(count, SEEDS)], *last[: max(0, count - SEEDS)]]
     staying = [name for name in first if name not in off]
-    stage.use_name("first", staying[0])
+    stage.expect_majority()
+    stage.use_name("first", off[0])  # so this node owns all unused names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)
     stage.lose(*off)
-    stage.expect_majority()
     steps = len(staying)
     for step in range(steps):
         staying = [*staying[1:], _replace(stage, step, staying, stage.seconds * 0.8 / steps)]
     stage.claim("new nodes serve", serve(stage, staying))
     stage.run(stage.seconds / 10)
     stage.claim("the removals end when the last node is removed", stage.remove(off, staying[0], REMOVAL_S))
+    stage.use_name("first", staying[-1])
 
 
 def _replace(stage: Stage, step: int, staying: list[str], seconds: float) -> str:

@@ -9,7 +9,7 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.names import Names
-from simulations.facts import Asked, Changing, Condemned, Fact, Forgot, Given, NameLost
+from simulations.facts import Asked, Changing, Condemned, Connected, Fact, Forgot, Given, NameLost
 from weaveipam.protocol.requests.allocation import Allocate
 from weaveipam.protocol.values import RingId
 
@@ -62,6 +62,15 @@ def test_the_same_again_is_fine() -> None:
 def test_what_may_be_lost_is_fine(between: Fact) -> None:
     """After a loss or a change of pools, a name may get another address."""
     assert [] == found(*given(1, "a", 7), between, *given(3, "a", 8))
+
+
+@pytest.mark.parametrize(("apart_at", "removed_at", "count"), [(2.5, 2.6, 1), (1.5, 2.6, 0), (2.5, 1.5, 0)])
+def test_a_stored_name_outlasts_its_daemon(apart_at: float, removed_at: float, count: int) -> None:
+    """A name keeps its address after a removal, if the electors had the time to store it."""
+    ends: list[Fact] = [Connected(apart_at, holds=False), Condemned(removed_at, (LIFE,))]
+    ends.sort(key=lambda fact: fact.when)
+
+    assert count == len(found(Connected(0), *given(1, "a", 7), *ends, *given(3, "a", 8)))
 
 
 @pytest.mark.parametrize("sticky", [False, True])

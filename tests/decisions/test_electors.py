@@ -89,3 +89,11 @@ def test_a_majority_replaces_electors_while_a_member_is_missing() -> None:
     state = replace(state, config=replace(state.config, by_majority=True))
 
     assert peers("a") == electors_to_replace("a", state, peers("acde"))
+
+
+def test_an_elector_is_replaced_if_it_makes_the_majority() -> None:
+    """Electors that are away count as lost, also if too few members stay to take all places."""
+    state = AcceptorState.new(Peer("c", 1), Birth(b"", tuple(sorted(peers("abcde"))), ()))
+    state = replace(state, config=replace(state.config, by_majority=True))
+
+    assert peers("c") == electors_to_replace("c", state, peers("cdef"))

@@ -68,5 +68,6 @@ def electors_to_replace(
     replaced = len(staying) >= len(state.electors)
     # If fewer stay, the members soon add electors again.  That helps if most of all electors stay.
     count = elector_count(len(present))
-    rescued = 2 * min(len(staying), count) > count and not RULES.electors_suffice(leaving, state.electors)
+    lost = state.electors - staying
+    rescued = 2 * min(len(staying), count) > count and not RULES.electors_suffice(lost, state.electors)
     return leaving if replaced or rescued else frozenset()

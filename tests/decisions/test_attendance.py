@@ -157,7 +157,7 @@ def test_some_changes_wait_within_their_ballot() -> None:
 def test_unconfirmed_addresses_wait_longer_each_time() -> None:
     """The member that did not promise may have them.  Its return ends the pause."""
     desk, request = Desk(B, C), taking(8, 24)
-    lacking = replace(desk.ballot(B, C, request=request), withheld=span(8, 16))
+    lacking = replace(desk.ballot(B, C, request=request), owned=frozenset({(A, span(8, 16)[0])}))
     now, pauses = 0, []
     for _ in range(10):
         desk.it.note_unconfirmed(lacking, now)

@@ -449,6 +449,15 @@ def test_a_change_needs_the_owners_of_its_addresses() -> None:
     assert () == one.again().withheld
 
 
+def test_a_change_without_some_members_names_the_owners_again() -> None:
+    """Those members then need the decision before they can receive these addresses."""
+    vacates = (RingRanges(RING, (Range(8, 16),)),)
+    one = with_promise(by_majority(DecisionRequest(drop=("p",), vacates=vacates)), B, owned=vacates)
+
+    assert (RingRuns(RING, (Run(8, 16, Token(1, 0), B, B),)),) == command_of(one).statements
+    assert () == command_of(with_promise(with_promise(one, C), X)).statements
+
+
 def test_a_repeated_proposal_is_not_held_up_by_the_request() -> None:
     """The addresses of the request are in use, and their owner is missing."""
     vacates = (RingRanges(RING, (Range(0, 24),)),)

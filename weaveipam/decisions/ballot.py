@@ -104,8 +104,8 @@ class Proposal:
     """Members that have promised since it asked last."""
     heard: frozenset[tuple[Peer, Peer]] = frozenset()
     """Those of them that have just heard from a member to remove, each with that member."""
-    withheld: tuple[RingRanges, ...] = ()
-    """The addresses of `vacates` that they own."""
+    owned: frozenset[tuple[Peer, RingRanges]] = frozenset()
+    """The addresses of `vacates` that each of them owns."""
     differs: bool = False
     """Whether a promise contained statements that the proposer did not know."""
     votes: tuple[Vote, ...] = ()
@@ -227,7 +227,7 @@ class Proposal:
             quorum=self.quorum | {*promise.roster, *chosen}.difference(self.fenced, self.state.config.closed),
             promised=self.promised | {member},
             heard=frozenset(heard.union((member, peer) for peer in promise.heard)),
-            withheld=merge_spans((*self.withheld, *promise.owned)),
+            owned=self.owned.union((member, span) for span in promise.owned),
             listed=(*self.listed, promise.names) if promise.names else self.listed,
             differs=self.differs or not promise.same,
             votes=self.votes if promise.vote is None else (*self.votes, promise.vote),
@@ -246,6 +246,11 @@ class Proposal:
     def asked_to_accept(self) -> frozenset[Peer]:
         """The members that get the command.  The roster that comes with it has all that they admitted."""
         return self.quorum & self.promised if self.state.config.by_majority else self.quorum
+
+    @property
+    def withheld(self) -> tuple[RingRanges, ...]:
+        """The addresses of `vacates` whose owners have promised."""
+        return merge_spans(span for _, span in self.owned)
 
     @property
     def _unreserved(self) -> frozenset[Peer]:
@@ -335,7 +340,7 @@ class Proposal:
             asked=self.asked + 1,
             promised=nobody,
             heard=nobody,
-            withheld=(),
+            owned=nobody,
             listed=(),
             differs=False,
             uses={},
@@ -429,6 +434,10 @@ class Proposal:
             keepers=keepers(kept, sorted(self.asked_to_accept)),
         )
         statements = [*self._freed(takeover, owners), *self._new_space(takeover)]
+        if not self.all_promised(rules):
+            # Addresses may stay in the ring, such as excluded ones.  With the generation of the decision, a
+            # member that has missed it cannot receive them, and so does not give them out.
+            statements += takeover.restated(self.owned)
         if self.asks_names and self.state.config.by_majority and not frees:
             absent = request.names_of - self.promised
             unused = unused_names(request.name_space, rings, absent, names)

@@ -19,7 +19,7 @@ from ring.changes import take_over
 from ring.merge import merge
 from ring.ring import EMPTY, Peer, Ring, Run, Token
 from weaveipam.protocol.decisions import RingRanges
-from weaveipam.protocol.values import Pool, RingId
+from weaveipam.protocol.values import Pool, RingId, RingRuns
 from weaveipam.state.extent import without_owner
 
 _NOBODY = Peer("", 0)
@@ -48,6 +48,14 @@ class Takeover:
         """The first owners of addresses that were in no pool before: mostly `owners`, in similar shares."""
         new = Ring.of(Run(part.start, part.stop, Token(0, 0), _NOBODY, _NOBODY) for part in span.ranges)
         return self._left_to_users(span.ring, take_over(new, [_NOBODY], owners, self.number))
+
+    def restated(self, owned: Collection[tuple[Peer, RingRanges]]) -> list[RingRuns]:
+        """Statements that some members keep their addresses; by ring."""
+        token, rings = Token(self.number, 0), dict[RingId, Ring]()
+        for member, ring, ranges in sorted((member, span.ring, span.ranges) for member, span in owned):
+            runs = Ring.of(Run(part.start, part.stop, token, member, member) for part in ranges)
+            rings[ring] = merge(rings.get(ring, EMPTY), runs).ring
+        return [RingRuns(ring, tuple(rings[ring])) for ring in sorted(rings)]
 
     def _left_to_users(self, ring: RingId, taken: Ring) -> Ring:
         for member, spans in (*sorted(self.keepers.items()), *sorted(self.foreign_uses.items())):

@@ -10,7 +10,14 @@ import pytest
 from ring.address import Family, Range, format_range
 from support.cluster import Cluster, messages, pool
 from weaveipam.protocol.messages.transfer import Grant, SpaceRequest
-from weaveipam.protocol.messages.voting import Accept, AdmissionRequest, Decided, Prepare, Promise
+from weaveipam.protocol.messages.voting import (
+    Accept,
+    AdmissionRequest,
+    ConfigShare,
+    Decided,
+    Prepare,
+    Promise,
+)
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.allocation import Allocate, Allocated, Lookup, Want
 from weaveipam.protocol.requests.conflicts import GetCheck
@@ -384,6 +391,24 @@ def test_a_minority_withholds_no_addresses() -> None:
     assert 0 == withheld(it, "a")
 
 
+def test_a_member_that_has_missed_an_exclusion_does_not_give_the_addresses_out() -> None:
+    """Their owner leaves, and transfers them to it before it has the configuration."""
+    small, excluded = pool("p", "10.0.0.0/26"), Range(FIRST + 8, FIRST + 12)
+    without = replace(small, ranges=(replace(small.ranges[0], excluded=(excluded,)),))
+    it = formed("abc", small)
+    it.cut = {"c"}
+    assert is_made(it, "a", ChangePool("p", small, without))
+    it.lose(ConfigShare)
+    it.cut = set()
+    for name in "ba":
+        it.ask(name, Leave(), 10.0)
+    assert [] == [address for address in exhaust(it, "c") if address in excluded]
+    it.lose()
+    it.run(MINUTE_S)
+
+    assert [address for address in addresses(small) if address not in excluded] == exhaust(it, "c")
+
+
 def test_a_member_learns_of_a_pool_that_was_deleted_and_created_again() -> None:
     """Its pools are the same as before, but the owners are not."""
     it = formed("abc")
@@ -587,6 +612,23 @@ def test_all_members_decide_again_after_a_downgrade(previous: str) -> None:
     switch_off(it, "b")
     assert not is_made(it, "d", ChangePool("r", None, R))
     assert "next-life" not in it.events()
+
+
+def test_an_older_daemon_cannot_catch_up() -> None:
+    """It serves, but decisions wait until it is upgraded again. The refusal says so."""
+    it = formed("abc")
+    switch_off(it, "c", 0.0)
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    it.previous.add("c")
+    restart(it, "c", NOTICED_S)
+    it.allocate("c", "k")
+    assert "c missed a decision before a downgrade" in it.answer("b", ChangePool("r", None, R)).detail
+    switch_off(it, "c", 0.0)
+    it.previous.clear()
+    restart(it, "c")
+
+    assert is_made(it, "b", ChangePool("r", None, R))
+    assert agree(it, "abc")
 
 
 def test_an_older_daemon_joins() -> None:

@@ -22,8 +22,8 @@ from weaveipam.rules import RULES
 from weaveipam.state.neighbours import Neighbours, as_identity, display_name
 
 
-def objection(member: Peer, declined: Declined) -> str:
-    """Why a member takes no part in a ballot."""
+def objection(member: Peer, declined: Declined, *, is_older: bool = False) -> str:
+    """Why a member takes no part in a ballot.  `is_older`: it cannot read what a majority has decided."""
     named = ", ".join(peer.name for peer in declined.fenced)
     match declined.why:
         case Objection.HEARD:
@@ -34,6 +34,8 @@ def objection(member: Peer, declined: Declined) -> str:
             return f"{member.name} takes part in another ballot"
         case Objection.ROSTER_GREW:
             return f"{member.name} has admitted a new member meanwhile"
+        case Objection.UNKNOWN if is_older:
+            return f"{member.name} missed a decision before a downgrade; upgrade it again, and it catches up"
         case Objection.DECIDED | Objection.UNKNOWN:
             return f"{member.name} knows more or fewer decisions than this daemon"
 

@@ -238,6 +238,8 @@ class Proposer:
         return not self._attendance.awaited_owners([request], now)
 
     def _why_late(self, now: float, request: DecisionRequest) -> str:
+        if self._acceptor.state.config.by_majority and self._attendance.older() & self._objections.keys():
+            return self.obstacles(now)
         owners = self._attendance.awaited_owners([request], now)
         electors = self._attendance.missing_electors()
         why = why_late(self.proposal, owners, electors, self._neighbours) or self.obstacles(now)
@@ -477,7 +479,8 @@ class Proposer:
         proposal = self.proposal
         if proposal is None or (declined.number, declined.ballot) != (proposal.number, proposal.ballot):
             return []
-        self._objections[header.sender] = objection(header.sender, declined)
+        is_older = proposal.state.config.by_majority and header.speaks < MAJORITY_SINCE
+        self._objections[header.sender] = objection(header.sender, declined, is_older=is_older)
         match declined.why:
             case Objection.DECIDED | Objection.HEARD:
                 return []  # the configuration follows; or the member may agree when it is asked again

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -75,3 +76,15 @@ def test_donors_below_an_address(choice: DonorChoice) -> None:
 def test_this_daemon_is_reachable(choice: DonorChoice) -> None:
     """All running members are reachable, and the daemon itself."""
     assert choice.reachable() == {ME, RICH, POOR, NONE}
+
+
+def test_owners_of_the_pool_come_first() -> None:
+    """Before members report the free addresses of a new pool, owners of other pools are asked last."""
+    green = Pool("green", "default", (PoolRange(Family.V4, Range(64, 66), 26),))
+    local = LocalState(ME, AllocationSettings())
+    local.join_cluster(replace(BIRTH, pools=(*BIRTH.pools, green)))
+    (owner,) = {run.owner for run in local.rings[V4].within(Range(64, 66))} - {ME}
+    choice = DonorChoice(Members(POOR, RICH), Random(1), local)
+    search = Search(SpaceQuery(PoolSlice("green", V4), (), 1), Need.FREE)
+
+    assert {tuple(choice.donors(search)) for _ in range(20)} == {(owner, *({POOR, RICH} - {owner}))}

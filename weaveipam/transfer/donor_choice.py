@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from random import Random
 
+from ring.address import Range
 from ring.ring import Peer, Ring
 from weaveipam.protocol.messages.transfer import Need
 from weaveipam.protocol.values import RingId
@@ -47,8 +48,13 @@ class DonorChoice:
         least = self.size(search)
         if least > query.size:
             free = {peer: count for peer, count in free.items() if count >= least}
-        drawn = [((1 + count) * self._rng.random(), peer) for peer, count in free.items()]
-        return [peer for _, peer in sorted(drawn, reverse=True)]
+        # The other owners of the ring come last. They may have got addresses of the pool a moment ago.
+        in_pool = () if all(free.values()) else self._owners_in_pool(query)
+        drawn = [
+            (count > 0 or peer in in_pool, (1 + count) * self._rng.random(), peer)
+            for peer, count in free.items()
+        ]
+        return [peer for _, _, peer in sorted(drawn, reverse=True)]
 
     def size(self, search: Search) -> int:
         """How many addresses to ask for: in a pool with `block_size`, first a whole block."""
@@ -83,6 +89,12 @@ class DonorChoice:
             for hint in self._neighbours.hints_of(peer)
             if (hint.pool, hint.family) == (pool_slice.pool, pool_slice.ring.family)
         )
+
+    def _owners_in_pool(self, query: SpaceQuery) -> Collection[Peer]:
+        """The owners between the first and the last address of the pool of a query."""
+        ranges = self._local.pools.spaces[query.pool_slice].assignable
+        ring = self._local.rings[query.pool_slice.ring]
+        return {run.owner for run in ring.within(Range(ranges[0].start, ranges[-1].stop))} if ranges else ()
 
     def _owners(self, query: SpaceQuery) -> Collection[Peer]:
         """The owners of the addresses that a query may match."""

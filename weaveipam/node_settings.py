@@ -40,5 +40,7 @@ class NodeSettings:
     """As `reason` in `SetWaitReason`, from the start."""
     stays_out: bool = False
     """Whether a daemon that has left goes on running until it is told to join. Otherwise it exits."""
+    on_kubernetes: bool = False
+    """Whether messages also suggest what to do with Node objects."""
     common_options: tuple[tuple[str, str], ...] = ()
     """Names and values of options that all members should have in common. They are only compared."""

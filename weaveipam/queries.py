@@ -8,7 +8,7 @@ from dataclasses import replace
 from ring.ring import Peer
 from weaveipam import __version__
 from weaveipam.decisions.member import DecisionMember
-from weaveipam.decisions.obstacles import is_earlier, unremoved, unremoved_problems
+from weaveipam.decisions.obstacles import WaysOut, is_earlier, unremoved
 from weaveipam.forming.formation import Formation
 from weaveipam.gossip.gossip import Gossip
 from weaveipam.gossip.packet_security import PacketSecurity
@@ -21,6 +21,7 @@ from weaveipam.protocol.requests.membership import (
     DecisionProgress,
     GetDecisionProgress,
     GetLeaveProgress,
+    LeaveProgress,
     RemovePeers,
 )
 from weaveipam.protocol.requests.pools import GetNetworks, GetPools, Networks, Pools
@@ -42,8 +43,10 @@ from weaveipam.requests import views
 from weaveipam.requests.allocator import Allocator
 from weaveipam.requests.listing import Listing
 from weaveipam.requests.routing import Routing
+from weaveipam.rules import RULES
 from weaveipam.startup import Startup
 from weaveipam.state.audit import audit
+from weaveipam.state.neighbours import display_name, with_advice
 from weaveipam.transfer.conflicts import all_conflicts, conflict_problems
 
 SENTENCES_MAX = 100
@@ -76,6 +79,8 @@ class Queries:
         self._routing = Routing(self._me.name, self._host_of)
         self._meant: frozenset[Peer] = frozenset()
         """The identities that the last request for a removal was about."""
+        self.on_kubernetes = False
+        """As in `NodeSettings`."""
 
     @property
     def _cluster_id(self) -> bytes:
@@ -99,7 +104,7 @@ class Queries:
             case GetAllocations():
                 return self._listing.answer(query, now)
             case GetLeaveProgress():
-                return self._allocator.leaver.departure()
+                return self._departure(now)
             case GetPools():
                 return Pools(views.pool_uses(self._local, self._reachable()))
             case GetNetworks():
@@ -127,6 +132,23 @@ class Queries:
     def not_ready(self, now: float) -> Refusal:
         """The refusal of a request that this daemon cannot handle before it serves."""
         return Refusal(Reason.NOT_READY, self._state(now)[1])
+
+    def advice(self, about: Collection[Peer]) -> str:
+        """What an operator can do about some members; empty if they all answer."""
+        return self._ways_out(about).advice(about) if about else ""
+
+    def _ways_out(self, more: Collection[Peer] = ()) -> WaysOut:
+        state, members = self._decisions.acceptor.state, self._gossip.members
+        silent = unremoved(
+            self._admitted().union(self._decisions.proposer.attendance.absent(), more), state, members
+        )
+        return WaysOut(frozenset(silent), state, members, self.on_kubernetes)
+
+    def _departure(self, now: float) -> LeaveProgress:
+        departure = self._allocator.leaver.departure()
+        if departure.state != "leaving" or not self._decisions.must_stay:
+            return departure
+        return replace(departure, why=with_advice(departure.why, self._decisions.why_stalled(now)))
 
     def identities_to_remove(self, query: RemovePeers, now: float) -> tuple[Peer, ...] | Refusal:
         """
@@ -200,8 +222,8 @@ class Queries:
 
     def _decision_view(self, query: GetDecisionProgress, now: float) -> DecisionProgress:
         removed = tuple(self._removed(query.names))
-        absent = unremoved(self._admitted(), self._decisions.acceptor.state, self._gossip.members)
-        view = replace(self._decisions.view(now), removed=removed, absent=tuple(absent))
+        view = replace(self._decisions.view(now), removed=removed)
+        view = self._with_advice(view, now, is_removal=bool(query.names))
         left = [peer for name in query.names for peer in self._left_over(name, removed, view.fenced)]
         if not left:
             return view
@@ -213,6 +235,19 @@ class Queries:
         return replace(
             view, awaited=tuple(sorted(awaited)), detail="; ".join(filter(None, (view.detail, detail)))
         )
+
+    def _with_advice(self, view: DecisionProgress, now: float, *, is_removal: bool) -> DecisionProgress:
+        state, ways = self._decisions.acceptor.state, self._ways_out()
+        awaited = set(view.awaited)
+        about = {peer for peer in ways.silent if display_name(peer, self._gossip.members) in awaited}
+        needs_survivors = view.detail and not RULES.electors_suffice(
+            state.fenced | self._meant, state.electors
+        )
+        if is_removal and (about or needs_survivors):
+            about |= self._meant & ways.silent
+        stalled = self._decisions.why_stalled(now)
+        absent, closed = tuple(sorted(ways.silent)), state.config.closed
+        return replace(view, absent=absent, closed=closed, advice=ways.advice(about), stalled=stalled)
 
     def _left_over(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
         """
@@ -229,6 +264,9 @@ class Queries:
     def _reachable(self) -> frozenset[Peer]:
         return frozenset((self._me, *(member.peer for member in self._gossip.members.alive())))
 
+    def _owners(self) -> set[Peer]:
+        return {peer for peer, size in self._local.rings.sizes().items() if size}
+
     def _conflicts(self) -> Conflicts:
         return all_conflicts(self._local, self._allocator.reclaimer)
 
@@ -236,11 +274,10 @@ class Queries:
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
-            gone = unremoved(self._admitted(), self._decisions.acceptor.state, self._gossip.members)
+            ways = self._ways_out()
+            gone = {peer: ways.problem(peer) for peer in ways.silent.union(ways.state.config.closed)}
             problems += audit(self._local, self._reachable(), gone)
-            problems += unremoved_problems(
-                gone, {peer for peer, size in self._local.rings.sizes().items() if size}
-            )
+            problems += ways.left_over(self._owners())
         else:
             problems += audit(self._local, None)
         problems += [
@@ -287,6 +324,7 @@ class Queries:
             unadopted=sum(foreign.range.size for foreign in found.foreign if not foreign.adopted),
             lent=sum(lent_out.range.size for lent_out in found.lent),
             twice=sum(used_twice.range.size for used_twice in found.twice),
+            closed=tuple(sorted(filter(self._local.trust.is_closed, self._owners()))),
         )
 
     def _routes(self, query: GetRouting, now: float) -> RoutingView:
@@ -311,12 +349,12 @@ class Queries:
             forming = self._formation.may_form
             return ("forming" if forming else "joining"), self._formation.why() + refused
         if self._allocator.leaver.leaving:
-            departure = self._allocator.leaver.departure()
+            departure = self._departure(now)
             return departure.state, departure.why
         if self._startup.newcomer:
             return "syncing", "waiting for a member to send what it knows about the cluster"
         if not self._decisions.admitted and self._allocator.serving:
-            return "syncing", self._decisions.admission.why(self._decisions.acceptor.state)
+            return "syncing", self._decisions.admission.why(self._decisions.acceptor.state, self.advice)
         if not self._allocator.serving:
             return "syncing", self._why_not_alone(now)
         return "ready", ""
@@ -342,6 +380,7 @@ class Queries:
                     sizes.get(row.peer, 0),
                     row.peer == self._me,
                     self._local.trust.is_removed(row.peer),
+                    self._local.trust.is_closed(row.peer),
                 )
                 for row in rows
             )

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from random import Random
 from typing import TypeAlias
@@ -96,8 +96,7 @@ class RemoteRequests:
         if isinstance(targets, Refusal):
             return [Reply(request_id, targets)]
         if request.request is None:
-            listed = tuple(self._silent(peer, now) for peer in sorted(targets))
-            return [Reply(request_id, MemberAnswers((), listed))]
+            return [Reply(request_id, MemberAnswers((), self._all_silent(targets, now)))]
         inquiry = _Inquiry(request_id, request.request, now + request.wait_s, follows=not request.names)
         self._inquiries[request_id] = inquiry
         return [*self._send(inquiry, targets, now), *self._finish(inquiry, now)]
@@ -238,15 +237,27 @@ class RemoteRequests:
             return []
         if self._inquiries.pop(inquiry.request_id, None) is None:
             return []
-        silent = tuple(self._silent(peer, now) for peer in sorted(inquiry.open.values()))
+        silent = self._all_silent(inquiry.open.values(), now)
         answers = tuple(sorted(inquiry.answers, key=lambda answer: answer.peer))
         return [Reply(inquiry.request_id, MemberAnswers(answers, silent))]
 
-    def _silent(self, peer: Peer, now: float) -> SilentMember:
+    def _all_silent(self, peers: Collection[Peer], now: float) -> tuple[SilentMember, ...]:
+        gone = {peer for peer in peers if self._present(peer) is None}
+        advice = self._local.advise(gone) if gone else ""
+        return tuple(self._silent(peer, advice if peer in gone else "", now) for peer in sorted(peers))
+
+    def _silent(self, peer: Peer, advice: str, now: float) -> SilentMember:
         member = self._members.get(peer.name)
         since = member.since if member is not None and member.peer == peer else now
         state = self._members.state_of(peer)
-        return SilentMember(peer, MemberState.DEAD if state is None else state, max(0.0, now - since))
+        return SilentMember(
+            peer,
+            MemberState.DEAD if state is None else state,
+            max(0.0, now - since),
+            earlier=member is not None and member.peer > peer,
+            closed=self._local.trust.is_closed(peer),
+            advice=advice,
+        )
 
     def _here(self, request: MemberRequest, now: float) -> tuple[list[Step], MemberReply]:
         """What to do for a request at this daemon, and its answer."""

@@ -129,8 +129,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} addresses of pool {{ $labels.pool }} belong to daemons that are down."
-            description: Run `weaveipam members`. Start these daemons, or remove them from the cluster.
+            summary: "{{ $value }} addresses of pool {{ $labels.pool }} have an owner that does not answer."
+            description: Run `weaveipam check`. It names each owner, and says what helps.
             runbook: docs/monitoring.md#weaveipamaddressesunreachable
 
         - alert: WeaveipamMetricsMissing

@@ -206,8 +206,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, pool: p, severity: warning}
             exp_annotations:
-              summary: 85 addresses of pool p belong to daemons that are down.
-              description: Run `weaveipam members`. Start these daemons, or remove them from the cluster.
+              summary: 85 addresses of pool p have an owner that does not answer.
+              description: Run `weaveipam check`. It names each owner, and says what helps.
               runbook: docs/monitoring.md#weaveipamaddressesunreachable
       - alertname: WeaveipamMetricsMissing
         eval_time: 20m

@@ -217,6 +217,7 @@ ANSWERS: list[tuple[Answer, object]] = [
             "unadopted": 8,
             "lent": 9,
             "twice": 10,
+            "closed": [],
             "version": "0.1.0",
             "sealed": True,
         },
@@ -256,6 +257,9 @@ ANSWERS: list[tuple[Answer, object]] = [
             "electors": [{"name": "n2", "incarnation": "0000000000000001"}],
             "removed": [{"name": "n1", "incarnation": "0000000000000001"}],
             "absent": [],
+            "closed": [],
+            "advice": "",
+            "stalled": "",
         },
     ),
     (
@@ -300,6 +304,7 @@ ANSWERS: list[tuple[Answer, object]] = [
                 "owned": 9,
                 "self": False,
                 "removed": False,
+                "closed": False,
             }
         ],
     ),

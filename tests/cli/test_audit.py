@@ -52,9 +52,9 @@ def test_equal_problems_are_listed_once() -> None:
 @pytest.mark.parametrize(
     ("since_s", "expected"),
     [
-        (None, "c (upgrade it)."),
-        (0, "c (dead). Start it, or see its log."),
-        (7300, "c (dead for 2h). Start it, or see its log."),
+        (None, "c (upgrade it)"),
+        (0, "c (dead); start it again"),
+        (7300, "c (dead for 2h); start it again"),
     ],
 )
 def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> None:

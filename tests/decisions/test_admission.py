@@ -12,6 +12,7 @@ from weaveipam.gossip.members import Members
 from weaveipam.protocol.messages.membership import Rumour
 from weaveipam.protocol.messages.voting import AdmissionRequest, AdmissionVote
 from weaveipam.protocol.values import Birth, Endpoint, MemberState
+from weaveipam.state.neighbours import no_advice
 from weaveipam.state.settings import AllocationSettings
 
 ME = Peer("me", 1)
@@ -46,7 +47,7 @@ def test_each_elector_is_asked_until_it_answers() -> None:
     it.add_vote(A, AdmissionVote(0, ME), LEDGER)
     assert ["b"] == asked(it, 1.0)
     assert {A} == it.admitted_by
-    assert "b, c" in it.why(LEDGER)
+    assert "b, c" in it.why(LEDGER, no_advice)
 
 
 def test_another_identity_of_an_elector_is_not_asked() -> None:
@@ -68,15 +69,16 @@ def test_votes_count_until_the_next_decision() -> None:
 
 
 def test_the_reason_says_what_to_do() -> None:
-    """For electors that are gone it has the command that removes them."""
+    """It ends with the advice about the electors that have not answered."""
     it = admission(A, B, Peer("c", 2))
-    gone = f"c#{1:016x}"
-    assert f"not heard yet: a, b, {gone}; start again" in it.why(LEDGER)
-    assert it.why(LEDGER).endswith(f"weaveipam peer remove {gone}")
+    why = it.why(LEDGER, lambda about: f"start {len(about)} daemons")
+    assert why.endswith(f"not heard yet: a, b, c#{1:016x}; start 3 daemons")
     it = admission(A, B, C)
     it.add_vote(C, AdmissionVote(0, ME), LEDGER)
 
-    assert "not heard yet: a, b; if this lasts, run weaveipam check on one of them" in it.why(LEDGER)
+    assert "not heard yet: a, b; if this lasts, run weaveipam check on one of them" in it.why(
+        LEDGER, no_advice
+    )
 
 
 def test_an_admitted_daemon_asks_nobody() -> None:

@@ -123,9 +123,10 @@ async def test_a_drain_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
         await page.wait_text("all is well", "#verdict")
+        relay.cut("b")
         relay.cut("c")
-        trio.daemons["b"].ask("POST", "/v1/leave")
-        await page.wait_text("b is leaving, and transfers its addresses to others. It waits for", "#story")
+        trio.daemons["a"].ask("POST", "/v1/leave")
+        await page.wait_text("a is leaving, and transfers its addresses to others. No member", "#story")
         await page.wait_text("leaving", "#members")
 
 

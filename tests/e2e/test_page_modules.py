@@ -155,6 +155,17 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
         ["warn c is being removed. Waiting for b."],
     ),
     (
+        {
+            "members": [member("a"), {**member("c", "dead"), "closed": True}],
+            "decisions": {**IDLE, "fenced": [member("c")], "closed": [member("c")]},
+        },
+        ["warn The removal of c is decided."],
+    ),
+    (
+        {"members": [member("a"), member("b")], "unanswered": [{**member("b", "dead"), "earlier": True}]},
+        ["warn An earlier identity of b was never removed."],
+    ),
+    (
         {"check": {"members": [report("a", state="leaving"), report("b", version="2.0")]}},
         [
             "warn a is leaving, and transfers its addresses to others.",

@@ -107,7 +107,9 @@ def test_an_earlier_identity_is_named(three: Cluster) -> None:
     answers = ask(three, "a", GetAllocations(key="k"))
 
     assert [answer.peer.name for answer in answers.answers] == ["a", "b", "c"]
-    assert answers.silent == (SilentMember(earlier, MemberState.DEAD, 0.0),)
+    (silent,) = answers.silent
+    assert silent == SilentMember(earlier, MemberState.DEAD, 0.0, earlier=True, advice=silent.advice)
+    assert silent.advice.endswith(f"run weaveipam peer remove {earlier}")
 
 
 def test_members_of_which_only_addresses_are_known_are_listed(three: Cluster) -> None:

@@ -337,7 +337,7 @@ def test_a_newcomer_says_where_to_see_what_its_electors_wait_for(mixed: Cluster,
     it.add("d", join="a")
     it.run(8)
     why = it.status("d").why_not_ready
-    assert "not heard yet: a, b, c; start again those that are down" in why
+    assert "not heard yet: a, b, c; start c again" in why
     assert why.endswith("weaveipam peer remove c")
     (problem,) = it.answer("a", GetCheck()).problems
     assert "weaveipam peer remove c" in problem.detail
@@ -390,7 +390,7 @@ def test_unremoved_identities_are_listed_with_a_command(mixed: Cluster) -> None:
 
 
 def test_unremoved_identities_without_addresses_are_listed_too(cluster: MakeCluster) -> None:
-    """Decisions wait for them, and all members that have met them know them."""
+    """Removals wait for them, so one command names all. And all members that have met them know them."""
     it = cluster()
     it.form("abc")
     it.run(5)
@@ -404,7 +404,7 @@ def test_unremoved_identities_without_addresses_are_listed_too(cluster: MakeClus
         problems = it.answer(name, GetCheck()).problems
         told = [(problem.kind, commands(problem.detail)) for problem in problems]
         kind = "identity-left-over"
-        assert [(kind, [((*lost,), None)]), (kind, [((*lost, "e"), None)])] == told, name
+        assert [(kind, [((*lost, "e"), None)])] * 2 == told, name
 
 
 def test_a_removal_survives_restarts(three: Cluster) -> None:

@@ -31,6 +31,7 @@ def holdings() -> LocalState:
     """The state of a node with half of a /26."""
     made = LocalState(ME, AllocationSettings())
     made.join_cluster(BIRTH)
+    made.advise = lambda about: f"start {', '.join(peer.name for peer in about)}"
     return made
 
 
@@ -43,15 +44,23 @@ def waiting(*, taken: SpaceQuery | None = None) -> WaitingClient:
 
 
 def test_an_unreachable_owner_is_the_nearest_cause() -> None:
-    """The sentence has the number of its addresses, and the command for a daemon that is gone for good."""
+    """The sentence has the number of its addresses, and the advice about it."""
     line = AddressQuery(V4, (BLUE,), (), 1)
     refusal = why_none(holdings(), line, waiting(), {ME})
 
     assert Reason.EXHAUSTED is refusal.reason
     assert refusal.detail == (
         "pool blue has no free address that can be reached: 32 addresses belong to other, which is "
-        "unreachable. Start that daemon or, if it is gone for good: weaveipam peer remove other"
+        "unreachable; start other"
     )
+
+
+def test_a_running_daemon_is_not_called_unreachable() -> None:
+    """Its earlier identity owns the addresses."""
+    later = Peer(OTHER.name, OTHER.incarnation + 1)
+    detail = why_none(holdings(), AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, later}).detail
+
+    assert f"32 addresses belong to {OTHER}, an earlier identity of other;" in detail
 
 
 def test_a_refused_block_has_a_remedy() -> None:
@@ -82,7 +91,8 @@ def test_the_largest_unreachable_owners_are_named() -> None:
     detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME}).detail
 
     assert (
-        "60 addresses belong to unreachable daemons: n6 (12), n0 (8), n1 (8), n2 (8), n3 (8) and 2 more."
+        "60 addresses belong to members that do not answer: "
+        "n6 (12), n0 (8), n1 (8), n2 (8), n3 (8) and 2 more"
     ) in detail
 
 
@@ -114,7 +124,7 @@ def test_an_address_of_an_unreachable_owner_is_refused_with_its_name() -> None:
     found = why_none(holdings(), line, waiting(), {ME})
 
     assert Reason.NOT_OWNER is found.reason
-    assert "0.0.0.40 is owned by other, which is unreachable. Start that daemon" in found.detail
+    assert "0.0.0.40 is owned by other, which is unreachable; start other" in found.detail
 
 
 def test_a_late_refusal_names_the_cause() -> None:

@@ -272,6 +272,9 @@ def _unanswered(answers: MemberAnswers) -> list[dict[str, Any]]:
             "state": "alive",
             "seconds_in_state": None,
             "why": answer.answer.detail,
+            "earlier": False,
+            "closed": False,
+            "advice": "",
         }
         for answer in answers.answers
         if isinstance(answer.answer, Refused)
@@ -285,4 +288,7 @@ def _silent(member: SilentMember) -> dict[str, Any]:
         "state": member.state.name.lower(),
         "seconds_in_state": round(member.since_s, 3),
         "why": "it did not answer",
+        "earlier": member.earlier,
+        "closed": member.closed,
+        "advice": member.advice,
     }

@@ -238,6 +238,7 @@ def _member(member: MemberView) -> dict[str, Any]:
         "owned": member.owned,
         "self": member.is_self,
         "removed": member.removed,
+        "closed": member.closed,
     }
 
 

@@ -18,7 +18,7 @@ from weaveipam.protocol.requests.status import Status
 RETRY_AFTER_S = 1
 """The `Retry-After` of a 503. Most reasons for it are over after about this time."""
 WAIT_S = 8.0
-"""How long a change waits for all members if the request does not have a time."""
+"""How long a change waits for its decision if the request does not have a time."""
 WAIT_S_MAX = 86_400.0
 
 _PROBLEM_JSON = "application/problem+json"

@@ -16,6 +16,7 @@ from itertools import islice
 from typing import Any, NamedTuple, TypeAlias
 
 from ring.address import parse_range
+from weaveipam.api.unanswered import advice_for, name_of
 from weaveipam.cli.cluster import short_names, state_of
 
 Problem: TypeAlias = dict[str, Any]
@@ -56,11 +57,13 @@ def member_problems(checked: Mapping[str, Any]) -> Iterator[Problem]:
 
 def silent_problem(member: Mapping[str, Any]) -> Problem:
     """The problem of a member that has not answered."""
-    name, detail = member["name"], f"no answer from {member['name']} ({state_of(member)})."
+    name, detail = member["name"], f"no answer from {name_of(member)} ({state_of(member)})"
     if member["state"] == "alive":
-        detail += " Upgrade it if its release is older. If not, see its log."
+        detail += ". Upgrade it if its release is older. If not, see its log."
+    elif member["state"] == "suspect":
+        detail += ". See its log."
     elif member["seconds_in_state"] is not None:
-        detail += f" Start it, or see its log. If it is gone for good: weaveipam peer remove {name}"
+        detail += f"; {advice_for([member])}"
     return _problem([name], "no-answer", detail)
 
 
@@ -92,7 +95,7 @@ def full_pools(pools: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
         advice = f"Add a range: weaveipam pool change {pool['name']} --help"
         if pool["unreachable"]:
             detail += f", and {pool['unreachable']} belong to members that do not answer"
-            advice = "Start these members, or remove them: weaveipam peer remove --help"
+            advice = "To see which, and what helps: weaveipam check"
         nodes = [node["name"] for node in pool["nodes"]]
         yield _problem(nodes, "pool-full", f"{detail}. {advice}")
 

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from weaveipam.api.client import path_of, query_of
+from weaveipam.api.unanswered import advice_for
 from weaveipam.cli.allocations import allocation_table, user_of
 from weaveipam.cli.cluster import ask_cluster, names_of
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common, duration, filled
@@ -153,7 +154,8 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
         document = ask("DELETE", path + query_of(address=address, network=network, node=node))
         if document["unanswered"]:
             silent = names_of(document["unanswered"])
-            raise Failure(f"no answer from {silent}. Repeat the command when it runs")
+            advice = advice_for(document["unanswered"])
+            raise Failure(f"no answer from {silent}. Repeat the command when it runs", advice)
     if document["released"]:
         emit(document, allocation_table(document["released"]))
     else:

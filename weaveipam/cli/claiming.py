@@ -185,7 +185,9 @@ class Claimer:
         if pool in self._disabled:
             return Why("invalid", f"pool {pool} is disabled")
         if owner is not None and (owner, found["owner_incarnation"]) not in self._alive:
-            return Why("not-owner", f"it is owned by {owner}, which is unreachable")
+            runs = any(name == owner for name, _ in self._alive)
+            who = f"an earlier identity of {owner}" if runs else f"{owner}, which is unreachable"
+            return Why("not-owner", f"it is owned by {who}; weaveipam check says what helps")
         return None
 
     def _claim(self, claim: Claim, addresses: tuple[Address, ...]) -> dict[Address, Why]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from weaveipam.api.client import query_of
+from weaveipam.api.unanswered import name_of
 from weaveipam.cli.common import SECONDS, ask
 
 NAMED_MAX = 10
@@ -28,12 +29,16 @@ def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
 
 def names_of(unanswered: Sequence[Mapping[str, Any]]) -> str:
     """The names of members that did not answer, with their state or the reason."""
-    return short_names([f"{member['name']} ({state_of(member)})" for member in unanswered])
+    return short_names([f"{name_of(member)} ({state_of(member)})" for member in unanswered])
 
 
 def state_of(member: Mapping[str, Any]) -> str:
     """The state of a member that did not answer, and since when, or why it could not."""
     since_s = member["seconds_in_state"]
+    if member.get("closed"):
+        return "being removed"
+    if member.get("earlier"):
+        return "an earlier identity"
     if since_s is None:
         return str(member["why"])
     # 0: this daemon was started later, and has never seen it.

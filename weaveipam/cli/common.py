@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import re
 import sys
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar
 
@@ -27,6 +28,8 @@ EXIT_UNREACHABLE = 3
 
 SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 """Seconds in each unit of time."""
+STALLED_POLL_S = 0.5
+"""Seconds between two questions why a change is not decided yet."""
 
 
 class Failure(click.ClickException):
@@ -65,9 +68,9 @@ until_agreed = click.option(
     default=15.0,
     show_default=True,
     metavar="S",
-    help="How long to wait for all members to agree; after that, nothing is changed.",
+    help="How long to wait for the decision; after that, nothing is changed.",
 )
-"""How long a command waits for a decision of all members."""
+"""How long a command waits for a decision."""
 
 
 def common(*examples: str, remote: bool = True) -> Callable[[C], C]:
@@ -218,10 +221,35 @@ def _ask_bundle(file: str, method: str, target: str) -> Any:
 def ask_members(
     method: str, path: str, timeout_s: float, body: object = None, **parameters: str | None
 ) -> Any:
-    """The daemon's answer to a request that waits until all members agree. Raises as `ask` does."""
+    """
+    The daemon's answer to a request that waits for a decision. Raises as `ask` does.
+
+    Says on standard error if the decision waits for a dead member.
+    """
     from weaveipam.api.client import query_of  # noqa: PLC0415 - as above
 
-    return ask(method, path + query_of(wait=f"{timeout_s:g}", **parameters), body, waits_s=timeout_s)
+    answered = threading.Event()
+    threading.Thread(target=_tell_if_stalled, args=(client(), timeout_s, answered), daemon=True).start()
+    try:
+        return ask(method, path + query_of(wait=f"{timeout_s:g}", **parameters), body, waits_s=timeout_s)
+    finally:
+        answered.set()
+
+
+def _tell_if_stalled(daemon: Client, timeout_s: float, answered: threading.Event) -> None:
+    """Prints each new reason for which changes wait, until the request is answered."""
+    from weaveipam.api.client import RefusedError, UnreachableError  # noqa: PLC0415 - as above
+
+    goes_on = f"the command goes on by itself if the answer comes within {timeout_s:g} s"
+    told: set[str] = set()
+    while not answered.wait(STALLED_POLL_S):
+        with suppress(RefusedError, UnreachableError):  # the request itself reports these
+            why = daemon.ask("GET", "/v1/decisions").get("stalled")  # earlier releases do not say it
+            if why and why not in told and not answered.is_set():
+                print(f"weaveipam: {why}", file=sys.stderr, flush=True)
+                if not told:
+                    print(f"weaveipam: {goes_on}", file=sys.stderr, flush=True)
+                told.add(why)
 
 
 def configured(read: Callable[[], T]) -> T:

@@ -53,7 +53,7 @@ def config() -> None:
     default=15.0,
     show_default=True,
     metavar="S",
-    help="How long to wait for all members to agree on pools; other pools stay as they are.",
+    help="How long to wait for the decisions on pools; other pools stay as they are.",
 )
 @click.option("--dry-run", is_flag=True, help="Show what would change, key by key, and change nothing.")
 def reload(*, timeout: float, dry_run: bool) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import secrets
+import sys
 from typing import IO
 
 import click
 
 from weaveipam.api.client import path_of
+from weaveipam.cli.cluster import short_names
 from weaveipam.cli.common import Failure, ask, common
 from weaveipam.cli.output import Table, emit
 from weaveipam.protocol.keyring import KEY_BYTES, Key, format_keyring
@@ -87,6 +89,7 @@ def add(*, file: IO[bytes]) -> None:
 def use(*, key_id: str) -> None:
     """Seal outgoing packets with this key. All other daemons must accept it already."""
     _show(ask("PUT", "/v1/keyring/used", {"id": key_id}))
+    _warn_of_dead()
 
 
 @common("weaveipam keyring remove 3fa1c8", remote=False)
@@ -95,6 +98,7 @@ def use(*, key_id: str) -> None:
 def remove(*, key_id: str) -> None:
     """No longer accept this key. It is no error if the key does not exist."""
     _show(ask("DELETE", path_of("v1", "keyring", "keys", key_id)))
+    _warn_of_dead()
 
 
 @common("weaveipam keyring reload", remote=False)
@@ -121,13 +125,29 @@ def rotate(*, timeout: float) -> None:
     """
     Give a cluster on Kubernetes a new key, or its first one.
 
-    Run it in the pod of a daemon. It changes the Secret three times, and waits for all members each time. If
-    it is interrupted, the cluster keeps working, and you can run it again.
+    Run it in the pod of a daemon. It changes the Secret three times, and waits for all members each time, so
+    that none is locked out. If one is dead, it says so at once. If it is interrupted, the cluster keeps
+    working, and you can run it again.
     """
     from weaveipam.cli import rotating  # noqa: PLC0415 - slow to import
 
     rotating.rotate(timeout)
     _show(ask("GET", "/v1/keyring"))
+
+
+def _warn_of_dead() -> None:
+    """Names the members that may have missed a step of a change of keys."""
+    dead = [
+        member["name"]
+        for member in ask("GET", "/v1/members")
+        if member["state"] == "dead" and not member.get("removed") and not member.get("closed")
+    ]
+    if dead:
+        print(
+            f"weaveipam: no answer from {short_names(dead)}. A daemon without the key in use is locked out, "
+            "so copy the key file to its host before you start it",
+            file=sys.stderr,
+        )
 
 
 def _show(document: list[dict[str, object]]) -> None:

@@ -22,7 +22,7 @@ def network() -> None:
     Create, delete and list network instances.
 
     Each network has its own address space: pools of two networks may have the same addresses. The network
-    `default` always exists. All members must agree to a change.
+    `default` always exists. Most electors must agree to a change.
     """
 
 

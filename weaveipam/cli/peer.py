@@ -21,6 +21,8 @@ REMOVED_COLUMNS = "name incarnation"
 
 GOES_ON = "the removal goes on by itself. Repeat the command to see its progress"
 
+CLOSED_GOES_ON = "nothing else waits for this. It goes on by itself, so you need not repeat the command"
+
 RISK = """\
 --force removes these daemons although members have heard from them a moment ago.
 If one of them still runs, it and the daemons that take over its addresses may allocate the same
@@ -64,9 +66,12 @@ def remove(*, names: tuple[str, ...], survivors: str | None, force: bool, timeou
     """
     Take over the addresses of daemons that are gone for good.
 
-    First make sure that the daemons NAME and all users of their addresses are gone. All other members must
-    answer. The command names those that have not. If one of them is gone too, name it as well. The command is
-    refused if a member has heard from a daemon NAME a moment ago.
+    First make sure that the daemons NAME and all users of their addresses are gone. The command is refused if
+    a member has heard from a daemon NAME a moment ago.
+
+    Most electors close the identities, which are then no members any more. Their addresses are freed when all
+    other members have answered. The command names those that have not. If one of them is gone too, name it as
+    well. Only then is the exit status 0.
 
     NAME#INCARNATION is one identity of a daemon that lost its disk. The removal waits for it until you remove
     it too. First delete the pods that have addresses from it.
@@ -98,10 +103,28 @@ def remove(*, names: tuple[str, ...], survivors: str | None, force: bool, timeou
                 if _finish(names, view["removed"], until):
                     return
                 identities = names  # a later one has just stopped too, and is meant once it is dead
-            last = print_progress(f"weaveipam: {_progress(view)}", last)
-            if time.monotonic() >= until:
-                raise Failure(f"not removed yet: {_progress(view)}; {_what_next(view, names)}")
+            last = _report(view, names, identities, last, is_late=time.monotonic() >= until)
         time.sleep(POLL_S)
+
+
+def _report(
+    view: Mapping[str, Any], names: Sequence[str], identities: Sequence[str], last: str, *, is_late: bool
+) -> str:
+    """
+    Prints the progress and the advice of the daemon, unless they are as in `last`. Returns them.
+
+    Raises:
+        Failure: the time is over.
+    """
+    advice = [view["advice"]] if view.get("advice") else []
+    if _is_closed(view, identities):
+        progress = final = f"{_closed_progress(view, names)}; {CLOSED_GOES_ON}"
+    else:
+        progress = _progress(view)
+        final = f"{progress}; {_what_next(view, names)}"
+    if is_late:
+        raise Failure(f"not removed yet: {final}", *advice)
+    return print_progress("\n".join(f"weaveipam: {line}" for line in (progress, *advice)), last)
 
 
 def _survivors(text: str | None) -> dict[str, list[str]]:
@@ -132,6 +155,13 @@ def _is_done(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
     """Whether all are removed, and no later identity of these names is being removed."""
     under_way = _named(view["fenced"]).union(view["awaited"])
     return _named(view["removed"]) >= set(identities) and under_way.isdisjoint(identities)
+
+
+def _is_closed(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
+    """Whether the removal of all is decided, and only the addresses of some are not freed yet."""
+    closed, removed = _named(view.get("closed", ())), _named(view["removed"])
+    is_later_awaited = not set(identities).isdisjoint(view["awaited"])
+    return not closed.isdisjoint(identities) and closed | removed >= set(identities) and not is_later_awaited
 
 
 def _later(names: Sequence[str], removed: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
@@ -194,6 +224,14 @@ def _what_next(view: Mapping[str, Any], names: Sequence[str]) -> str:
             "more, name it too"
         )
     return GOES_ON if view["awaited"] or view["agreed"] else "repeat the command to go on"
+
+
+def _closed_progress(view: Mapping[str, Any], names: Sequence[str]) -> str:
+    """The progress in one sentence, after the identities were closed."""
+    closed = f"the removal of {', '.join(names)} is decided"
+    if not view["awaited"]:
+        return f"{closed}, and the addresses are being freed"
+    return f"{closed}. Only the freeing of the addresses is waiting for {', '.join(view['awaited'])}"
 
 
 def _progress(view: Mapping[str, Any]) -> str:

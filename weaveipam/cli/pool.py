@@ -28,7 +28,7 @@ def pool() -> None:
     """
     Create, change and delete pools.
 
-    All members must agree to a change. If one of them is gone for good, remove it with weaveipam peer remove.
+    Most electors must agree to a change. If it takes addresses from a pool, their owners must agree too.
     """
 
 

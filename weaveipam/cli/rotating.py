@@ -8,8 +8,10 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
+from weaveipam.api.unanswered import advice_for
 from weaveipam.cli.cluster import short_names
 from weaveipam.cli.common import Failure, ask
+from weaveipam.cli.output import print_progress
 from weaveipam.daemon.keyring import new_key
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_pod
@@ -42,7 +44,7 @@ async def _rotate(timeout_s: float) -> None:
         secret = KeySecret(client)
         before = (await secret.read()).ring or UNSEALED
         # After this, no member sends with another key of an interrupted run.
-        await _wait_for_members(before, timeout_s)
+        await wait_for_members(before, timeout_s)
         old, new = before.used, new_key()
         steps = {
             f"accepting key {new.id}": KeyRing((old, new)),
@@ -56,13 +58,27 @@ async def _rotate(timeout_s: float) -> None:
             await secret.write(Shared(ring))
             before = ring
             print(f"step {number} of {len(steps)}: {what}", file=sys.stderr)
-            await _wait_for_members(ring, timeout_s)
+            await wait_for_members(ring, timeout_s)
 
 
-async def _wait_for_members(ring: KeyRing, timeout_s: float) -> None:
+async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
+    """
+    Waits until all members have these keys. Says at once on standard error if one of them is dead.
+
+    Raises:
+        Failure: some do not have them after `timeout_s`.
+    """
     clock = asyncio.get_running_loop().time
-    deadline = clock() + timeout_s
-    while late := _late(ask("GET", "/v1/cluster/check"), ring):
+    deadline, told = clock() + timeout_s, ""
+    while late := _late(checked := ask("GET", "/v1/cluster/check"), ring):
+        dead = [member for member in checked["unanswered"] if member["name"] in late and member.get("advice")]
+        if dead:
+            waits = (
+                f"no answer from {short_names(sorted({member['name'] for member in dead}))}. A daemon that "
+                f"misses a step could be locked out, so this command waits up to {timeout_s:g} s before the "
+                "next one. The cluster keeps working"
+            )
+            told = print_progress(f"weaveipam: {waits}\nweaveipam: {advice_for(dead)}", told)
         if clock() >= deadline:
             raise Failure(
                 f"these members do not answer, or do not have the keys of the Secret: {short_names(late)}. "
@@ -77,5 +93,6 @@ def _late(checked: Mapping[str, Any], ring: KeyRing) -> list[str]:
     ids = [key.id for key in ring.keys]
     has_ring = {member["name"]: member["keys"] == ids for member in checked["members"]}
     # By name, because the earlier identity of a daemon that has lost its disk never answers.
-    names = {member["name"] for member in (*checked["members"], *checked["unanswered"])}
+    listed = (*checked["members"], *checked["unanswered"])
+    names = {member["name"] for member in listed if not member.get("closed")}
     return sorted(name for name in names if not has_ring.get(name))

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from weaveipam.api.client import query_of
-from weaveipam.cli.cluster import ask_cluster
+from weaveipam.cli.cluster import ask_cluster, short_names
 from weaveipam.cli.common import Failure, Refused, ask, common, output_format
 from weaveipam.cli.completing import complete_network
 from weaveipam.cli.output import Table, emit
@@ -30,7 +30,7 @@ _UNCOUNTED = {"used": None, "free": None, "cooling": None, "set_apart": None, "f
 """For a pool while this daemon cannot ask the others."""
 NODE_COLUMNS = "node pool family owned used free refill_below cooling incarnation"
 """For the part of a pool that a node owns."""
-MEMBER_COLUMNS = "name endpoint state seconds_in_state owned self incarnation+"
+MEMBER_COLUMNS = "name endpoint state seconds_in_state owned self incarnation+ closed?"
 RING_COLUMNS = (
     "range size owner family network+ generation+ epoch+ author+ owner_incarnation+ author_incarnation+"
 )
@@ -83,6 +83,8 @@ def show_status(document: Mapping[str, Any]) -> None:
         "version": document["version"],
     }
     tables = [Table(POOL_COLUMNS, _shown(document["pools"]))]
+    if closed := [f"{peer['name']}#{peer['incarnation']}" for peer in document.get("closed", ())]:
+        facts["being removed"] = f"{short_names(closed)}; weaveipam check says when the addresses are freed"
     if document["conflicts"]:
         tables.append(Table("conflict", [{"conflict": sentence} for sentence in document["conflicts"]]))
     emit(document, *tables, facts=facts)
@@ -95,7 +97,11 @@ def show_status(document: Mapping[str, Any]) -> None:
 @click.command()
 @watchable
 def members() -> None:
-    """List the daemons of the cluster, as this daemon sees them."""
+    """
+    List the daemons of the cluster, as this daemon sees them.
+
+    CLOSED marks a daemon whose removal is decided, and whose addresses are not freed yet.
+    """
     document = ask("GET", "/v1/members")
     emit(document, Table(MEMBER_COLUMNS, document))
 

@@ -13,7 +13,7 @@ from weaveipam.migration.cluster import SourcePool, texts
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
 AGREED_S = 15.0
-"""Seconds in which all members must agree to a pool."""
+"""Seconds in which the members must agree to a pool."""
 CREATED, EXISTS = "created", "exists"
 """Results for a pool, besides `Outcome.FAILED`. In a dry run: it would be created."""
 

@@ -115,6 +115,7 @@ class Config:
             allocation=allocation,
             waits_for=FIRST_WAIT if self.kubernetes and self.options["init"].source == "default" else "",
             stays_out=self.kubernetes,
+            on_kubernetes=self.kubernetes,
             common_options=(("preset", self.preset),),
         )
 

@@ -62,6 +62,7 @@ SENTENCES: Mapping[str, str] = MappingProxyType(
 )
 """The sentence for each event that operators see. `decided` has several."""
 _DECISIONS = (
+    ("closed", "The removal of {} is decided. It ends when all other members have answered."),
     ("removed", "{} was removed from the cluster."),
     ("created", "Pool {} was created."),
     ("changed", "Pool {} was changed."),

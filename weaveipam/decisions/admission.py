@@ -6,10 +6,9 @@ import math
 
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import AcceptorState
-from weaveipam.decisions.obstacles import removal_command
 from weaveipam.protocol.effects import Tell
 from weaveipam.protocol.messages.voting import AdmissionRequest, AdmissionVote
-from weaveipam.state.neighbours import Neighbours, as_identity, display_name
+from weaveipam.state.neighbours import Advise, Neighbours, as_identity, display_name
 from weaveipam.state.settings import AllocationSettings
 
 
@@ -53,18 +52,12 @@ class Admission:
         if vote.number == state.config.number:
             self.admitted_by |= {elector}
 
-    def why(self, state: AcceptorState) -> str:
+    def why(self, state: AcceptorState, advise: Advise) -> str:
         """Which electors have not answered, and what to do."""
         silent = state.electors - self.admitted_by
         names = ", ".join(display_name(elector, self._neighbours) for elector in sorted(silent))
         waits = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"
-        gone = silent - {member.peer for member in self._neighbours.alive()}
-        if not gone:
-            return f"{waits}; if this lasts, run weaveipam check on one of them"
-        return (
-            f"{waits}; start again those that are down; once no pod has an address from those that are gone "
-            f"for good, such as every NAME#NUMBER, run {removal_command(gone, state, self._neighbours)}"
-        )
+        return f"{waits}; {advise(silent) or 'if this lasts, run weaveipam check on one of them'}"
 
     def _forget_old_votes(self, state: AcceptorState) -> None:
         if self._number != state.config.number:

@@ -21,7 +21,7 @@ from weaveipam.protocol.name_pools import range_in_words
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.pools import Change, ChangeNetwork, ChangePool, NetworkChanged, PoolChanged
 from weaveipam.protocol.suggesting import listed
-from weaveipam.state.neighbours import Neighbours, display_name
+from weaveipam.state.neighbours import Advise, Neighbours, display_name, with_advice
 
 CHANGES_MAX = 64
 """Changes that may wait.  Further ones are refused."""
@@ -145,6 +145,7 @@ def why_late(
     owners: Mapping[Peer, Iterable[RingRanges]],
     electors: Collection[Peer],
     neighbours: Neighbours,
+    advise: Advise,
 ) -> str:
     """
     The members or addresses for which a change waits, and what to do; empty if it waits for neither.
@@ -154,19 +155,27 @@ def why_late(
         owners: The absent members that may own addresses which the change takes, each with these.
         electors: The absent electors, if the others are no majority.
         neighbours: The members that this daemon knows.
+        advise: Says what to do about members that do not answer.
     """
     if owners:
-        names = " ".join(display_name(owner, neighbours) for owner in sorted(owners))
-        advice = f"start these daemons again, or if they are gone for good run weaveipam peer remove {names}"
-        return f"{owners_away(owners, neighbours)}; {advice}"
+        return f"{owners_away(owners, neighbours)}; {advise(owners) or 'if this lasts, run weaveipam check'}"
     if proposal is not None and proposal.uses:
         return f"{in_use(proposal.uses)}; release them, or wait longer"
-    awaited = electors if proposal is None else proposal.awaited
-    if not awaited:
+    needed = electors if proposal is None else needed_by(proposal)
+    if not needed:
         return ""
-    waits = ", ".join(display_name(peer, neighbours) for peer in sorted(awaited))
+    waits = listed([display_name(peer, neighbours) for peer in sorted(needed)])
     who = "all members" if proposal is not None and proposal.needs_all() else "most electors"
-    return f"waiting for {waits}; {who} must agree, so start these again, or remove them"
+    return with_advice(f"waiting for {waits}, as {who} must agree", advise(needed))
+
+
+def needed_by(proposal: Proposal) -> frozenset[Peer]:
+    """The members whose missing answers keep a ballot from going on."""
+    if proposal.is_promised():
+        return frozenset()
+    if proposal.needs_all():
+        return proposal.awaited
+    return proposal.awaited & proposal.state.electors or proposal.awaited
 
 
 def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:

@@ -13,6 +13,7 @@ from random import Random
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import Acceptor
 from weaveipam.decisions.admission import Admission
+from weaveipam.decisions.change_queue import needed_by, why_late
 from weaveipam.decisions.electors import electors_to_replace
 from weaveipam.decisions.proposer import Proposer
 from weaveipam.protocol.codec import WIRE_VERSION
@@ -140,6 +141,16 @@ class DecisionMember:
             detail=self.proposer.obstacles(now),
             electors=state.config.electors,
         )
+
+    def why_stalled(self, now: float) -> str:
+        """For which absent members a change or the ballot waits, and what to do; empty if for none."""
+        proposer, attendance = self.proposer, self.proposer.attendance
+        owners = attendance.awaited_owners(proposer.changes.requests(self.acceptor.state.config), now)
+        electors = attendance.missing_electors() if proposer.busy or proposer.changes else ()
+        needed = electors if proposer.proposal is None else needed_by(proposer.proposal)
+        if not owners and all(map(attendance.is_present, needed)):
+            return ""
+        return why_late(proposer.proposal, owners, electors, self._neighbours, proposer.advise)
 
     def resign_as_elector(self, now: float) -> list[Step]:
         """Choose other electors if this member leaves and the others could not decide without it."""

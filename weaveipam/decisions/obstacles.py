@@ -8,7 +8,9 @@ An identity that is gone never answers, so an operator must remove it.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
 
 from ring.ring import Peer
 from weaveipam.decisions.acceptor import AcceptorState
@@ -20,6 +22,11 @@ from weaveipam.protocol.suggesting import listed
 from weaveipam.protocol.values import MemberState
 from weaveipam.rules import RULES
 from weaveipam.state.neighbours import Neighbours, as_identity, display_name
+
+TAINT = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+"""The controller removes the daemon of a Kubernetes node that has this taint."""
+SPELLED_OUT_MAX = 20
+"""Identities in a suggested command.  If more are silent, the network is probably cut."""
 
 
 def objection(member: Peer, declined: Declined, *, is_older: bool = False) -> str:
@@ -63,20 +70,27 @@ def ask_for_survivors(known: Collection[str]) -> str:
 
 def removal_command(gone: Collection[Peer], state: AcceptorState, neighbours: Neighbours) -> str:
     """
-    The command that removes some identities, with `--survivors` if it needs that.
+    The command for a shell that removes some identities, with `--survivors` if it needs that.
 
     Args:
-        gone: At least one identity.
+        gone: At least one identity.  The command waits for each silent one that is not among them.
         state: The state of this daemon.
         neighbours: The members that this daemon knows.
     """
-    names = " ".join(display_name(peer, neighbours) for peer in sorted(gone))
-    command = f"weaveipam peer remove {names}"
-    if RULES.electors_suffice(gone, state.electors):
+    command = f"weaveipam peer remove {' '.join(_word(peer, neighbours) for peer in sorted(gone))}"
+    # The members add those that have left to a removal that waits for them.
+    left = (elector for elector in state.electors if neighbours.state_of(elector) is MemberState.LEFT)
+    fenced = state.fenced.union(gone, left)
+    if RULES.electors_suffice(fenced, state.electors):
         return command
     present = {state.me, *(neighbour.peer for neighbour in neighbours.alive())}
-    others = present.union(state.roster, state.electors) - state.config.removed_peers
-    return f"{command} --survivors {','.join(sorted({other.name for other in others.difference(gone)}))}"
+    survivors = {peer.name for peer in present - fenced - state.config.former_peers}
+    return f"{command} --survivors {shlex.quote(','.join(sorted(survivors)))}"
+
+
+def _word(identity: Peer, neighbours: Neighbours) -> str:
+    """The name of an identity as a word for a shell, which reads `#` as a comment only at its beginning."""
+    return shlex.quote(identity.name) + display_name(identity, neighbours).removeprefix(identity.name)
 
 
 def is_earlier(identity: Peer, neighbours: Neighbours) -> bool:
@@ -85,39 +99,93 @@ def is_earlier(identity: Peer, neighbours: Neighbours) -> bool:
     return latest is not None and latest.peer > identity
 
 
-def unremoved(identities: Collection[Peer], state: AcceptorState, neighbours: Neighbours) -> dict[Peer, str]:
+def unremoved(identities: Collection[Peer], state: AcceptorState, neighbours: Neighbours) -> list[Peer]:
     """
-    The identities that are gone but not removed, each with a sentence that says what to do.
+    The identities that do not answer, and are neither closed nor removed; sorted.
 
     Those that have left are not among them, as the members remove these without an operator.
     """
-    candidates = sorted(set(identities) - state.config.removed_peers - {state.me})
-    gone = [identity for identity in candidates if not _answers_or_left(identity, neighbours)]
-    earlier = {identity for identity in gone if is_earlier(identity, neighbours)}
-    found: dict[Peer, str] = {}
-    for identity in gone:
-        # Earlier identities never answer, so a removal that does not name them would wait for ever.
-        command = removal_command(earlier | {identity}, state, neighbours)
-        if identity in earlier:
-            found[identity] = (
-                f"{identity} is an earlier identity of {identity.name} that was never removed: once no pod "
-                f"on that host has an address from before, run {command}"
-            )
-        else:
-            found[identity] = (
-                f"{identity.name} does not answer: start it again, or if it is gone for good run {command}"
-            )
-    return found
+    candidates = sorted(set(identities) - state.config.former_peers - {state.me})
+    return [identity for identity in candidates if not _answers_or_left(identity, neighbours)]
 
 
-def unremoved_problems(found: dict[Peer, str], owners: Collection[Peer]) -> list[Problem]:
-    """A problem for each identity that owns nothing.  Addresses of the others are reported elsewhere."""
-    why = "decisions and new daemons wait for it"
-    return [
-        Problem("identity-left-over", f"{advice}; {why}")
-        for identity, advice in found.items()
-        if identity not in owners
-    ]
+@dataclass(frozen=True, slots=True)
+class WaysOut:
+    """What an operator can do about identities that do not answer, at one moment."""
+
+    silent: frozenset[Peer]
+    """All that are `unremoved`.  A removal waits for each of them, so a command must name them all."""
+    state: AcceptorState
+    neighbours: Neighbours
+    on_kubernetes: bool = False
+
+    def advice(self, about: Collection[Peer]) -> str:
+        """
+        Each way out, for a message that has named some identities; empty if these all answer.
+
+        It begins in lower case, and ends with the command that removes them.
+        """
+        closed = set(self.state.config.closed).intersection(about)
+        gone = self.silent.intersection(about)
+        if closed and not gone:
+            return self._about_closed(closed)
+        if not gone:
+            return ""
+        if len(gone) == len(self.silent) or len(self.silent) > SPELLED_OUT_MAX:
+            return self._ways()
+        return f"a removal also needs an answer from {self._names(self.silent - gone)}; {self._ways()}"
+
+    def problem(self, identity: Peer) -> str:
+        """What is wrong with an identity that is silent or closed, and what to do."""
+        if identity in self.state.config.closed:
+            return self._about_closed((identity,))
+        if is_earlier(identity, self.neighbours):
+            what = f"{identity} is an earlier identity of {identity.name} that was never removed"
+            return f"{what}: {self.advice((identity,))}"
+        return f"{identity.name} does not answer: {self.advice((identity,))}"
+
+    def left_over(self, owners: Collection[Peer]) -> list[Problem]:
+        """A problem for each silent identity that is not among `owners`.  Those are reported elsewhere."""
+        by_majority = self.state.config.by_majority
+        why = "no removal frees addresses" if by_majority else "nothing is decided"
+        return [
+            Problem("identity-left-over", f"{why} without {self._names((peer,))}. {self.problem(peer)}")
+            for peer in sorted(self.silent.difference(owners))
+        ]
+
+    def _about_closed(self, closed: Collection[Peer]) -> str:
+        what = f"the removal of {self._names(closed)} is decided, and frees the addresses"
+        if not self.silent:
+            return f"{what} in a moment"
+        return f"{what} after an answer from {self._names(self.silent)}: {self._ways()}"
+
+    def _ways(self) -> str:
+        if len(self.silent) > SPELLED_OUT_MAX:
+            taint = f", or give their Node objects the taint {TAINT}" if self.on_kubernetes else ""
+            return (
+                f"{len(self.silent)} members do not answer, so check the network, and start them again. "
+                f"Remove those that are gone for good{taint}. To list them: weaveipam members"
+            )
+        command = removal_command(self.silent, self.state, self.neighbours)
+        earlier = {peer for peer in self.silent if is_earlier(peer, self.neighbours)}
+        down = sorted({peer.name for peer in self.silent - earlier})
+        hosts = listed(sorted({peer.name for peer in earlier}))
+        drained = f"no pod on {hosts} has an address from an earlier identity"
+        if not down:
+            return f"once {drained}, run {command}"
+        gone = "all of them are gone for good" if down[1:] else "it is gone for good"
+        remove = f"if {gone}{f' and {drained}' if earlier else ''}, run {command}"
+        if not self.on_kubernetes:
+            return f"start {listed(down)} again, or {remove}"
+        return (
+            f"start {listed(down)} again. If the host is off, delete its Node object, or keep that and run "
+            f"kubectl taint node {shlex.join(down)} {TAINT}; or {remove}"
+        )
+
+    def _names(self, identities: Collection[Peer]) -> str:
+        if len(identities) > SPELLED_OUT_MAX:
+            return f"{len(identities)} members"
+        return listed([display_name(peer, self.neighbours) for peer in sorted(identities)])
 
 
 def _answers_or_left(identity: Peer, neighbours: Neighbours) -> bool:

@@ -32,7 +32,7 @@ from weaveipam.protocol.messages.voting import Accepted, Decided, Declined, Obje
 from weaveipam.protocol.requests import Reason, Refusal
 from weaveipam.protocol.requests.pools import Change
 from weaveipam.rules import RULES
-from weaveipam.state.neighbours import Neighbour, Neighbours, as_identity, display_name
+from weaveipam.state.neighbours import Advise, Neighbour, Neighbours, as_identity, display_name, no_advice
 from weaveipam.state.settings import AllocationSettings
 
 REPEAT_DOUBLINGS_MAX = 3
@@ -58,6 +58,7 @@ class Proposer:
         self.proposal: Proposal | None = None
         """The ballot under way."""
         self.changes = ChangeQueue()
+        self.advise: Advise = no_advice
         self._also_fenced: frozenset[Peer] = frozenset()
         """Members that others, who objected, know to be removed too."""
         self._round = 0
@@ -74,8 +75,8 @@ class Proposer:
         self._look_at = math.inf
         """When to ask `housekeeping` what to do."""
         self._look_pause_s = settings.member_check_s
-        self._attendance = Attendance(acceptor, settings, neighbours)
-        self.housekeeping = Housekeeping(acceptor, neighbours, self._attendance)
+        self.attendance = Attendance(acceptor, settings, neighbours)
+        self.housekeeping = Housekeeping(acceptor, neighbours, self.attendance)
         self._is_housekeeping = False
         """Whether `request` came from `housekeeping`, so that any other member can do it."""
         self._leaving_soon: frozenset[str] = frozenset()
@@ -131,7 +132,7 @@ class Proposer:
         fenced = self._acceptor.state.fenced.union(request.removes)
         if request.survivors is None and not RULES.electors_suffice(fenced, self._acceptor.state.electors):
             # Fencing cannot be undone, so it waits for the list of survivors.
-            present = self._attendance.present() - fenced
+            present = self.attendance.present() - fenced
             self._objections[self._acceptor.me] = ask_for_survivors({peer.name for peer in present})
             return []
         self.request = request
@@ -198,9 +199,9 @@ class Proposer:
         """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
         awaited = {*self._awaited_owners(now), *(() if self.proposal is None else self.proposal.awaited)}
         if self.changes and self.proposal is None:
-            awaited |= self._attendance.missing_electors()
+            awaited |= self.attendance.missing_electors()
         if self._acceptor.state.config.closed:
-            awaited |= self._attendance.absent()
+            awaited |= self.attendance.absent()
         return tuple(display_name(peer, self._neighbours) for peer in sorted(awaited))
 
     def _survivors_problem(self) -> str:
@@ -226,23 +227,23 @@ class Proposer:
         return self.changes.first
 
     def _awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
-        return self._attendance.awaited_owners(self.changes.requests(self._acceptor.state.config), now)
+        return self.attendance.awaited_owners(self.changes.requests(self._acceptor.state.config), now)
 
     def _has_ready_change(self, now: float) -> bool:
         requests = self.changes.requests(self._acceptor.state.config)
         return any(self._is_ready(now, request) for request in requests)
 
     def _is_ready(self, now: float, request: DecisionRequest) -> bool:
-        if request.vacates and self._attendance.missing_electors():
+        if request.vacates and self.attendance.missing_electors():
             return False  # members would withhold these addresses until the electors are back
-        return not self._attendance.awaited_owners([request], now)
+        return not self.attendance.awaited_owners([request], now)
 
     def _why_late(self, now: float, request: DecisionRequest) -> str:
-        if self._acceptor.state.config.by_majority and self._attendance.older() & self._objections.keys():
+        if self._acceptor.state.config.by_majority and self.attendance.older() & self._objections.keys():
             return self.obstacles(now)
-        owners = self._attendance.awaited_owners([request], now)
-        electors = self._attendance.missing_electors()
-        why = why_late(self.proposal, owners, electors, self._neighbours) or self.obstacles(now)
+        owners = self.attendance.awaited_owners([request], now)
+        electors = self.attendance.missing_electors()
+        why = why_late(self.proposal, owners, electors, self._neighbours, self.advise) or self.obstacles(now)
         return why or "the members decide something else first; try again shortly"
 
     def _refuse_change(self, refusal: Refusal, now: float) -> list[Step]:
@@ -282,7 +283,7 @@ class Proposer:
         state = self._acceptor.state
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
-        request = replace(request, away=self.housekeeping.away, mixed=self._attendance.is_mixed)
+        request = replace(request, away=self.housekeeping.away, mixed=self.attendance.is_mixed)
         request = replace(request, name_space=name_space(state.pools))
         if now < self._leaving_soon_until:
             request = replace(request, leaving_soon=self._leaving_soon)
@@ -362,17 +363,17 @@ class Proposer:
         if self._is_housekeeping:
             self._give_up()  # the next look finds what else there is to do
             return []
-        return self._propose(now) if self._attendance.is_mixed else []
+        return self._propose(now) if self.attendance.is_mixed else []
 
     def _waits_for_more(self, proposal: Proposal, now: float) -> bool:
         """Whether to wait for further promises, although there are enough for a decision."""
         if proposal.all_promised():
             return False
         if self._only_frees(now):
-            return all(map(self._attendance.is_present, proposal.awaited))
+            return all(map(self.attendance.is_present, proposal.awaited))
         is_patient = now < self._patient_until < math.inf
         awaited = proposal.awaited - proposal.request.names_of
-        return is_patient and any(self._attendance.is_expected(member, now) for member in awaited)
+        return is_patient and any(self.attendance.is_expected(member, now) for member in awaited)
 
     def _only_frees(self, now: float) -> bool:
         """Whether the ballot has no other purpose than to take the addresses of closed members."""
@@ -391,7 +392,7 @@ class Proposer:
 
     def _can_free(self, now: float) -> bool:
         """Whether a ballot for the addresses of closed members may succeed, and would delay no change."""
-        return not self._attendance.absent() and not self._has_ready_change(now)
+        return not self.attendance.absent() and not self._has_ready_change(now)
 
     # Phase 2: acceptances
 
@@ -402,7 +403,7 @@ class Proposer:
             return []
         if self._waits_for_more(proposal, now):
             return []
-        self._attendance.note(proposal, now)
+        self.attendance.note(proposal, now)
         more = proposal.with_next_question()
         if more is not None:
             self.proposal = more
@@ -410,7 +411,7 @@ class Proposer:
         if proposal.is_blocked():
             return self._wait_for_users(now)
         if proposal.lacks_owners():
-            self._attendance.note_unconfirmed(proposal, now)
+            self.attendance.note_unconfirmed(proposal, now)
             self.changes.postpone_first()
             self.proposal, self._again_at = None, now + self._settings.repeat_s
             return []
@@ -497,7 +498,7 @@ class Proposer:
         """Leave a request of `housekeeping` to the proposer of a higher ballot, if that one is present."""
         if not self._is_housekeeping or higher is None or higher.proposer == self._acceptor.me:
             return False
-        if not self._attendance.is_present(higher.proposer):
+        if not self.attendance.is_present(higher.proposer):
             return False
         self._give_up()
         return True
@@ -549,7 +550,7 @@ class Proposer:
             return self._ask_all(now)
         if command is not None and not proposal.needs_all():
             electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
-            if not all(map(self._attendance.is_present, electors)):
+            if not all(map(self.attendance.is_present, electors)):
                 return self._propose(now)  # only electors that have promised can take their place
         self._tries = min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
         self._again_at = now + self._settings.repeat_s * 2**self._tries
@@ -575,7 +576,7 @@ class Proposer:
         promised = self._acceptor.state.promised
         if self.proposal is None or promised is None or promised.proposer == self._acceptor.me:
             return False
-        return not self._attendance.is_present(promised.proposer)
+        return not self.attendance.is_present(promised.proposer)
 
     def _left_meanwhile(self, now: float) -> frozenset[Peer]:
         """Members that have left while this ballot waits for them.  Only its proposer can remove them."""

@@ -91,7 +91,7 @@ class Supply:
         if pools.silent:
             raise ManagerError(
                 f"pool {self.source.pool} cannot grow while {', '.join(pools.silent)} does not answer. "
-                "Start that daemon, or use weaveipam peer remove"
+                "To see what helps: weaveipam check --all"
             )
         entries = entries or await self._lacking([await self._take(pools)], pools)
         if entries:

@@ -10,6 +10,7 @@ from typing import Any
 
 from weaveipam.api.async_client import Daemon
 from weaveipam.api.client import path_of, query_of
+from weaveipam.api.unanswered import advice_for, name_of
 from weaveipam.planning import naming
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.plan import Address, Ip, Plan, Prefix, order
@@ -221,9 +222,9 @@ def _addresses(allocations: Iterable[Mapping[str, Any]]) -> list[Address]:
 
 def _check_complete(answer: Mapping[str, Any]) -> None:
     if answer["unanswered"]:
-        name = answer["unanswered"][0]["name"]
+        name = name_of(answer["unanswered"][0])
         raise PlanError(
             Reason.UNAVAILABLE,
-            f"The daemon {name} does not answer, and may have addresses of this network instance. "
-            f"Start it, or if it is gone for good, run: weaveipam peer remove {name}",
+            f"The daemon {name} does not answer, and may have addresses of this network instance; "
+            f"{advice_for(answer['unanswered'])}",
         )

@@ -200,7 +200,8 @@ class ClientRequests:
             if ready and lacks_name_pool(waiting.request, self._local.pools):
                 why = why_no_names(waiting.request)
         else:
-            why = why_away(waiting, holder, is_certain=place is not None and self._names.is_in_use(place))
+            is_certain = place is not None and self._names.is_in_use(place)
+            why = why_away(self._local, waiting, holder, is_certain=is_certain)
         return [*steps, *self._refuse(waiting, Refusal(Reason.NOT_READY, why))]
 
     def refuse_waiting(self, detail: str) -> list[Reply]:

@@ -19,6 +19,7 @@ from weaveipam.protocol.suggesting import listed
 from weaveipam.protocol.values import Allocation
 from weaveipam.requests.resolve import AddressQuery
 from weaveipam.state.local_state import LocalState
+from weaveipam.state.neighbours import with_advice
 from weaveipam.state.sticky_names import is_name_address, sticky_name_of
 from weaveipam.transfer.space_query import Search
 from weaveipam.transfer.waiting_clients import WaitingClient
@@ -51,16 +52,19 @@ def _why_not_exact(
         return _in_use(shown, "here" if run is None else f"at {run.owner.name}")
     if run is None or run.owner in reachable:
         return None
-    detail = f"{shown} is owned by {run.owner.name}, which is unreachable. {_start_or_remove(run.owner.name)}"
-    return Refusal(Reason.NOT_OWNER, detail)
+    detail = f"{shown} is owned by {_absent(run.owner, reachable)}"
+    return Refusal(Reason.NOT_OWNER, with_advice(detail, local.advise((run.owner,))))
 
 
 def _in_use(shown: str, where: str) -> Refusal:
     return Refusal(Reason.IN_USE, f"{shown} is in use {where}. Release it there, or ask for another one.")
 
 
-def _start_or_remove(name: str) -> str:
-    return f"Start that daemon or, if it is gone for good: weaveipam peer remove {name}"
+def _absent(owner: Peer, reachable: Collection[Peer]) -> str:
+    """An owner that does not answer. Its daemon may run with another identity."""
+    if any(peer.name == owner.name for peer in reachable):
+        return f"{owner}, an earlier identity of {owner.name}"
+    return f"{owner.name}, which is unreachable"
 
 
 def _why_exhausted(
@@ -171,13 +175,14 @@ def why_unstored(waiting: WaitingClient, electors: str) -> str:
     return f"{_keeping(waiting.request)} {electors}."
 
 
-def why_away(waiting: WaitingClient, keeper: Peer, *, is_certain: bool) -> str:
+def why_away(local: LocalState, waiting: WaitingClient, keeper: Peer, *, is_certain: bool) -> str:
     """Why a request for the addresses of a name has waited in vain for the daemon that keeps them."""
     has = "has its addresses" if is_certain else "may be in use"
-    return (
+    why = (
         f"{_keeping(waiting.request)} {has} at {keeper.name}, which did not answer "
-        f"within {waiting.request.wait_s:g} s. {_start_or_remove(keeper.name)}"
+        f"within {waiting.request.wait_s:g} s"
     )
+    return with_advice(why, local.advise((keeper,)))
 
 
 def why_no_names(request: Allocate) -> str:
@@ -237,20 +242,18 @@ def _why_withheld(local: LocalState, query: AddressQuery) -> str:
 
 def _why_unreachable(local: LocalState, query: AddressQuery, reachable: Collection[Peer]) -> str:
     """How many addresses unreachable daemons own. Empty: they own none."""
-    away: Counter[str] = Counter()
+    away: Counter[Peer] = Counter()
     for addresses in query.matching(local.pools):
         for run in local.rings[query.ring].within(addresses):
             holder = local.current_holder(run)
             if holder not in reachable:
-                away[holder.name] += run.stop - run.start
+                away[holder] += run.stop - run.start
     if not away:
         return ""
-    names = sorted(away, key=lambda name: (-away[name], name))
+    owners = sorted(away, key=lambda owner: (-away[owner], owner))
     total = "1 address belongs" if away.total() == 1 else f"{away.total()} addresses belong"
-    if not names[1:]:
-        return f"{total} to {names[0]}, which is unreachable. {_start_or_remove(names[0])}"
-    shares = listed([f"{name} ({away[name]})" for name in names])
-    return (
-        f"{total} to unreachable daemons: {shares}. Start them, or remove those that are gone for good: "
-        "weaveipam peer remove NAME"
-    )
+    if not owners[1:]:
+        return with_advice(f"{total} to {_absent(owners[0], reachable)}", local.advise(owners))
+    running = {peer.name for peer in reachable}
+    shares = listed([f"{owner if owner.name in running else owner.name} ({away[owner]})" for owner in owners])
+    return with_advice(f"{total} to members that do not answer: {shares}", local.advise(owners))

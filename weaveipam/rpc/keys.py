@@ -10,6 +10,7 @@ from typing import Any
 from ring.address import Family, format_address, parse_range
 from weaveipam.api.async_client import Daemon, RefusedError
 from weaveipam.api.client import path_of, query_of
+from weaveipam.api.unanswered import advice_for, name_of
 from weaveipam.protocol.keys import cluster_name
 from weaveipam.protocol.requests import Reason
 from weaveipam.protocol.suggesting import did_you_mean
@@ -121,9 +122,9 @@ class Keys:
 
 
 def _require_all(answer: Mapping[str, Any]) -> None:
-    if names := [member["name"] for member in answer["unanswered"]]:
+    if names := [name_of(member) for member in answer["unanswered"]]:
         raise RefusedError(
             Reason.NOT_READY,
-            f"daemon {names[0]} does not answer, and may have an allocation of this Service. "
-            f"Start it, or remove it if its host is gone for good: weaveipam peer remove {names[0]}",
+            f"daemon {names[0]} does not answer, and may have an allocation of this Service; "
+            f"{advice_for(answer['unanswered'])}",
         )

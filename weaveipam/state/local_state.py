@@ -42,6 +42,7 @@ from weaveipam.state.foreign import ForeignAllocations, LentAddresses, is_owned_
 from weaveipam.state.grants import Grants
 from weaveipam.state.leases import Leases, ranges_held
 from weaveipam.state.name_store import NameStore
+from weaveipam.state.neighbours import Advise, no_advice
 from weaveipam.state.pools import Pools, PoolSlice
 from weaveipam.state.readiness import Readiness
 from weaveipam.state.rings import RingChange, Rings, combine
@@ -78,6 +79,8 @@ class LocalState:
         """The `podCIDRs` of this node, by family. Empty: not known yet."""
         self.cooldowns = CooldownRecords()
         self.trust = TrustFilter()
+        self.advise: Advise = no_advice
+        """For messages about members that do not answer. The node sets it."""
         self._coalescing = Coalescing(me, settings.coalesce_s, self._restatable)
 
     def set_object_labels(self, labels: Iterable[tuple[str, str]]) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Collection, Sequence
+from typing import Protocol, TypeAlias
 
 from ring.ring import Peer
 from weaveipam.protocol.messages.membership import FreeHint
@@ -40,6 +40,20 @@ class Neighbours(Protocol):
 
     def hints_of(self, peer: Peer) -> tuple[FreeHint, ...]:
         """The free space that a member reported last."""
+
+
+Advise: TypeAlias = Callable[[Collection[Peer]], str]
+"""What an operator can do about some members, as the end of a message; empty if they all answer."""
+
+
+def no_advice(_about: Collection[Peer]) -> str:
+    """The `Advise` of a part that belongs to no node."""
+    return ""
+
+
+def with_advice(sentence: str, advice: str) -> str:
+    """A sentence, followed by the advice if there is any."""
+    return f"{sentence}; {advice}" if advice else sentence
 
 
 def as_identity(identity: Peer, neighbours: Neighbours) -> Neighbour | None:

@@ -25,6 +25,7 @@ class TrustFilter:
         self._fenced: frozenset[Peer] = frozenset()
         """Members whose statements are ignored."""
         self._removed: frozenset[Peer] = frozenset()
+        self._closed: frozenset[Peer] = frozenset()
         self._over: frozenset[Peer] = frozenset()
         """Members that get no addresses."""
         self._generation_max = 0
@@ -43,7 +44,8 @@ class TrustFilter:
             generation_max: The number of the last decision that this daemon has.
         """
         self._fenced, self._removed, self._generation_max = fenced, removed, generation_max
-        self._over = removed.union(fenced, closed)
+        self._closed = frozenset(closed)
+        self._over = removed.union(fenced, self._closed)
 
     def is_excluded(self, peer: Peer) -> bool:
         """Whether an identity is removed or being removed, so that it gets no addresses."""
@@ -52,6 +54,10 @@ class TrustFilter:
     def learns_from(self, sender: Peer) -> bool:
         """Whether the decisions and owners that a daemon tells of count, whoever has stated them."""
         return RULES.learns_from(sender, self._over)
+
+    def is_closed(self, peer: Peer) -> bool:
+        """Whether a decision has closed an identity, and its addresses are not taken yet."""
+        return peer in self._closed
 
     def is_removed(self, peer: Peer) -> bool:
         """Whether a decision has removed an identity, and taken its addresses."""

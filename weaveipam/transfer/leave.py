@@ -44,7 +44,7 @@ from weaveipam.protocol.suggesting import listed
 from weaveipam.protocol.values import Endpoint, MemberState
 from weaveipam.state.leasing import Leasing
 from weaveipam.state.local_state import LocalState
-from weaveipam.state.neighbours import Neighbours
+from weaveipam.state.neighbours import Neighbours, with_advice
 from weaveipam.transfer.defragment import GIFTS_MAX
 from weaveipam.transfer.give import Giver
 from weaveipam.transfer.grant_contents import forget_departed, note_departing
@@ -240,10 +240,8 @@ class Leaver:
             return why
         if self._giver.grants:
             names = listed([name for name, _ in self._giver.grants.count_by_receiver()])
-            return (
-                f"waits until {names} confirm the transfers. "
-                "If one is gone for good, run weaveipam peer remove NAME"
-            )
+            advice = self._local.advise({grant.receiver for grant in self._giver.grants.records()})
+            return with_advice(f"waits until {names} confirm the transfers", advice)
         if owned(self._local):
             return "transfers its ranges"
         if self._is_bound:

@@ -6,8 +6,8 @@ import {age, count, noun, percent} from "./words.js";
 
 const SHOWN = 50,
   TILES_FROM = 12;
-const LETTERS = {suspect: "?", dead: "×", left: "–", removed: "–", leaving: "→", syncing: "…"};
-const ORDER = ["dead", "suspect", "leaving", "syncing", "joining", "forming", "alive", "left", "removed"];
+const LETTERS = {suspect: "?", dead: "×", left: "–", closed: "–", removed: "–", leaving: "→", syncing: "…"};
+const ORDER = "dead suspect closed leaving syncing joining forming alive left removed".split(" ");
 
 export class Members {
   // `filtered` is called with the text of the filter, and `sorted` with a column.
@@ -89,7 +89,7 @@ function described(model, pool) {
   return model.members.map(member => {
     const report = reports.get(member.incarnation),
       part = owned.get(member.incarnation);
-    const state = member.removed ? "removed" : member.state;
+    const state = member.removed ? "removed" : member.closed ? "closed" : member.state;
     const shown = state === "alive" && report && report.state !== "ready" ? report.state : state;
     return {
       ...member,

@@ -5,29 +5,54 @@ import {count, duration, names, noun} from "./words.js";
 const TOGETHER_S = 15;
 const FULL = 0.9;
 
+export const isMember = member => !member.removed && !member.closed && member.state !== "left";
 export const isSilent = member => !member.removed && (member.state === "suspect" || member.state === "dead");
 
 export function sentences({members = [], decisions, counts = [], pools = [], check, unanswered = []}) {
   return [
-    ...removals(decisions),
-    ...silences(members, decisions),
+    ...removals(decisions, members),
+    ...silences(members, decisions, unanswered),
+    ...earlierIdentities(unanswered),
     ...states(check?.members ?? []),
     ...fills(counts, pools),
     ...refusals(members, unanswered),
     ...differences(check?.members ?? []),
     ...problems(check?.members ?? []),
-  ].sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
+  ]
+    .sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level))
+    .map(withoutRepeatedAdvice);
+}
+
+// One command removes all silent members, so only the first sentence shows it.
+function withoutRepeatedAdvice(sentence, place, all) {
+  const isRepeated = sentence.command && all.findIndex(other => other.command === sentence.command) < place;
+  return isRepeated ? {level: sentence.level, text: sentence.text} : sentence;
 }
 
 const LEVELS = ["bad", "warn", "news"];
 
-function removals(decisions) {
-  const leaving = decisions?.fenced.map(peer => peer.name) ?? [];
-  if (!leaving.length) return decisions?.busy ? [{level: "news", text: pending(decisions)}] : [];
+function removals(decisions, members) {
+  const closed = decisions?.closed ?? [],
+    isClosed = peer => closed.some(other => other.incarnation === peer.incarnation);
+  const leaving = decisions?.fenced.filter(peer => !isClosed(peer)).map(peer => peer.name) ?? [];
+  const left = new Set(members.filter(member => member.state === "left").map(member => member.incarnation));
+  const owners = closed.filter(peer => !left.has(peer.incarnation));
+  const told = owners.length ? [freeing(owners, decisions)] : [];
+  if (decisions?.stalled) told.push({level: "warn", text: "A decision waits.", more: decisions.stalled});
+  if (!leaving.length)
+    return decisions?.busy && !told.length ? [{level: "news", text: pending(decisions)}] : told;
   const waits = decisions.awaited.length ? ` Waiting for ${names(decisions.awaited)}.` : "";
-  return [
-    {level: "warn", text: `${names(leaving)} ${are(leaving)} being removed.${waits}`, more: decisions.detail},
-  ];
+  const text = `${names(leaving)} ${are(leaving)} being removed.${waits}`;
+  return [{level: "warn", text, more: decisions.detail}, ...told];
+}
+
+function freeing(closed, {awaited}) {
+  const when = awaited.length ? `after an answer from ${names(awaited)}` : "in a moment";
+  return {
+    level: "warn",
+    text: `The removal of ${names(closed.map(peer => peer.name))} is decided.`,
+    more: `The addresses are freed ${when}. Nothing else waits for this.`,
+  };
 }
 
 function pending(decisions) {
@@ -36,14 +61,16 @@ function pending(decisions) {
 }
 
 const ended = text => (/[.?!]$/.test(text) ? text : text + ".");
+const asSentence = why =>
+  /^(waits|transfers|has) /.test(why) ? `It ${why}` : why[0].toUpperCase() + why.slice(1);
 const are = list => (list.length === 1 ? "is" : "are");
 
 // Members that fell silent together are probably behind a cut. A single one is probably down.
-function silences(members, decisions) {
+function silences(members, decisions, unanswered) {
   const removing = new Set(decisions?.fenced.map(peer => peer.incarnation));
   const silent = members.filter(member => isSilent(member) && !removing.has(member.incarnation));
-  const there = members.filter(member => !member.removed && member.state !== "left");
-  const told = together(silent).map(silence);
+  const there = members.filter(isMember);
+  const told = together(silent).map(group => silence(group, unanswered));
   if (2 * silent.length > there.length) {
     const heard = there.length - silent.length;
     told.unshift({
@@ -67,7 +94,7 @@ export function together(members) {
   return groups;
 }
 
-function silence(group) {
+function silence(group, unanswered) {
   const which = group.map(member => member.name),
     ago = duration(group[0].seconds_in_state);
   if (group.length > 1) {
@@ -80,17 +107,24 @@ function silence(group) {
   const [member] = group,
     text = `${member.name} has not answered for ${ago}.`;
   if (member.state === "suspect") return {level: "warn", text};
-  return {
-    level: "bad",
-    text,
-    more: "Others cannot allocate its addresses. If it is gone for good, remove it:",
-    command: `weaveipam peer remove ${quoted(member.name)}`,
-  };
+  const advice = unanswered.find(other => other.incarnation === member.incarnation)?.advice;
+  return {level: "bad", text, ...advised("Others cannot allocate its addresses.", advice)};
 }
 
-// A word for a shell.
-export function quoted(text) {
-  return /^[\w.:@%+,/-]+$/.test(text) ? text : "'" + text.replaceAll("'", "'\\''") + "'";
+// Their daemons may run, so the table of members does not have them.
+function earlierIdentities(unanswered) {
+  const earlier = unanswered.filter(member => member.earlier && !member.closed);
+  if (!earlier.length) return [];
+  const text = `An earlier identity of ${names(earlier.map(member => member.name))} was never removed.`;
+  return [{level: "warn", text, ...advised("Nobody can allocate its addresses.", earlier[0].advice)}];
+}
+
+// A sentence and the advice of the daemon. The command at its end is set apart, so that it can be copied.
+function advised(sentence, advice) {
+  if (!advice) return {more: sentence};
+  const at = advice.lastIndexOf("weaveipam "),
+    words = advice.slice(0, at).replace(/:? $/, ":");
+  return {more: `${sentence} What to do: ${words}`, command: advice.slice(at)};
 }
 
 function states(members) {
@@ -107,7 +141,7 @@ function states(members) {
         text:
           `${names(which)} ${are(which)} leaving, and ` +
           `${some.length === 1 ? "transfers its" : "transfer their"} addresses to others.`,
-        more: why && ended(`It ${why}`),
+        more: why && ended(asSentence(why)),
       };
     });
 }

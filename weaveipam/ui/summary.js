@@ -1,7 +1,7 @@
 // The top of the page: whether all is well, what is wrong or under way, and the totals.
 
 import {Rows, command, el, get} from "./dom.js";
-import {sentences} from "./story.js";
+import {isMember, sentences} from "./story.js";
 import {clock, count, noun, percent} from "./words.js";
 
 const words = sentence => [el("b", {}, sentence.text), " ", sentence.more ?? ""];
@@ -30,7 +30,7 @@ export class Summary {
 
   // `trouble` is a sentence if the page may not show the present. `answered` is the time of the last answer.
   show(model, trouble, answered) {
-    const there = model.members.filter(member => !member.removed && member.state !== "left");
+    const there = model.members.filter(isMember);
     const story = [...(trouble ? [trouble] : []), ...sentences(model)];
     this.story.show(
       story,

@@ -65,7 +65,13 @@ class DecisionProgress:
     removed: tuple[Peer, ...] = ()
     """Removed identities of the daemons that the request named; sorted."""
     absent: tuple[Peer, ...] = ()
-    """Members that do not answer, and have neither left nor were removed; sorted."""
+    """Members that do not answer, and have not left, and whose removal is not decided; sorted."""
+    closed: tuple[Peer, ...] = ()
+    """Those of `fenced` whose removal is decided, and whose addresses are not freed yet; sorted."""
+    advice: str = ""
+    """What to do about the members that a removal waits for. Empty if they all seem to run."""
+    stalled: str = ""
+    """For which dead members a change or a ballot waits, and what to do. Empty if for none."""
 
 
 @dataclass(frozen=True, slots=True)

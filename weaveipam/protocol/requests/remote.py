@@ -113,6 +113,12 @@ class SilentMember:
     state: MemberState
     since_s: float
     """Seconds since this daemon sees it in this state. 0: not known, as for an earlier identity."""
+    earlier: bool = False
+    """Whether its daemon has a later identity, and so may run."""
+    closed: bool = False
+    """Whether its removal is decided, and its addresses are not freed yet."""
+    advice: str = ""
+    """What to do about all the silent members of the answer. Empty if this one seems to run."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,6 +61,8 @@ class Status:
     """Addresses of this daemon that are in use at other daemons."""
     twice: int = 0
     """Addresses that two keys use at once."""
+    closed: tuple[Peer, ...] = ()
+    """Identities whose removal is decided, and that still own addresses; sorted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +78,8 @@ class MemberView:
     is_self: bool
     removed: bool = False
     """Whether the members have removed it."""
+    closed: bool = False
+    """Whether its removal is decided, and its addresses are not freed yet."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -449,6 +449,19 @@ def test_a_change_needs_the_owners_of_its_addresses() -> None:
     assert () == one.again().withheld
 
 
+def test_addresses_are_withheld_once_a_majority_has_promised() -> None:
+    """The proposer then asks again in the same ballot."""
+    vacates = (RingRanges(RING, (Range(8, 16),)),)
+    first = by_majority(DecisionRequest(drop=("p",), vacates=vacates), B).withholding_later()
+    second = first.with_next_question()
+
+    assert () == first.prepare(weigh).vacates
+    assert second is not None
+    assert (first.ballot, vacates) == (second.ballot, second.prepare(weigh).vacates)
+    assert not second.is_promised()
+    assert with_promise(with_promise(second, A), B).with_next_question() is None
+
+
 def test_a_change_without_some_members_names_the_owners_again() -> None:
     """Those members then need the decision before they can receive these addresses."""
     vacates = (RingRanges(RING, (Range(8, 16),)),)

@@ -379,10 +379,11 @@ def test_a_change_waits_quietly_for_a_grant_of_an_absent_member() -> None:
     assert 0 == withheld(it, "ab")
 
 
-def test_a_minority_withholds_no_addresses() -> None:
+@pytest.mark.parametrize("off_s", [0.0, MINUTE_S])
+def test_a_minority_withholds_no_addresses(off_s: float) -> None:
     """It could not make the decision after which they are given out again."""
     it = formed("abc")
-    switch_off(it, "bc", MINUTE_S)
+    switch_off(it, "bc", off_s)
     smaller = replace(P, ranges=(replace(ALL, range=Range(FIRST + 64, ALL.range.stop)),))
     refusal = it.answer("a", ChangePool("p", P, smaller, wait_s=3))
 

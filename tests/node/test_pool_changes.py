@@ -248,7 +248,9 @@ def test_withheld_addresses_are_allocated_again(three: Cluster, make_pool: MakeP
     it = three
     held = make_pool("p", "10.0.0.0/24")
     it.drop = lambda name, send: name == "c" and send.target.host == "a"
-    it.ask("c", ChangePool("p", held, None, wait_s=60), wait_s=0.2)
+    number = it.ask("c", ChangePool("p", held, None, wait_s=60))
+    while number not in it.answers and not it.status("b").pools[0].withheld:
+        it.run(0.001)
     it.crash("c")
     it.drop = lambda _name, _send: False
     it.start("c")

@@ -173,6 +173,10 @@ class Proposal:
         """
         return replace(self, quorum=self.quorum.union(survivors) - self.gone)
 
+    def withholding_later(self) -> Proposal:
+        """Ask members to withhold addresses only when a majority has promised, as only a decision ends it."""
+        return replace(self, vacates=()) if self.state.config.by_majority else self
+
     @property
     def number(self) -> int:
         """The number of the decision, unless it skips some."""
@@ -298,7 +302,9 @@ class Proposal:
         """The ballot with what the members must be asked next; None if their promises say enough."""
         more = self.with_more_spans() if self._frees(rules) else None
         if more is not None or self.state.config.by_majority:
-            return more  # members withhold until the decision, so an earlier proposal needs no new promises
+            # Members withhold until the decision, so an earlier proposal needs no new promises.
+            is_asked = self.vacates == self.request.vacates
+            return more or (None if is_asked else replace(self.again(), vacates=self.request.vacates))
         return self.with_vacated_of_vote(rules) or self.without_failed_vote(rules)
 
     def with_more_spans(self) -> Proposal | None:

@@ -234,8 +234,6 @@ class Proposer:
         return any(self._is_ready(now, request) for request in requests)
 
     def _is_ready(self, now: float, request: DecisionRequest) -> bool:
-        if request.vacates and self.attendance.missing_electors():
-            return False  # members would withhold these addresses until the electors are back
         return not self.attendance.awaited_owners([request], now)
 
     def _why_late(self, now: float, request: DecisionRequest) -> str:
@@ -289,7 +287,8 @@ class Proposer:
             request = replace(request, leaving_soon=self._leaving_soon)
         proposal = Proposal.begin(state, self._acceptor.rings, request, ballot_round, self._also_fenced)
         survivors = [self._neighbours.get(name) for name in sorted(request.survivors or ())]
-        self.proposal = proposal.with_survivors(member.peer for member in survivors if member is not None)
+        proposal = proposal.with_survivors(member.peer for member in survivors if member is not None)
+        self.proposal = proposal.withholding_later()
         return self._ask_all(now)
 
     def _ask_all(self, now: float) -> list[Step]:

@@ -88,7 +88,7 @@ def test_unreachable_or_removed_peers_get_nothing(
 ) -> None:
     """A piece is refused to members that are removed, unreachable or replaced."""
     if why == "removed":
-        local.trust.update(frozenset(), frozenset([YOU]), 1)
+        local.trust.update(frozenset(), (), frozenset([YOU]), 1)
     elif why == "unreachable":
         members.present.clear()
     elif why == "new identity":
@@ -158,7 +158,7 @@ def test_a_returned_key_is_renamed_if_it_is_in_use(giver: Giver, local: LocalSta
     hold(3)
     giver.transfer(Bundle(YOU, ((V4, Range(0, 8)),)), 1.0)
     hold(10)
-    local.trust.update(frozenset(), frozenset([YOU]), 1)
+    local.trust.update(frozenset(), (), frozenset([YOU]), 1)
     local.merge(V4, Ring.of([Run(0, 8, Token(1, 0), ME, ME)]))
     steps = giver.follow_decisions()
 

@@ -389,7 +389,7 @@ async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServe
 async def test_a_silent_member_deletes_nothing(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Its records stay, new ones are written, and no block is taken that the pool could not get."""
+    """Its records stay, new ones are written, and a pool gets its block."""
     a, b = daemons
     server.database.add(PREFIXES, prefix="10.12.0.0/16")
     create(a, "silent", "10.11.0.0/24")
@@ -406,9 +406,9 @@ async def test_a_silent_member_deletes_nothing(
         b.wait_ready(PATIENCE_S)
         await until(lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"})
 
-    assert "cannot grow while b does not answer" in problems[0]
-    assert problems[1] == "no record is deleted, because b did not answer"
-    assert (len(described(server)), len(described(server, PREFIXES))) == (3, 1)
+    assert problems == ["no record is deleted, because b did not answer"]
+    assert (len(described(server)), len(described(server, PREFIXES))) == (3, 2)
+    assert "waits" in {pool["name"] for pool in a.ask("GET", "/v1/pools")}
 
 
 @pytest.mark.parametrize("how", ["leave", "peer remove b"])

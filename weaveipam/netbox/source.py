@@ -88,11 +88,6 @@ class Supply:
             self._settled = pool["ranges"] if pool else None
             self._settled_until = time.monotonic() + self._config.verify_interval
             return None
-        if pools.silent:
-            raise ManagerError(
-                f"pool {self.source.pool} cannot grow while {', '.join(pools.silent)} does not answer. "
-                "To see what helps: weaveipam check --all"
-            )
         entries = entries or await self._lacking([await self._take(pools)], pools)
         if entries:
             await self._add(entries)

@@ -145,7 +145,7 @@ class DecisionMember:
     def why_stalled(self, now: float) -> str:
         """For which absent members a change or the ballot waits, and what to do; empty if for none."""
         proposer, attendance = self.proposer, self.proposer.attendance
-        owners = attendance.awaited_owners(proposer.changes.requests(self.acceptor.state.config), now)
+        owners = proposer.awaited_owners(now)
         electors = attendance.missing_electors() if proposer.busy or proposer.changes else ()
         needed = electors if proposer.proposal is None else needed_by(proposer.proposal)
         if not owners and all(map(attendance.is_present, needed)):

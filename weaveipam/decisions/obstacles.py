@@ -178,7 +178,7 @@ class WaysOut:
         if not self.on_kubernetes:
             return f"start {listed(down)} again, or {remove}"
         return (
-            f"start {listed(down)} again. If the host is off, delete its Node object, or keep that and run "
+            f"start {listed(down)} again. For hosts that are off, delete their Node objects, or run "
             f"kubectl taint node {shlex.join(down)} {TAINT}; or {remove}"
         )
 

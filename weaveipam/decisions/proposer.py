@@ -192,12 +192,12 @@ class Proposer:
     def obstacles(self, now: float) -> str:
         """What keeps the members from deciding; empty if nothing does."""
         objections = (self._objections[member] for member in sorted(self._objections))
-        owners = owners_away(self._awaited_owners(now), self._neighbours)
+        owners = owners_away(self.awaited_owners(now), self._neighbours)
         return "; ".join(filter(None, (self._survivors_problem(), *objections, owners)))
 
     def awaited(self, now: float) -> tuple[str, ...]:
         """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
-        awaited = {*self._awaited_owners(now), *(() if self.proposal is None else self.proposal.awaited)}
+        awaited = {*self.awaited_owners(now), *(() if self.proposal is None else self.proposal.awaited)}
         if self.changes and self.proposal is None:
             awaited |= self.attendance.missing_electors()
         if self._acceptor.state.config.closed:
@@ -226,7 +226,8 @@ class Proposer:
             return None
         return self.changes.first
 
-    def _awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
+    def awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
+        """The absent members for which changes wait, each with the addresses that it may own."""
         return self.attendance.awaited_owners(self.changes.requests(self._acceptor.state.config), now)
 
     def _has_ready_change(self, now: float) -> bool:

@@ -2,27 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from support.cluster import Cluster, pool
+from support.cluster import Cluster, messages, pool
 from weaveipam.protocol import codec
 from weaveipam.protocol.decisions import NameRecord
 from weaveipam.protocol.keys import kept_key
+from weaveipam.protocol.messages.names import NameRequest
+from weaveipam.protocol.messages.transfer import Grant
+from weaveipam.protocol.messages.voting import Prepare, Promise
 from weaveipam.protocol.records import StoredName
 from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Release
+from weaveipam.protocol.requests.allocation import Allocate, Allocated, Release, Want
 from weaveipam.protocol.requests.conflicts import GetConflicts
 from weaveipam.protocol.requests.membership import GetDecisionProgress, RemovePeers
 from weaveipam.protocol.requests.pools import ChangePool
 from weaveipam.state.settings import AllocationSettings
 
 
-def formed(names: str = "abcde", *, lan: bool = False) -> Cluster:
+def formed(names: str = "abcde", *, lan: bool = False, previous: str = "") -> Cluster:
     """A cluster in which the first daemon owns all name addresses."""
     it = Cluster()
+    it.previous = set(previous)
     it.form(names, pool("p", "10.0.0.0/24"))
     for name, host in it.hosts.items() if lan else ():
         host.settings = replace(host.settings, allocation=AllocationSettings.preset("lan"))
@@ -64,6 +69,18 @@ def records(it: Cluster, daemon: str) -> list[NameRecord]:
 def number(it: Cluster, daemon: str) -> int:
     """The number of decisions that a daemon knows."""
     return it.answer(daemon, GetDecisionProgress()).number
+
+
+def delay(it: Cluster, seconds: float, is_slow: Callable[[Any], object]) -> None:
+    """From now on, packets with such messages are late."""
+    it.delay = lambda _name, send: seconds * any(map(is_slow, messages(send)))
+
+
+def upgrade(it: Cluster) -> None:
+    """Start the daemons of the previous release again with this one."""
+    names, it.previous = sorted(it.previous), set()
+    for name in names:
+        it.start(name)
 
 
 @pytest.mark.parametrize("off_s", [0, 30])
@@ -192,3 +209,121 @@ def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
     it.answer("e", Release(key="pod/db"))
     assert address(ask(it, "b", sticky("db", "next"))) == had
     assert records(it, "a")[0].kept.key == kept_key("db")
+
+
+def test_a_key_from_before_the_upgrade_ends_its_record() -> None:
+    """The electors got the record from a decision, and not from its owner."""
+    it = formed("abc", previous="c")
+    address(ask(it, "b", cluster_key("k")))
+    upgrade(it)
+    it.run(10)
+    assert all(records(it, name) for name in "abc")
+    it.answer("b", Release(key="k"))
+    it.run(0.1)
+
+    assert not any(records(it, name) for name in "abc")
+
+
+def test_a_key_that_is_released_during_a_start_ends_its_record() -> None:
+    """The daemon has not sent its names again yet."""
+    it = formed("abc")
+    address(ask(it, "b", cluster_key("k")))
+    it.start("b")
+    it.ask("b", Release(key="k"), wait_s=2)
+
+    assert not any(records(it, name) for name in "abc")
+
+
+def test_a_name_that_moves_during_the_switch_to_a_majority_is_stored() -> None:
+    """Its new owner promises before the move, and the former one after it."""
+    it = formed("abcde", previous="e")
+    had = address(ask(it, "b", sticky("db")))
+    it.answer("b", Release(key="pod/db"))
+    before, it.sent = number(it, "a"), []
+
+    def is_call(message: object) -> bool:
+        return isinstance(message, Prepare) and message.names
+
+    it.drop = lambda _name, send: send.target.host == "b" and any(map(is_call, messages(send)))
+    upgrade(it)
+    while not any(is_call(message) for _, send in it.sent for message in messages(send)):
+        it.sent.clear()
+        it.run(0.1)
+    it.run(0.1)
+    assert address(it.answer("c", sticky("db", "next"))) == had
+    it.run(1)
+    assert number(it, "a") == before
+    it.lose()
+    it.run(3)
+    it.cut = {"c"}
+    address(ask(it, "d", sticky("new")))
+
+    assert "has its addresses at c" in ask(it, "d", sticky("db", "third")).detail
+
+
+def test_a_late_record_does_not_bring_back_exchanged_addresses() -> None:
+    """After a removal, the name has the addresses that it had last."""
+    it = formed()
+    it.ask("e", ChangePool("q", None, pool("q", "10.1.0.0/24")), wait_s=1)
+    delay(it, 1.0, lambda message: isinstance(message, NameRequest) and message.entries[0].record.kept)
+    it.answer("e", replace(sticky("db"), wants=(Want(pools=("p",)),)))
+    it.answer("e", Release(key="pod/db"))
+    delay(it, 0.0, bool)
+    other = replace(sticky("db"), wants=(Want(pools=("q",)),), exchange=True)
+    had = address(ask(it, "e", other))
+    it.crash("e")
+    it.run(10)
+    it.ask("a", RemovePeers(("e",)), wait_s=2)
+
+    assert address(ask(it, "c", sticky("db", "next"))) == had
+
+
+@pytest.mark.parametrize("fault", ["elector is off", "owner crashes"])
+def test_a_record_that_outlasts_its_name_ends_later(fault: str) -> None:
+    """Names in use keep theirs."""
+    it = formed("abc")
+    address(ask(it, "b", cluster_key("stays")))
+    address(ask(it, "a", cluster_key("stays too")))
+    address(it.answer("b", cluster_key("ends")))
+    if fault == "elector is off":
+        it.crash("c")
+        it.run(10)
+        it.ask("b", Release(key="ends"), wait_s=2)
+        it.start("c")
+    else:
+        it.lose(NameRequest)
+        it.ask("b", Release(key="ends"), wait_s=2)
+        it.start("b")
+        it.lose()
+    assert len(records(it, "c")) == 3
+    it.run(30)
+
+    assert [len(records(it, name)) for name in "abc"] == [2] * 3
+
+
+def test_new_names_are_served_if_their_grant_to_a_running_daemon_is_lost() -> None:
+    """That daemon owns them by the ring, but cannot give them out while the donor is off."""
+    it = formed("abc")
+    it.lose(Grant)
+    it.cancel("b", it.ask("b", cluster_key("k"), wait_s=0.05))
+    it.crash("a")
+    it.lose()
+    it.run(10)
+    before = number(it, "c")
+
+    address(ask(it, "c", cluster_key("k")))
+    assert number(it, "c") == before + 1
+
+
+@pytest.mark.parametrize("daemons", ["b", "bcd"])
+def test_waiting_clients_do_not_interrupt_a_slow_decision(daemons: str) -> None:
+    """With thousands of names, it takes seconds to list them."""
+    it = formed(lan=True)
+    address(ask(it, "e", cluster_key("old")))
+    it.crash("a")
+    it.run(15)
+    delay(it, 3.0, lambda message: isinstance(message, Promise) and message.names)
+    numbers = [it.ask(name, replace(cluster_key(name), wait_s=8.0)) for name in daemons]
+    it.run(8.1)
+
+    assert len({address(it.answers[number]) for number in numbers}) == len(daemons)

@@ -39,7 +39,7 @@ from weaveipam.protocol.requests.membership import DecisionProgress
 from weaveipam.protocol.values import Birth
 from weaveipam.rules import RULES
 from weaveipam.state.local_state import LocalState
-from weaveipam.state.neighbours import Neighbours
+from weaveipam.state.neighbours import Neighbours, as_identity
 from weaveipam.state.readiness import Readiness
 from weaveipam.state.settings import AllocationSettings
 
@@ -171,11 +171,20 @@ class DecisionMember:
         return self.proposer.replace_electors(leaving, now) if leaving else []
 
     def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:
-        """Take the unused name addresses of absent members, unless another member's ballot has just begun."""
-        settings, state = self._settings, self.acceptor.state
-        is_fresh = now < self._promised_at + settings.donor_timeout_s + settings.repeat_s
-        if not state.admitted or (is_fresh and state.promised is not None):
+        """
+        Take the unused name addresses of absent members, unless another ballot has just begun.
+
+        A ballot that lists the names gets more time while its proposer runs: there may be many thousands.
+        """
+        settings, state, own = self._settings, self.acceptor.state, self.proposer.proposal
+        if not state.admitted or (own is not None and own.asks_names and own.ballot == state.promised):
             return []
+        if state.promised is not None:
+            other = as_identity(state.promised.proposer, self._neighbours)
+            lists = state.freezes_names and other is not None and other.present and other.peer != self._me
+            patience_s = settings.member_check_s if lists else settings.donor_timeout_s + settings.repeat_s
+            if now < self._promised_at + patience_s:
+                return []
         return self.proposer.take_names(owners, now)
 
     # Messages

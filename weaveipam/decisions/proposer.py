@@ -510,6 +510,10 @@ class Proposer:
     def _later(self, now: float) -> list[Step]:
         """Begin another ballot after a random time, so that two proposers do not keep blocking each other."""
         self.proposal = None
+        names_of = frozenset[Peer]() if self.request is None else self.request.names_of
+        if names_of and self.request == DecisionRequest(names_of=names_of) and not self.changes:
+            self._give_up()  # its clients ask again, when the other ballot has had its time
+            return []
         if not self.changes:
             self.request = self.request or DecisionRequest()
         self._again_at = now + self._settings.repeat_s * self._rng.uniform(1, 8)

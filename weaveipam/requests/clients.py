@@ -451,7 +451,10 @@ class ClientRequests:
             else exchange(self._local, replaced, allocation, now, request.boot)
         )
         attached = sharing.attach(self._local.leases, allocation, request)
-        steps: list[Step] = [combine(persist, attached)]
+        steps: list[Step] = []
+        if replaced is not None and self._local.has_received(*replaced.ranges[-1]):
+            steps += self._local.restate(*replaced.ranges[-1], now)  # the name's new record must win
+        steps.append(combine(persist, attached))
         steps += self.gateways.reserve_first(request, allocation.given)
         self._local.leases.expirations.begin(now)
         steps += self._answer(waiting, allocation, now)

@@ -4,6 +4,7 @@ Tells the electors which names this daemon uses, and finds out whether a name of
 - A new name waits until a majority of the electors has stored it. Its addresses follow in the background.
 - When a name ends, its record is deleted. The daemon first raises the token of the name's address, so that a
   late deletion cannot hit the next use.
+- An elector can miss the end of a name. So it slowly goes through its records, and shows each to its owner.
 - If the owner of a requested name does not answer and the electors have no record of the name, the daemon
   asks for a decision that takes all unused name addresses from that owner.
 
@@ -14,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from random import Random
 
@@ -27,7 +28,7 @@ from weaveipam.protocol.messages import Header
 from weaveipam.protocol.messages.names import NameAction, NameEntry, NameMessage, NameReply, NameRequest
 from weaveipam.protocol.messages.voting import Decided
 from weaveipam.protocol.suggesting import listed
-from weaveipam.protocol.values import Birth
+from weaveipam.protocol.values import NAMES, Birth
 from weaveipam.rules import RULES
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.name_store import Place
@@ -38,6 +39,10 @@ from weaveipam.transfer.waiting_clients import WaitingClients
 UNDER_WAY_MAX = 1024
 """Records that are sent at a time without a waiting client. After a start, all names are sent again."""
 REPEAT_DOUBLINGS_MAX = 4
+CHECKS_MAX = 16
+"""Records that an elector shows to their owners at a time."""
+CHECK_PAUSE = 6
+"""Times `member_check_s`: the pause between two such checks."""
 
 
 @dataclass(slots=True)
@@ -75,6 +80,9 @@ class NameClaims:
         """Those of them that the electors know to be in use."""
         self._not_owned: dict[Place, None] = {}
         """Names in use here whose own address another member owns. They are stored when it arrives."""
+        self._unchecked: list[Place] = []
+        """The records of this elector that it has not shown to their owners in this round."""
+        self._check_at = math.inf
         self._send_at = math.inf
         self._repeat_at = math.inf
         self._tries = 0
@@ -127,6 +135,10 @@ class NameClaims:
         if before.config.number == state.config.number:
             return
         self._has_progress = True
+        if state.config.by_majority and not before.config.by_majority:
+            # Store all names again: no promise lists one that has moved between two promises.
+            self._stored.clear()
+            self._local.leases.mark_names()
         records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
         self._under_way, self._places = {}, {}  # only the answers of one set of electors count together
         for action, record in records if state.config.by_majority else ():
@@ -157,8 +169,16 @@ class NameClaims:
             return [Tell(header.endpoint, Decided(self._state.config.number))]
         if self._local.trust.is_excluded(header.sender):
             return []
+        if all(entry.action is NameAction.CHECK for entry in message.entries):
+            self._check(entry.record for entry in message.entries)
+            return []
         writes, reply = self._answer(message, now)
         return [*writes, *(() if reply is None else (Tell(header.endpoint, reply),))]
+
+    def _check(self, records: Iterable[NameRecord]) -> None:
+        """End these records of an elector at the next `wake`, if their names are this daemon's and unused."""
+        places = (record.place for record in records if NAMES.covers(record.address))
+        self._local.leases.changed_names.update(dict.fromkeys(places))
 
     def _answer(self, request: NameRequest, now: float) -> tuple[list[Step], NameReply | None]:
         if not self._local.readiness.serving or not self._state.stores_names():
@@ -190,13 +210,15 @@ class NameClaims:
                 self._has_progress = self._has_progress or record.place in self._wanted
             case NameAction.LOOK:
                 self._in_use.discard(record.place)
-                self._ask_for_decision({self._holder(record.place)} - {None, self._local.me})
+                # If the author is not the owner, its grant has not arrived, and it may be the absent one.
+                run = self._local.rings[record.ring].at(record.address.start)
+                self._ask_for_decision(() if run is None else {run.owner, run.author} - {self._local.me})
             case NameAction.END if any(map(self._is_present, self._state.electors - under_way.answered)):
                 return  # the next electors would get the record from one that still has it
         self._end(record.place)
 
-    def _ask_for_decision(self, owners: Iterable[Peer | None]) -> None:
-        self._absent_owners = frozenset(filter(None, (*(self._absent_owners or ()), *owners)))
+    def _ask_for_decision(self, owners: Iterable[Peer]) -> None:
+        self._absent_owners = frozenset((*(self._absent_owners or ()), *owners))
 
     # Time
 
@@ -205,7 +227,7 @@ class NameClaims:
         """Seconds on the monotonic clock: when `wake` has something to do."""
         if self._local.leases.changed_names and len(self._under_way) < UNDER_WAY_MAX:
             return -math.inf
-        return min(self._send_at, self._repeat_at, *self._wanted.values())
+        return min(self._send_at, self._repeat_at, self._check_at, *self._wanted.values())
 
     def wake(self, now: float) -> list[Step]:
         """Tell the electors what has changed, repeat what they have not answered, and look up names."""
@@ -214,11 +236,33 @@ class NameClaims:
             self._check_wanted(now)
         for place in [place for place in self._not_owned if self._local.has_received(*place)]:
             changed[place] = None
-        steps: list[Step] = []
+        steps: list[Step] = [*self._show_records(now)]
         for place in list(islice(changed, max(0, UNDER_WAY_MAX - len(self._under_way)))):
             del changed[place]
             steps += self._reconcile(place, now)
         return [*steps, *self._send(now)] if min(self._send_at, self._repeat_at) <= now else steps
+
+    def _show_records(self, now: float) -> list[Tell]:
+        """Show some records to their owners, if it is time."""
+        names, is_due = self._local.names, self._check_at <= now
+        if is_due or self._check_at == math.inf:
+            self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if names else math.inf
+        if not is_due:
+            return []
+        if not self._unchecked:
+            self._unchecked = [record.place for record in names.all()]
+            self._rng.shuffle(self._unchecked)  # so the electors share the work, also across restarts
+        by_owner: dict[Peer | None, list[NameEntry]] = {}
+        for record in filter(None, map(names.get, self._unchecked[-CHECKS_MAX:])):
+            entry = NameEntry(0, NameAction.CHECK, replace(record, kept=None))
+            by_owner.setdefault(self._holder(record.place), []).append(entry)
+        del self._unchecked[-CHECKS_MAX:]
+        self._check(entry.record for entry in by_owner.pop(self._local.me, ()))
+        return [
+            Tell(member.endpoint, NameRequest(self._state.config.number, tuple(entries)))
+            for owner, entries in by_owner.items()
+            if owner is not None and (member := as_identity(owner, self._neighbours)) and member.present
+        ]
 
     def _check_wanted(self, now: float) -> None:
         wanted = {name_place(client.request) for client in self._waiting}
@@ -249,7 +293,7 @@ class NameClaims:
         record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))
         if is_used and (stored is None or stored.kept != record.kept or action is not None):
             self._begin(NameAction.STORE, record)
-        if is_used or place in self._wanted or (stored is None and action is not NameAction.STORE):
+        if is_used or place in self._wanted:
             return []
         self._stored.pop(place, None)
         self._begin(NameAction.END, record)

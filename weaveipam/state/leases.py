@@ -146,6 +146,11 @@ class Leases:
         }
         return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared]
 
+    def mark_names(self) -> None:
+        """Add all names to `changed_names`. Takes n steps."""
+        held = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
+        self.changed_names.update((allocation.ranges[-1], None) for allocation in held if allocation.name)
+
     def share(self, allocation: Allocation, containers: tuple[str, ...]) -> None:
         """Set the containers that share an allocation, by their keys."""
         network, key = allocation.network, allocation.key

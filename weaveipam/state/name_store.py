@@ -30,6 +30,13 @@ class NameStore:
         self._records: dict[Place, NameRecord] = {}
         self.store(records)
 
+    def __len__(self) -> int:
+        return len(self._records)
+
+    def get(self, place: Place) -> NameRecord | None:
+        """The record of a name, if it has one."""
+        return self._records.get(place)
+
     def all(self) -> tuple[NameRecord, ...]:
         """All records, sorted by ring and address."""
         return tuple(self._records[place] for place in sorted(self._records))

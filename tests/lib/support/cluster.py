@@ -105,6 +105,8 @@ class Cluster:
         self.reports: list[tuple[str, Report]] = []
         self.sent: list[tuple[str, Send]] = []
         self.drop: Callable[[str, Send], bool] = lambda _name, _send: False
+        self.delay: Callable[[str, Send], float] = lambda _name, _send: 0.0
+        """Additional seconds that a packet takes."""
         self.dies: Callable[[str], bool] = lambda _name: False
         """Whether a daemon crashes before its next effect."""
         self._queue: list[tuple[float, int, str, bytes, Endpoint]] = []
@@ -310,7 +312,7 @@ class Cluster:
         copies = 2 if self.loss and self.rng.random() < self.loss else 1
         for _ in range(copies):
             self._count += 1
-            at = self.now + DELAY_S * (0.5 + self.rng.random())
+            at = self.now + DELAY_S * (0.5 + self.rng.random()) + self.delay(name, send)
             if self.late and self.rng.random() < self.late:
                 at += LATE_S * self.rng.random()
             heapq.heappush(self._queue, (at, self._count, target, send.packet, Endpoint(name, 1)))

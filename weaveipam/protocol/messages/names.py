@@ -17,6 +17,8 @@ class NameAction(IntEnum):
     """Delete the stored record, unless it has a higher token."""
     LOOK = 3
     """Only say whether a record is stored."""
+    CHECK = 4
+    """From an elector to the owner, which sends `END` if the name is not in use. No reply follows."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from simulations.kubernetes import workload
 from simulations.kubernetes.cluster import Cluster
-from simulations.kubernetes.looking import ask, is_true, objects, pods
+from simulations.kubernetes.looking import allocated, ask, is_true, objects, pods
 from simulations.kubernetes.node import Node
 from weaveipam.controller.advice import OFF
 from weaveipam.controller.deletion import GRACE_S
@@ -107,6 +107,8 @@ def move_sticky_pod(cluster: Cluster, chance: Random, say: Say) -> None:
             _until(f"{away.name} is removed", lambda: not _owned(other)[away.name], say)
             after = start(other, say)
             _kubectl(cluster, "taint", "node", away.name, f"{OFF}-")
+        # Its disk still has the allocation, until its kubelet finds that the pod is gone.
+        _until(f"{away.name} has released {before}", lambda: before not in allocated(away), say)
     if before != after:
         raise OutageError(f"the sticky pod had {before} on {away.name}, and has {after} on {other.name}")
 

@@ -121,10 +121,9 @@ class RemoteRequests:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
-        return min(
-            (min(inquiry.deadline, inquiry.repeat_at) for inquiry in self._inquiries.values()),
-            default=math.inf,
-        )
+        if not self._inquiries:
+            return math.inf
+        return min(min(inquiry.deadline, inquiry.repeat_at) for inquiry in self._inquiries.values())
 
     def wake(self, now: float) -> list[Step]:
         """Repeat requests without an answer, and answer clients whose time is over."""

@@ -524,7 +524,7 @@ class Proposer:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
-        late_at = self.changes.late_at(self._accepted_change)
+        late_at = self.changes.late_at(self._accepted_change) if self.changes else math.inf
         return min(self._again_at, self._patient_until, self._recheck_at, self._look_at, late_at)
 
     def wake(self, now: float) -> list[Step]:

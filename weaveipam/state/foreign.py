@@ -109,7 +109,7 @@ class LentAddresses:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when the first loan ends."""
-        return min((until for _, until in self._held.values()), default=math.inf)
+        return min(until for _, until in self._held.values()) if self._held else math.inf
 
     def of(self, ring: RingId) -> tuple[Lent, ...]:
         """The loans of a ring, by address and user. The same object until one changes."""

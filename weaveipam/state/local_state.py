@@ -185,8 +185,10 @@ class LocalState:
     @property
     def cooldown_ends_at(self) -> float:
         """Seconds on the monotonic clock: when to call `end_cooldowns` next."""
+        if not self.pools.cooling:
+            return math.inf
         spaces = [self.pools.spaces[pool_slice].space for pool_slice in self.pools.cooling]
-        return min([space.cooldown_ends_at for space in spaces], default=math.inf)
+        return min([space.cooldown_ends_at for space in spaces])
 
     def end_cooldowns(self, now: float) -> list[Step]:
         """Free the addresses whose cooldown is over."""

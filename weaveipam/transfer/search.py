@@ -67,7 +67,7 @@ class Searches:
         """Seconds on the monotonic clock: when `wake` or `refill_all` has something to do."""
         if self._to_retry:
             return -math.inf
-        return min([search.resume_at for search in self._searches.values()], default=math.inf)
+        return min([search.resume_at for search in self._searches.values()]) if self._searches else math.inf
 
     def take_queries_to_retry(self) -> list[SpaceQuery]:
         """The queries that got addresses, or failed, since the last call. Try their clients again."""

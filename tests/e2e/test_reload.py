@@ -121,24 +121,27 @@ def test_a_file_that_cannot_work_changes_nothing(cluster: Cluster, file: Path) -
     one.ask("POST", "/v1/allocations", {"key": "k"})
 
 
-def test_pools_wait_for_all_members_and_the_rest_does_not(cluster: Cluster, relay: Relay, file: Path) -> None:
-    """While a daemon is cut off, the answer names it. Later the same reload does the rest."""
+def test_pools_wait_for_most_electors_and_the_rest_does_not(
+    cluster: Cluster, relay: Relay, file: Path
+) -> None:
+    """While the others are cut off, the answer names them. Later the same reload does the rest."""
     one = cluster.daemons["a"]
-    relay.cut("c")
+    relay.cut("a")
     file.write_text('log_level = "warning"\n' + MORE)
 
     ran = cli(one, "reload", "--timeout", "3", "-o", "json")
 
     assert 1 == ran.returncode
     assert "weaveipam: pool more: not-ready: not done: " in ran.stderr
-    assert " c" in ran.stderr
+    assert "waiting for b, c" in ran.stderr
     outcomes = {each["name"]: each["outcome"] for each in json.loads(ran.stdout)["pools"]}
     assert {"more": "refused", "pods": "unlisted"} == outcomes
     assert "warning" == one.ask("GET", "/v1/config")["options"]["log_level"]["value"]
 
-    relay.heal("c")
+    relay.heal("a")
     cluster.wait_agreed()
     ran = cli(one, "reload", "--timeout", "30", "-o", "json")
     assert (0, "") == (ran.returncode, ran.stderr)
     assert {"name": "more", "outcome": "created", "detail": ""} in json.loads(ran.stdout)["pools"]
-    assert ["more", "pods"] == [each["name"] for each in cluster.daemons["c"].ask("GET", "/v1/pools")]
+    other = cluster.daemons["c"]
+    other.wait(lambda: ["more", "pods"] == [each["name"] for each in other.ask("GET", "/v1/pools")], "told")

@@ -123,7 +123,8 @@ def test_a_newcomer_that_is_behind_is_told_what_was_decided() -> None:
     n, again = told(n, share)
 
     assert 1 == n.acceptor.config.number
-    assert {*a.acceptor.config.electors} == {message.to for message in again}
+    asked_again = {message.to for message in again if isinstance(message.content, AdmissionRequest)}
+    assert {*a.acceptor.config.electors} == asked_again
 
 
 def test_who_hears_that_it_is_over_stops() -> None:

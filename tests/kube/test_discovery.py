@@ -69,7 +69,8 @@ async def test_what_a_daemon_may_do(clients: tuple[Client, Client]) -> None:
 def test_the_manifest_grants_just_that() -> None:
     """In its namespace, a daemon has only the rights that it needs to find the others."""
     manifest = Path(__file__).parents[2] / "deploy" / "kubernetes" / "rbac.yaml"
-    (role,) = [part for part in yaml.safe_load_all(manifest.read_text()) if part["kind"] == "Role"]
+    roles = (part for part in yaml.safe_load_all(manifest.read_text()) if part["kind"] == "Role")
+    (role,) = [part for part in roles if part["metadata"]["namespace"] == NAMESPACE]
     granted = {
         (rule["apiGroups"][0], rule["resources"][0], *rule.get("resourceNames", ()), *sorted(rule["verbs"]))
         for rule in role["rules"]

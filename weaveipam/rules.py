@@ -131,6 +131,14 @@ class Rules:
         """
         return True
 
+    def restates_owners(self, *, all_promised: bool) -> bool:
+        """
+        `restated`: without some members, a decision names the owners of the addresses that it excludes.
+
+        They get its generation. So a member that has missed it cannot receive them, and give them out.
+        """
+        return not all_promised
+
     def missed_statements(self, statements: tuple[RingRuns, ...]) -> tuple[RingRuns, ...]:
         """`caught-up`: a member learns a decision that it has missed together with the owners it names."""
         return statements

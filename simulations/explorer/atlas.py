@@ -258,6 +258,9 @@ _OWNER_LEFT_OUT = replace(
 )
 """A majority has accepted the deletion of the pool. The owner may receive another ballot first."""
 
+_EXCLUDED = replace(_QUIET, owners="aa", users="c", proposers="a", receivers="c", grants_max=1, excludes=True)
+"""A majority may exclude an address, which its owner may then grant to the third member."""
+
 _NEW_ELECTORS = _by_majority(
     World(
         seeds="a",
@@ -520,6 +523,7 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         "owner-away": _OWNER_AWAY,
         "owner-left-out": _OWNER_LEFT_OUT,
         "new-electors": _NEW_ELECTORS,
+        "excluded": _EXCLUDED,
         "missed": _MISSED,
         "lost-majority": _LOST_MAJORITY,
         "unheard-of": _UNHEARD_OF,
@@ -571,6 +575,7 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "closed": Case(left_out.FreesAtOnce(), _by_majority(_UNSEEN)),
         "owners": Case(left_out.AsksNoOwner(), _OWNER_AWAY, _POOLS),
         "withheld": Case(left_out.FollowsLastBallot(), _OWNER_LEFT_OUT, _POOLS),
+        "restated": Case(left_out.KeepsTokens(), _EXCLUDED, _POOLS),
         "caught-up": Case(left_out.LearnsOwnersLater(), _MISSED),
         "own-ballot": Case(left_out.AnyBallot(), _OUTVOTED),
         "lost-majority": Case(left_out.HearsFenced(), _LOST_MAJORITY, _POOLS),

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import combinations
 from typing import NamedTuple, TypeAlias
 
+from ring.address import Range
 from ring.ring import Peer
 from simulations.explorer.member import POOL, Member, Step
 from simulations.explorer.shell import Shell
@@ -112,8 +113,8 @@ def _requests(
         yield f"the removal of {names(victims)}" if victims else "a decision", wanted
     for owner in sorted(set(world.peers) - {acceptor.me}) if world.names else ():
         yield f"to take the unused names of {owner.name}", DecisionRequest(names_of=frozenset((owner,)))
-    for extent in world.extents:
-        after = None if extent is None else pool(extent)
+    excluding = [pool(Range(0, len(world.owners)), (Range(0, 1),))] if world.excludes else []
+    for after in (*(None if extent is None else pool(extent) for extent in world.extents), *excluding):
         change = request_for(ChangePool(POOL, next(iter(acceptor.pools), None), after), acceptor.config)
         if isinstance(change, DecisionRequest):
             yield pools(change.put), replace(change, survivors=_names(scene.there))

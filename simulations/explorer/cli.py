@@ -25,7 +25,7 @@ _STEPS_MAX = 300
 
 
 @examples(
-    "explore                                 all worlds; takes some minutes",
+    "explore                                 all worlds, about a minute for each",
     "explore --world four --states 5000000 --walks 0",
     "explore --world joining --walks 100000 --seed 7",
     "explore --without R3                    the shortest way to a failure without rule R3",

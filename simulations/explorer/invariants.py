@@ -23,7 +23,7 @@ class Invariant(Enum):
     NOTHING_LOST = "nothing lost"
     """When all crashed members are removed, running members own all addresses of the pool."""
     INSIDE = "inside"
-    """Addresses outside the pool are not in use, and have no owner."""
+    """Addresses outside the pool are not in use, and have no owner. Excluded ones are not in use."""
     ONE_TOKEN = "one token"  # noqa: S105 - of a ring
     """If two rings have the same token for an address, they have the same owner."""
     AGREEMENT = "agreement"
@@ -135,6 +135,8 @@ class Checker:
             )
             if used is not None:
                 return f"{used} is in use at {member.me.name}, and in no pool"
+            if excluded := sorted(filter(_latest(acting).excludes, member.in_use)):
+                return f"{excluded[0]} is in use at {member.me.name}, and excluded"
             said = [Range(run.start, run.stop) for run in member.ring]
             odd = subtract(said, _domain(member))
             if odd:

@@ -187,6 +187,13 @@ class FollowsLastBallot(Rules):
         return False
 
 
+class KeepsTokens(Rules):
+    """Excluded addresses keep their generation."""
+
+    def restates_owners(self, *, all_promised: bool) -> bool:
+        return False
+
+
 class LearnsOwnersLater(Rules):
     """A member that has missed a decision gets its statements only by gossip."""
 

@@ -109,6 +109,11 @@ class Member:
         """Whether it must not give out an address, because a decision may remove it from the pool."""
         return any(address in addresses for span in self.acceptor.withheld for addresses in span.ranges)
 
+    def excludes(self, address: int) -> bool:
+        """Whether the pools that it knows exclude an address."""
+        parts = (part for pool in self.acceptor.pools for part in pool.ranges)
+        return any(address in addresses for part in parts for addresses in part.excluded)
+
     @property
     def in_use(self) -> frozenset[int]:
         """Addresses in use, here or at the receivers of its unconfirmed grants."""

@@ -81,7 +81,7 @@ class Shell:
 
     def allocate(self, member: Member, address: int) -> Step | None:
         """Gives an address to a client; None if that is not allowed."""
-        if not self._has(member, address) or address in member.used:
+        if not self._has(member, address) or address in member.used or member.excludes(address):
             return None
         if self.has_names and not names.may_use(member, address, self.rules):
             return None

@@ -43,7 +43,8 @@ def names(peers: Iterable[Peer]) -> str:
 
 def pools(there: Iterable[Pool]) -> str:
     """The addresses of the pool; `no pool` without one."""
-    extents = [_range(addresses.range) for pool in there for addresses in pool.ranges]
+    parts = (part for pool in there for part in pool.ranges)
+    extents = [" without ".join(map(_range, (part.range, *part.excluded))) for part in parts]
     return f"a pool of {' and '.join(extents)}" if extents else "no pool"
 
 

@@ -56,6 +56,8 @@ class World:
     """Members that may propose decisions; empty: all."""
     extents: tuple[Range | None, ...] = ()
     """Proposed addresses of the pool; None deletes it."""
+    excludes: bool = False
+    """Whether members may propose to exclude the first address."""
     users: str = ""
     """Members whose clients may use addresses."""
     leavers: str = ""
@@ -92,6 +94,6 @@ SETTLE = "everything arrives"
 """In `World.beginning`: all messages arrive, in a fixed order, until nothing changes."""
 
 
-def pool(extent: Range) -> Pool:
+def pool(extent: Range, excluded: tuple[Range, ...] = ()) -> Pool:
     """The pool with these addresses."""
-    return Pool(POOL, RING.network, (PoolRange(RING.family, extent, RING.family.bits),))
+    return Pool(POOL, RING.network, (PoolRange(RING.family, extent, RING.family.bits, excluded=excluded),))

@@ -440,9 +440,7 @@ class Proposal:
             keepers=keepers(kept, sorted(self.asked_to_accept)),
         )
         statements = [*self._freed(takeover, owners), *self._new_space(takeover)]
-        if not self.all_promised(rules):
-            # Addresses may stay in the ring, such as excluded ones.  With the generation of the decision, a
-            # member that has missed it cannot receive them, and so does not give them out.
+        if rules.restates_owners(all_promised=self.all_promised(rules)):
             statements += takeover.restated(self.owned)
         if self.asks_names and self.state.config.by_majority and not frees:
             absent = request.names_of - self.promised

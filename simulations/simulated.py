@@ -149,7 +149,7 @@ class SimulatedStage:
         machine, waiting = self.world.machines[at], self.trouble.changing
         self._wait(lambda: machine.idle, ANSWERS_S, ANSWER_SLICE_S)
         base = next((pool for pool in pools_of(machine) if pool.name == name), None)
-        wanted = parse_pool({"name": name, "ranges": list(ranges)})
+        wanted = parse_pool({"name": name, "ranges": list(ranges), "manual": True})
         self.world.rings = tuple(sorted({*self.world.rings, *rings_of([wanted])}))
         self.trouble.change_pool(machine, ChangePool(name, base, wanted))
         self._wait(lambda: self.trouble.changing <= waiting, ANSWERS_S, ANSWER_SLICE_S)

@@ -61,7 +61,7 @@ class Stage(Protocol):
         ...
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
-        """Ask a daemon to create a pool with these ranges, or to change it so, and wait for the answer."""
+        """Ask a daemon to create a manual pool with these ranges, or to change it so, and wait for the answer."""
         ...
 
     # The network

@@ -16,7 +16,7 @@ SEEDS = 3
 """The first daemons. They are electors."""
 NAMES = 10
 """Names that move from daemon to daemon. Each step also has a new one."""
-STEPS_PER_POOL = 5
+STEPS_PER_POOL = 10
 REMOVAL_S = 60.0
 
 

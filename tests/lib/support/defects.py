@@ -14,9 +14,11 @@ from collections.abc import Generator, Iterable
 from dataclasses import dataclass
 from functools import cache, partial
 
+import simulations.run
 from ring.changes import _lifted
 from ring.merge import _wins
 from ring.space import Space
+from simulations.faults import FAULTS
 from simulations.many import cores, run_all
 from simulations.outcome import Outcome
 from simulations.plan import SWARM, Plan
@@ -61,7 +63,7 @@ class Defect:
     nodes: int = 4
     minutes: float = 0.3
     faults: tuple[str, ...] | None = None
-    """The run has at most these faults. None: any."""
+    """The run has exactly these faults. None: the seed draws them."""
 
     def plan(self, seed: int) -> Plan:
         """The run that looks for the defect with this seed."""
@@ -119,7 +121,8 @@ DEFECTS = (
         "A peer that was downgraded is still sent messages of the newer version.",
         Mutation(Versions.heard, "wire.common", "self.dialect(header.endpoint)"),
         caught_by="convergence liveness",
-        seed=38,
+        seed=1,
+        faults=("upgrade",),
     ),
     defect(
         "early-allocation-frees-again",
@@ -356,7 +359,8 @@ DEFECTS = (
         "A member that is asked to give addresses up does not say that they are in use.",
         Mutation(Acceptor.answer, "self._local.uses(...)", "()"),
         caught_by="pools",
-        seed=396,
+        seed=1,
+        faults=("pools",),
     ),
 )
 
@@ -379,6 +383,13 @@ def _plant(name: str) -> None:
     (planted,) = [defect for defect in DEFECTS if defect.name == name]
     for change in planted.changes:
         change.apply()
+    # Few seeds draw all that a defect needs, and any change of the program makes these miss it.
+    for fault in planted.faults or ():
+        FAULTS[fault] = FAULTS[fault]._replace(chance=1.0)
+    if planted.caught_by <= {"keys", "names"}:
+        simulations.run.NAMING = 1.0
+    if planted.caught_by == {"keys"}:
+        simulations.run.CLUSTER_KEYS = 1.0
 
 
 def main() -> None:

@@ -86,6 +86,11 @@ class NameClients:
 
     # Cluster-wide keys
 
+    def ask_for(self, key: str, machine: Machine) -> None:
+        """Ask one daemon for a durable key."""
+        self._clients.other_keys.append(key)
+        self._allocate(machine, Allocate(key, wants=self._wants(0), durable=True, cluster_wide=True))
+
     def _new_key(self) -> str:
         key = f"c{next(self._numbers)}"
         self._clients.other_keys.append(key)

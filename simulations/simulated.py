@@ -12,6 +12,7 @@ from simulations.checkers.bounded import quiet_s
 from simulations.checkers.convergence import disagreements
 from simulations.checkers.together import AllCheckers
 from simulations.clients import HANDED, OVER, Client, Clients, Habits
+from simulations.cluster_keys import NameClients
 from simulations.facts import Connected
 from simulations.machine import Machine
 from simulations.network import Quality
@@ -71,6 +72,7 @@ class SimulatedStage:
         self._seconds = seconds
         self._watch = watch
         self._snapshots: dict[str, Restorable] = {}
+        self._keys: NameClients | None = None
         self._drained: list[Client] = []
 
     # Properties
@@ -143,6 +145,12 @@ class SimulatedStage:
         self._wait(partial(_told, [client]), ANSWERS_S, ANSWER_SLICE_S)
         self.clients.leave(client)
         self._wait(lambda: client.key not in self.clients.here, ANSWERS_S, ANSWER_SLICE_S)
+
+    def use_key(self, key: str, at: str) -> None:
+        """As `Stage.use_key`."""
+        self._keys = self._keys or NameClients(self.clients, self._rng)
+        self._keys.ask_for(key, self.world.machines[at])
+        self.run(SLICE_S)
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
         """As `Stage.set_pool`."""
@@ -356,6 +364,8 @@ class SimulatedStage:
     def judge(self) -> None:
         """Judge the cluster at the end: settle, wait for cooldowns, check all views, use up every address."""
         self.clients.stay()
+        if self._keys is not None:
+            self._keys.stop()
         self.settle()
         self.run(OVER * self.clients.ttl_s_max)  # nobody renews all of these
         self.clients.forget_names()

@@ -60,8 +60,12 @@ class Stage(Protocol):
         """Start a pod with this sticky name, and end it when it has its answer."""
         ...
 
+    def use_key(self, key: str, at: str) -> None:
+        """Ask a daemon for a durable cluster-wide key, and give it a moment. The key stays until the end."""
+        ...
+
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
-        """Ask a daemon to create a manual pool with these ranges, or to change it so, and wait for the answer."""
+        """Ask a daemon to create or change a manual pool, so that it has these ranges; waits for that."""
         ...
 
     # The network

@@ -315,6 +315,10 @@ class HostStage:
         """As of `Stage`, but pods have no sticky names here."""
         self.lack("pods have no sticky names here")
 
+    def use_key(self, key: str, at: str) -> None:  # noqa: ARG002 - as of Stage
+        """As of `Stage`, but there are no cluster-wide keys here."""
+        self.lack("clients have no cluster-wide keys here")
+
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:  # noqa: ARG002 - as of Stage
         """As of `Stage`, but the pool stays as it is."""
         self.lack("pools are not changed here")

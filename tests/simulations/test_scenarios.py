@@ -125,6 +125,10 @@ class Rehearsal:
         assert pool
         assert at in self._up - self.paused
 
+    def use_key(self, key: str, at: str) -> None:
+        """As `use_name`."""
+        self.use_name(key, at)
+
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
         """The pool must be valid, and the daemon must be able to answer."""
         assert parse_pool({"name": name, "ranges": list(ranges)}).ranges

@@ -13,11 +13,13 @@ import argparse
 from collections.abc import Generator, Iterable
 from dataclasses import dataclass
 from functools import cache, partial
+from types import ModuleType
 
 import simulations.run
 from ring.changes import _lifted
 from ring.merge import _wins
 from ring.space import Space
+from simulations import cluster_keys
 from simulations.faults import FAULTS
 from simulations.many import cores, run_all
 from simulations.outcome import Outcome
@@ -64,6 +66,8 @@ class Defect:
     minutes: float = 0.3
     faults: tuple[str, ...] | None = None
     """The run has exactly these faults. None: the seed draws them."""
+    tuned: tuple[tuple[ModuleType, str, object], ...] = ()
+    """Constants of the simulator with other values, which make a rare situation frequent."""
 
     def plan(self, seed: int) -> Plan:
         """The run that looks for the defect with this seed."""
@@ -86,6 +90,7 @@ def defect(  # noqa: PLR0913 - one argument for each field
     nodes: int = 4,
     minutes: float = 0.3,
     faults: tuple[str, ...] | None = None,
+    tuned: tuple[tuple[ModuleType, str, object], ...] = (),
 ) -> Defect:
     """A defect. `caught_by` has names of checkers, separated by spaces."""
     return Defect(
@@ -98,6 +103,7 @@ def defect(  # noqa: PLR0913 - one argument for each field
         nodes=nodes,
         minutes=minutes,
         faults=faults,
+        tuned=tuned,
     )
 
 
@@ -186,26 +192,33 @@ DEFECTS = (
         "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
         Mutation(WaitingClients.of_answer, "(owner, request) in waiting.asked", "True"),
         caught_by="keys",
-        seed=4259,
+        seed=3,
         nodes=3,
-        faults=("duplicate", "late"),
+        minutes=0.1,
+        faults=("late",),
+        tuned=(
+            (simulations.run, "CLUSTER_KEYS", 1.0),
+            (cluster_keys, "KEYS_COUNT", 1),
+            (cluster_keys, "ACTIONS_PER_S", 60.0),
+            (cluster_keys, "RETIRED", 0.0),
+        ),
     ),
     defect(
         "key-not-confirmed",
         "A daemon answers for a cluster-wide key with an address that it has lost.",
         Mutation(ClusterKeys.answer, "self._confirmation.of(...)", "OwnerAnswer.CONFIRMED"),
         caught_by="keys",
-        seed=2812,
+        seed=1,
         nodes=3,
-        minutes=0.5,
-        faults=("remove",),
+        minutes=1.0,
+        scenario="remove-key-holder",
     ),
     defect(
         "moving-name-not-protected",
         "The address of a sticky name is free after one cooldown, although its grant is still under way.",
         Mutation(ArrivingNames._cool, "self._donors()", "()"),
         caught_by="names",
-        seed=8271,
+        seed=3,
         nodes=3,
         minutes=0.6,
         faults=("one-link",),
@@ -388,8 +401,9 @@ def _plant(name: str) -> None:
         FAULTS[fault] = FAULTS[fault]._replace(chance=1.0)
     if planted.caught_by <= {"keys", "names"}:
         simulations.run.NAMING = 1.0
-    if planted.caught_by == {"keys"}:
-        simulations.run.CLUSTER_KEYS = 1.0
+    for module, constant, value in planted.tuned:
+        assert hasattr(module, constant), constant
+        setattr(module, constant, value)
 
 
 def main() -> None:

@@ -147,7 +147,7 @@ class Node:
         self._queries.on_kubernetes = settings.on_kubernetes
         self._local.advise = decisions.proposer.advise = self._queries.advice
         self._common_options = settings.common_options
-        self._remote = RemoteRequests(members, self._local, rng, self._answer_member)
+        self._remote = RemoteRequests(members, self._local, allocator.names, rng, self._answer_member)
         self._name_pools = NamePools(self._local, allocator.waiting, decisions.proposer)
         self._waiting_reasons = WaitingReasons(readiness, self._queries.not_ready)
         self._identity = IdentityChange(

@@ -5,6 +5,9 @@ The daemon that a client asks is the *asker*. It sends the request to the member
 it until they answer, and answers the client when all have, or when the client's time is over. Members that
 have not answered by then are in the answer too, so that nobody takes it for complete.
 
+A request for the addresses of names need not end with a silent owner. If the name is unused, a decision takes
+it from that owner (`requests.name_claims`), and the new owner answers.
+
 Any member may release addresses of any other one. Members trust each other: all have the keys of the cluster.
 """
 
@@ -17,6 +20,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import TypeAlias
 
+from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.gossip.members import Member, Members
 from weaveipam.protocol.effects import Reply, Step, Tell
@@ -36,11 +40,15 @@ from weaveipam.protocol.requests.remote import (
     SilentMember,
 )
 from weaveipam.protocol.suggesting import did_you_mean
-from weaveipam.protocol.values import MemberState
+from weaveipam.protocol.values import NAMES, MemberState
+from weaveipam.requests.name_claims import NameClaims
 from weaveipam.state.local_state import LocalState
+from weaveipam.state.name_store import Place
 
 REPEAT_S = 0.25
 """Seconds until a request without an answer is repeated. Doubles each time."""
+SEEK_S = 0.05
+"""Seconds between two checks whether a decision has taken names from a silent owner."""
 RELEASES_MAX = 1024
 """Releases for other members whose answers are kept, in case the request is repeated."""
 HERE = -1
@@ -65,6 +73,12 @@ class _Inquiry:
     asked: set[Peer] = field(default_factory=set)
     repeat_at: float = math.inf
     pause_s: float = REPEAT_S
+    seek_at: float = math.inf
+    """For names: when to check their silent owners."""
+    awaits_decision: bool = False
+    """Whether a decision may still take names from a silent owner."""
+    owners: set[Peer] = field(default_factory=set)
+    """Of the names, at the last check."""
 
 
 class RemoteRequests:
@@ -74,13 +88,17 @@ class RemoteRequests:
     Args:
         members: All members that gossip knows.
         local: What this daemon has.
+        names: Finds out whether the names of a silent member are in use.
         rng: Chooses the numbers of requests.
         answer_here: Answers a request as for a client of this daemon.
     """
 
-    def __init__(self, members: Members, local: LocalState, rng: Random, answer_here: AnswerHere) -> None:
+    def __init__(
+        self, members: Members, local: LocalState, names: NameClaims, rng: Random, answer_here: AnswerHere
+    ) -> None:
         self._members = members
         self._local = local
+        self._names = names
         self._rng = rng
         self._answer_here = answer_here
         self._inquiries: dict[int, _Inquiry] = {}
@@ -99,7 +117,12 @@ class RemoteRequests:
             return [Reply(request_id, MemberAnswers((), self._all_silent(targets, now)))]
         inquiry = _Inquiry(request_id, request.request, now + request.wait_s, follows=not request.names)
         self._inquiries[request_id] = inquiry
-        return [*self._send(inquiry, targets, now), *self._finish(inquiry, now)]
+        steps = self._send(inquiry, targets, now)
+        if inquiry.follows and _names_in(inquiry.request) is not None:
+            inquiry.seek_at = now + REPEAT_S
+            if not all(map(self._present, inquiry.open.values())):
+                steps += self._seek(inquiry, now)
+        return [*steps, *self._finish(inquiry, now)]
 
     def _receive(self, header: Header, answer: RemoteAnswer, now: float) -> list[Step]:
         """Handle the answer of a member. Late and repeated answers are ignored."""
@@ -123,12 +146,16 @@ class RemoteRequests:
         """Seconds on the monotonic clock: when `wake` has something to do."""
         if not self._inquiries:
             return math.inf
-        return min(min(inquiry.deadline, inquiry.repeat_at) for inquiry in self._inquiries.values())
+        return min(
+            min(inquiry.deadline, inquiry.repeat_at, inquiry.seek_at) for inquiry in self._inquiries.values()
+        )
 
     def wake(self, now: float) -> list[Step]:
         """Repeat requests without an answer, and answer clients whose time is over."""
         steps: list[Step] = []
         for inquiry in list(self._inquiries.values()):
+            if inquiry.seek_at <= now < inquiry.deadline:
+                steps += self._seek(inquiry, now)
             if inquiry.repeat_at <= now < inquiry.deadline:
                 inquiry.pause_s *= 2
                 inquiry.repeat_at = now + inquiry.pause_s
@@ -181,12 +208,42 @@ class RemoteRequests:
     def _informed(self, request: MemberRequest | None) -> list[Peer]:
         """The members that can know the answer: the owners of an address or a range, or all."""
         me = self._local.me
+        removed = self._local.trust.is_removed
         if isinstance(request, GetAllocations) and request.place is not None:
             ring, addresses = request.place
-            return [me, *sorted({run.owner for run in self._local.rings[ring].within(addresses)} - {me})]
-        removed = self._local.trust.is_removed
+            runs = list(self._local.rings[ring].within(addresses))
+            donors = {peer for peer in map(self._local.current_holder, runs) if not removed(peer)}
+            return [me, *sorted({*donors, *(run.owner for run in runs)} - {me})]
         known = {*self._members.identities(), *self._local.rings.sizes()}
         return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
+
+    def _seek(self, inquiry: _Inquiry, now: float) -> list[Step]:
+        """Have unused names taken from silent owners. After that, ask all owners again."""
+        steps: list[Step] = []
+        owners = self._informed(inquiry.request)
+        if inquiry.awaits_decision and set(owners) != inquiry.owners:
+            inquiry.answers, inquiry.open, inquiry.asked = [], {}, set()
+            steps += self._send(inquiry, owners, now)
+        sought = [self._names.seek(place, now) for place in self._doubtful_names(inquiry)]
+        inquiry.owners, inquiry.awaits_decision, inquiry.seek_at = set(owners), any(sought), now + SEEK_S
+        return steps
+
+    def _doubtful_names(self, inquiry: _Inquiry) -> list[Place]:
+        """
+        For each silent owner, a name that may be unused.
+
+        Of a range of names, it is one from the middle of a longer run. The decision then takes the whole run.
+        """
+        place = _names_in(inquiry.request)
+        assert place is not None, "only requests for names are sought"
+        ring, addresses = place
+        silent, found = set(inquiry.open.values()), {}
+        for run in self._local.rings[ring].within(addresses):
+            holder, middle = self._local.current_holder(run), (run.start + run.stop) // 2
+            is_spare = run.stop - run.start > 1 and self._present(holder) is None
+            if holder in silent and (addresses.size == 1 or is_spare):
+                found[holder] = (ring, Range(middle, middle + 1))
+        return list(found.values())
 
     def _send(self, inquiry: _Inquiry, targets: Iterable[Peer], now: float) -> list[Step]:
         steps: list[Step] = []
@@ -232,7 +289,8 @@ class RemoteRequests:
 
     def _finish(self, inquiry: _Inquiry, now: float) -> list[Step]:
         """Answer the client, if all members that seem to run have answered, or its time is over."""
-        if now < inquiry.deadline and any(map(self._present, inquiry.open.values())):
+        is_open = inquiry.awaits_decision and bool(inquiry.open)
+        if now < inquiry.deadline and (is_open or any(map(self._present, inquiry.open.values()))):
             return []
         if self._inquiries.pop(inquiry.request_id, None) is None:
             return []
@@ -270,6 +328,12 @@ class RemoteRequests:
                 return others, Refused(reason.value, detail)
             case _:
                 raise AssertionError(f"{answer} answers no request of a member")
+
+
+def _names_in(request: MemberRequest) -> Place | None:
+    """The addresses that a request asks for, if all of them stand for names."""
+    place = request.place if isinstance(request, GetAllocations) else None
+    return place if place is not None and place[0].family is Family.V6 and NAMES.covers(place[1]) else None
 
 
 def _message(number: int, content: MemberReply) -> RemoteAnswer:

@@ -10,6 +10,7 @@ import pytest
 from ring.address import Family, Range
 from support.cluster import Cluster, MakeCluster
 from weaveipam import __version__
+from weaveipam.protocol.keys import cluster_name
 from weaveipam.protocol.messages.remote import RemoteAnswer
 from weaveipam.protocol.records import Lent
 from weaveipam.protocol.requests import Reason, Refusal
@@ -22,7 +23,8 @@ from weaveipam.protocol.requests.remote import (
     MemberRequest,
     SilentMember,
 )
-from weaveipam.protocol.values import Loan, MemberState, Pool, PoolRange, RingId
+from weaveipam.protocol.values import NAMES, Loan, MemberState, Pool, PoolRange, RingId
+from weaveipam.state.sticky_names import name_address
 
 WEB = (("namespace", "db"), ("pod", "web-0"))
 
@@ -155,6 +157,23 @@ def test_a_range_is_listed_by_its_owners(three: Cluster) -> None:
 
     assert found(first) + found(second) == [("b", "k2"), ("b", "k3"), ("b", "last")]
     assert {answer.peer.name for answer in first.answers} == {"a", "b"}
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+@pytest.mark.parametrize("is_range", [False, True])
+def test_an_absent_owner_counts_only_for_names_in_use(three: Cluster, is_used: bool, is_range: bool) -> None:
+    """A decision takes the unused names from it. Later requests need none."""
+    three.allocate("c", "k", Allocate("k", cluster_wide=True))
+    if not is_used:
+        three.answer("c", Release(key="k"))
+    three.run(2)
+    three.crash("c")
+    three.run(20)
+    query = GetAllocations(within=(Family.V6, NAMES if is_range else name_address(cluster_name("k"))))
+
+    for wait_s in (2.0, 0.2):
+        answers = ask(three, "a", query, wait_s=wait_s)
+        assert [member.peer.name for member in answers.silent] == ["c"] * is_used
 
 
 def test_named_members_answer_alone(three: Cluster) -> None:

@@ -76,8 +76,10 @@ class NameClaims:
         """The records that a majority has stored for this daemon, each with the number of decisions then."""
         self._wanted: dict[Place, float] = {}
         """The names for which clients wait, each with the time of its next check."""
+        self._sought: dict[Place, float] = {}
+        """Those of them that clients only look up, each with the time until which they wait."""
         self._in_use: set[Place] = set()
-        """Those of them that the electors know to be in use."""
+        """The wanted names that the electors know to be in use."""
         self._not_owned: dict[Place, None] = {}
         """Names in use here whose own address another member owns. They are stored when it arrives."""
         self._unchecked: list[Place] = []
@@ -108,6 +110,20 @@ class NameClaims:
         holder = self._holder(place)
         is_present = holder is not None and self._is_present(holder)
         self._wanted.setdefault(place, now + is_present * self._local.settings.donor_timeout_s)
+
+    def seek(self, place: Place, now: float) -> bool:
+        """
+        As `want`, for a client that only looks a name up. Call it again while the client waits.
+
+        Returns whether a decision may still take the name from its owner.
+        """
+        electors = self._state.electors
+        has_majority = RULES.is_majority(electors, [peer for peer in electors if self._is_present(peer)])
+        if not (self._state.config.by_majority and has_majority) or place in self._in_use:
+            return False
+        self._sought[place] = now + self._local.settings.donor_timeout_s
+        self.want(place, now)
+        return True
 
     def is_in_use(self, place: Place) -> bool:
         """Whether the electors have said that a name for which a client waits is in use."""
@@ -265,7 +281,8 @@ class NameClaims:
         ]
 
     def _check_wanted(self, now: float) -> None:
-        wanted = {name_place(client.request) for client in self._waiting}
+        self._sought = {place: until for place, until in self._sought.items() if now < until}
+        wanted = {*self._sought, *(name_place(client.request) for client in self._waiting)}
         for place in [place for place, at in self._wanted.items() if at <= now]:
             self._wanted[place] = now + self._local.settings.donor_timeout_s
             if place not in wanted:

@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from weaveipam.api.async_client import RefusedError
 from weaveipam.planning import deciding, naming
 from weaveipam.planning.errors import PlanError, Reason
-from weaveipam.planning.plan import Address, Ip, Plan
+from weaveipam.planning.plan import Address, Ip, Plan, Prefix
 from weaveipam.planning.store import Store
 from weaveipam.planning.values import GATEWAY_LABEL, Claim
 from weaveipam.protocol.nesting import Kind
@@ -23,7 +23,7 @@ async def fits(store: Store, plan: Plan, claim: Claim, held: Address) -> bool:
         return deciding.suits(plan, claim, held.block)
     if claim.static is not None or not plan.around(held.ip):
         return False
-    target = await store.find(plan.instance, str(held.ip))
+    target = await store.user(plan.instance, held.ip)
     return held.ip in deciding.selected_addresses(plan, claim, [target] if target else [])
 
 
@@ -31,7 +31,7 @@ async def is_dangling(store: Store, plan: Plan, held: Address) -> bool:
     """Whether it refers to an address that its owner no longer has, and that others can get."""
     if not held.is_reference or any(held.ip == prefix.own_gateway for prefix in plan.around(held.ip)):
         return False
-    target = await store.find(plan.instance, str(held.ip))
+    target = await store.user(plan.instance, held.ip)
     return target is None or naming.STATIC not in target.labels
 
 
@@ -81,9 +81,16 @@ async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
         return await store.allocate(plan.instance, naming.key_of(claim.owner), stored, open_sources)
     except RefusedError as error:
         if error.reason == Refusal.EXHAUSTED:
-            await store.records(plan.instance)  # refused if the free addresses may be at a silent daemon
+            await _check_reachable(store, plan, open_sources)
             raise deciding.no_room(claim, sources) from None
         raise
+
+
+async def _check_reachable(store: Store, plan: Plan, sources: Sequence[Prefix]) -> None:
+    """Refuses if a silent daemon may have free addresses of some prefixes."""
+    for source in sources:
+        # Only the silent members matter, and the label keeps the list short.
+        (await store.addresses(plan.instance, source.block, label=f"{naming.STATIC}=true")).complete()
 
 
 async def _allocate_at(
@@ -95,7 +102,7 @@ async def _allocate_at(
     except RefusedError as error:
         if error.reason not in {Refusal.IN_USE, Refusal.NOT_OWNER, Refusal.EXHAUSTED}:
             raise
-        user = await store.find(plan.instance, str(address))
+        user = await store.user(plan.instance, address)
         if user is None or user.owner == claim.owner:
             raise
         detail = f"The {user} is in use. Choose another address, or delete that claim."
@@ -104,8 +111,10 @@ async def _allocate_at(
 
 async def _refer(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Address:
     """Gives a claim that selects no prefix the static address that it selects."""
-    statics = await store.addresses(plan.instance, label=f"{naming.STATIC}=true")
-    selected = deciding.selected_addresses(plan, claim, statics)
+    statics = await store.claims(plan.instance, label=f"{naming.STATIC}=true")
+    selected = deciding.selected_addresses(plan, claim, statics.found)
+    if not selected or (claim.hint is not None and claim.hint.ip not in selected):
+        statics.complete()  # refused if the right one may be at a silent daemon
     if not selected:
         raise deciding.no_source(plan, claim)
     address = claim.hint.ip if claim.hint is not None and claim.hint.ip in selected else selected[0]
@@ -144,7 +153,8 @@ async def restore(store: Store, plan: Plan, held: Address) -> None:
 async def _check_unreferred(store: Store, plan: Plan, held: Address) -> None:
     if naming.STATIC not in held.labels:
         return
-    if references := await store.addresses(plan.instance, label=f"{naming.REFERS}={held.ip}"):
+    listed = await store.claims(plan.instance, label=f"{naming.REFERS}={held.ip}")
+    if references := listed.found or listed.complete():
         more = f" and {len(references) - 1} more" if references[1:] else ""
         detail = (
             f"The {held} stays, because it is selected by {references[0].owner}{more}. Delete these first."

@@ -153,10 +153,10 @@ def indexed(source: Prefix, claim: Claim, index: int) -> Block:
     return ip_network((source.block[index << (bits - length)], length))
 
 
-def best_fit(space: Block, used: Iterable[Block], length: int) -> Block | None:
+def best_fit(space: Block, used: Iterable[Block], length: int, avoided: Iterable[Range] = ()) -> Block | None:
     """The beginning of the smallest free CIDR that has room for a length. Of equal ones, the lowest."""
     size = 1 << (space.max_prefixlen - length)
-    gaps = subtract((_range(space),), [_range(block) for block in used])
+    gaps = subtract((_range(space),), [*map(_range, used), *avoided])
     free = [(part.size, part.start) for gap in gaps for part in blocks(gap) if part.size >= size]
     return type(space)((min(free)[1], length)) if free else None
 

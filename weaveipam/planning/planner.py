@@ -15,7 +15,7 @@ from weaveipam.planning import addresses, deciding, naming, prefixes
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.plan import Address, Plan, Prefix
 from weaveipam.planning.preview import Preview
-from weaveipam.planning.store import Store
+from weaveipam.planning.store import Listed, Store
 from weaveipam.planning.values import INSTANCE, Claim, Holding, Instance, InstanceName, Owner, Query
 from weaveipam.protocol.requests import Reason as Refusal
 
@@ -127,12 +127,21 @@ class Planner:
         return [holding for holding in earlier if holding not in present]
 
     async def expire(self) -> list[tuple[InstanceName, Owner]]:
-        """Deletes the claims whose time is over, and returns them. With `ttl_s`, call it now and then."""
-        deleted = []
+        """
+        Deletes the claims whose time is over, and returns them. With `ttl_s`, call it now and then.
+
+        A refusal in one instance is raised after the others are done.
+        """
+        deleted, refusals = [], []
         for instance in await self.instances():
-            for owner in await _repeated(partial(self._overdue, instance)):
-                if await self._in_turn((instance, owner), partial(self._expire, instance, owner)):
-                    deleted.append((instance, owner))  # noqa: PERF401 - each step waits
+            try:
+                for owner in await _repeated(partial(self._overdue, instance)):
+                    if await self._in_turn((instance, owner), partial(self._expire, instance, owner)):
+                        deleted.append((instance, owner))  # noqa: PERF401 - each step waits
+            except PlanError as error:
+                refusals.append(error)
+        if refusals:
+            raise refusals[0]
         return deleted
 
     async def _in_turn(self, turn: Hashable, step: Callable[[], Awaitable[T]]) -> T:
@@ -149,7 +158,7 @@ class Planner:
                 await self._delete(instance.name, prefix.owner)
 
     async def _held(self, plan: Plan, owner: Owner, *, is_sure: bool = True) -> Prefix | Address | None:
-        return plan.of(owner) or await self._store.find(plan.instance, naming.key_of(owner), is_sure=is_sure)
+        return plan.of(owner) or await self._store.held(plan.instance, owner, is_sure=is_sure)
 
     async def _fits(self, plan: Plan, claim: Claim, held: Prefix | Address) -> bool:
         if isinstance(held, Prefix):
@@ -169,9 +178,11 @@ class Planner:
         plan = await self._store.plan(query.instance)
         own = await self._held(plan, query.owner)
         if own is None or not deciding.is_selected(plan, query.selector, own):
-            found = await self._store.addresses(plan.instance) if query.selector.requirements else []
-            if answer := deciding.answer(plan, query, found):
+            is_for_address = query.selector.requirements and not query.is_prefix
+            listed = await self._store.claims(plan.instance) if is_for_address else Listed([], ())
+            if answer := deciding.answer(plan, query, listed.found):
                 return answer
+            listed.complete()
         if own is None:
             raise deciding.no_answer(query)
         return plan.holding(query.owner, own)
@@ -252,7 +263,7 @@ class Planner:
         plan = (await self._store.plans()).get(instance)
         if plan is None:
             return []
-        found = await self._store.addresses(instance)
+        found = (await self._store.claims(instance)).complete()
         there = {address.ip for address in found if naming.STATIC in address.labels}
         there.update(prefix.own_gateway for prefix in plan.prefixes if prefix.own_gateway)
         valid = [address for address in found if not address.is_reference or address.ip in there]
@@ -264,13 +275,17 @@ class Planner:
         if plan is None:
             return []
         entries: list[Prefix | Address] = [
-            *await self._store.addresses(instance, label=f"{naming.EXPIRES}=true"),
+            *(await self._store.claims(instance, label=f"{naming.EXPIRES}=true")).found,
             *(prefix for prefix in plan.prefixes if naming.EXPIRES in prefix.labels),
         ]
-        running = {record.key for record in await self._store.records(instance)} if entries else set()
+        running = await self._timers(instance) if entries else set()
         return [
             held.owner for held in entries if held.owner and naming.timer_key_of(held.owner) not in running
         ]
+
+    async def _timers(self, instance: InstanceName) -> set[str]:
+        """The keys of all timers that run, and of references."""
+        return {record.key for record in (await self._store.records(instance)).complete()}
 
     async def _expire(self, instance: InstanceName, owner: Owner) -> bool:
         """Deletes a claim, unless it was repeated meanwhile or others refer to it."""
@@ -278,7 +293,7 @@ class Planner:
         held = await self._held(plan, owner) if plan else None
         if plan is None or held is None or naming.EXPIRES not in held.labels:
             return False
-        if await self._store.find(instance, naming.timer_key_of(owner)):
+        if naming.timer_key_of(owner) in await self._timers(instance):
             return False
         try:
             await self._give_up(plan, held)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from weaveipam.planning import deciding, naming
 from weaveipam.planning.errors import PlanError, Reason
-from weaveipam.planning.plan import Address, Plan, Prefix
+from weaveipam.planning.plan import Plan, Prefix
 from weaveipam.planning.store import Store
 from weaveipam.planning.values import Block, Claim
 
@@ -29,8 +29,8 @@ def wanted(claim: Claim, block: Block, labels: Mapping[str, str], held: Prefix |
 
 async def update(store: Store, plan: Plan, held: Prefix, new: Prefix) -> None:
     """Changes the labels and the own address of a prefix. Everything inside it stays."""
-    is_moved = new.own_address not in {None, held.own_address}
-    if is_moved and (user := await store.find(plan.instance, str(new.own_address))):
+    own = new.own_address
+    if own is not None and own != held.own_address and (user := await store.user(plan.instance, own)):
         detail = f"The {user} is in use. Delete that claim, or write the prefix with another host part."
         raise PlanError(Reason.TAKEN, detail)
     if new != held:
@@ -57,18 +57,25 @@ async def _choose(store: Store, plan: Plan, claim: Claim) -> Block:
         raise deciding.no_source(plan, claim)
     if claim.index is not None:
         return deciding.indexed(sources[0], claim, claim.index)
+    doubtful = []
     for source in sources:
+        listed = await store.addresses(plan.instance, source.block, pool=source.pool)
         used = [inner.block for inner in plan.inside(source.block)]
-        used += [address.block for address in await store.addresses(plan.instance, pool=source.pool)]
-        if block := deciding.best_fit(source.block, used, claim.length):
+        used += [address.block for address in listed.found]
+        avoided = await store.out_of_reach(plan.instance, listed, source.block.version)
+        if block := deciding.best_fit(source.block, used, claim.length, avoided):
             return block
+        if avoided and deciding.best_fit(source.block, used, claim.length):
+            doubtful.append(listed)
+    for listed in doubtful:
+        listed.complete()  # refused, as there may be room at a silent daemon
     raise deciding.no_room(claim, sources)
 
 
 async def _create_at(store: Store, plan: Plan, claim: Claim, new: Prefix) -> Prefix:
     deciding.check_prefix(plan, claim, new.block)
     outer = plan.around(new.block)[:1]
-    found = await store.addresses(plan.instance, range=str(new.block)) if outer else []
+    found = (await store.addresses(plan.instance, new.block)).complete() if outer else []
     moved = [address for address in found if plan.around(address.ip)[:1] == outer]
     deciding.check_addresses_inside(new, moved)
     # The daemons create a pool only where no address is in use. Released ones are in cooldown meanwhile.
@@ -91,12 +98,16 @@ async def restore(store: Store, plan: Plan, held: Prefix) -> None:
 
 async def delete(store: Store, plan: Plan, held: Prefix) -> None:
     """Deletes a prefix with all prefixes and addresses in it, and the references to these."""
+    nested = [*reversed(plan.inside(held.block)), held]
+    inside = (await store.addresses(plan.instance, held.block)).complete()
     records = await store.records(plan.instance)
-    references: list[Address] = [
-        record for record in records if record.is_reference and record.ip in held.block
-    ]
-    await store.release(
-        plan.instance, references + await store.addresses(plan.instance, range=str(held.block))
+    can_be_selected = any(naming.STATIC in address.labels for address in inside) or any(
+        prefix.own_gateway for prefix in nested
     )
-    for prefix in [*reversed(plan.inside(held.block)), held]:
+    if records.unanswered and can_be_selected:
+        records = await store.claims(plan.instance)
+        records.complete()
+    references = [record for record in records.found if record.is_reference and record.ip in held.block]
+    await store.release(plan.instance, references + inside)
+    for prefix in nested:
         await store.delete_pool(prefix.pool)

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from ipaddress import ip_network
 
 from weaveipam.api.async_client import Daemon, RefusedError
 from weaveipam.planning import deciding, naming
-from weaveipam.planning.errors import PlanError
 from weaveipam.planning.plan import Address, Ip, Plan, Prefix, covers
-from weaveipam.planning.store import Store
-from weaveipam.planning.values import InstanceName
+from weaveipam.planning.store import Listed, Store
+from weaveipam.planning.values import Block, InstanceName
 from weaveipam.protocol.requests import Reason as Refusal
 
 
@@ -28,15 +26,10 @@ class Preview(Store):
         self.remaining = plan.without(gone) if isinstance(gone, Prefix) else plan
         self._gone = gone
 
-    async def find(self, instance: InstanceName, subject: str, *, is_sure: bool = True) -> Address | None:
+    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
         """As in `Store`."""
-        found = await super().find(instance, subject, is_sure=is_sure)
-        return None if found is None or self._is_gone(found) else found
-
-    async def addresses(self, instance: InstanceName, **filters: str) -> list[Address]:
-        """As in `Store`."""
-        found = await super().addresses(instance, **filters)
-        return [address for address in found if not self._is_gone(address)]
+        listed = await super().addresses(instance, block, **filters)
+        return listed._replace(found=[address for address in listed.found if not self._is_gone(address)])
 
     async def allocate(
         self,
@@ -48,7 +41,7 @@ class Preview(Store):
     ) -> Address:
         """Only checks that the address is free, or that a parent has room. The result has no real address."""
         if address is not None:
-            user = await self.find(instance, str(address), is_sure=False)
+            user = await self.user(instance, address, is_sure=False)
             if user is not None and user.key != key:
                 raise RefusedError(Refusal.IN_USE, f"The {user} is in use.")
         elif parents and not await self._has_room(parents):
@@ -70,10 +63,8 @@ class Preview(Store):
             special = (block[0], block[-1], parent.own_address or block[0])
             used = [ip_network(address) for address in special if parent.sets_aside(address)]
             used += [inner.block for inner in self.remaining.inside(block)]
-            with suppress(PlanError):
-                used += [
-                    held.block for held in await self.addresses(self.remaining.instance, pool=parent.pool)
-                ]
+            listed = await self.addresses(self.remaining.instance, block, pool=parent.pool)
+            used += [held.block for held in listed.found]
             if deciding.best_fit(block, used, block.max_prefixlen):
                 return True
         return False

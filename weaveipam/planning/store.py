@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from ipaddress import ip_network
-from typing import Any
+from ipaddress import IPv6Address, ip_network
+from typing import Any, NamedTuple
 
+from ring.address import Range, parse_range
 from weaveipam.api.async_client import Daemon
 from weaveipam.api.client import path_of, query_of
 from weaveipam.api.unanswered import advice_for, name_of
@@ -15,10 +16,26 @@ from weaveipam.planning import naming
 from weaveipam.planning.errors import PlanError, Reason
 from weaveipam.planning.plan import Address, Ip, Plan, Prefix, order
 from weaveipam.planning.values import Block, InstanceName, Owner
+from weaveipam.protocol.keys import cluster_name
 from weaveipam.protocol.nesting import Kind
+from weaveipam.state.sticky_names import name_address
 
 AT_ONCE = 16
 """Allocations that are released at the same time."""
+_EVERYTHING = (ip_network("0.0.0.0/0"), ip_network("::/0"))
+
+
+class Listed(NamedTuple):
+    """The allocations of the members that have answered."""
+
+    found: list[Address]
+    unanswered: Sequence[Mapping[str, Any]]
+    """The members that may have more, as the HTTP API describes them."""
+
+    def complete(self) -> list[Address]:
+        """Returns `found`. Raises PlanError if there may be more."""
+        _check_complete(self.unanswered)
+        return self.found
 
 
 class Store:
@@ -87,7 +104,9 @@ class Store:
             return
         pools = self._pools.get(network, [])
         if pools:
-            await self.release(instance, await self.addresses(instance))
+            found = [(await self.addresses(instance, block)).complete() for block in _EVERYTHING]
+            each_once = {(own.key, own.node): own for addresses in found for own in addresses}
+            await self.release(instance, list(each_once.values()))
         nested = sorted(_prefixes(pools), key=lambda prefix: order(prefix.block), reverse=True)
         for name in [prefix.pool for prefix in nested] + [pool["name"] for pool in pools if not pool["kind"]]:
             await self.delete_pool(name)
@@ -121,24 +140,46 @@ class Store:
         """Deletes a pool that is empty."""
         await self._ask("DELETE", path_of("v1", "pools", name))
 
-    async def find(self, instance: InstanceName, subject: str, *, is_sure: bool = True) -> Address | None:
-        """The allocation of a key or an address. Without `is_sure`, None may mean that its daemon is away."""
-        target = path_of("v1", "cluster", "lookup", subject) + query_of(network=naming.network_of(instance))
-        answer = await self._ask("GET", target)
-        if is_sure and not answer["found"]:
-            _check_complete(answer)
-        return next(iter(_addresses(answer["found"])), None)
+    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
+        """
+        The allocations with an address in a block. Only the members that have a part of it are asked.
 
-    async def addresses(self, instance: InstanceName, **filters: str) -> list[Address]:
-        """The allocations of all members. The filters are `pool`, `range` and `label` of the HTTP API."""
-        query = query_of(network=naming.network_of(instance), **filters)
+        The filters are `pool` and `label` of the HTTP API.
+        """
+        query = query_of(network=naming.network_of(instance), range=str(block), **filters)
         answer = await self._ask("GET", f"/v1/cluster/allocations{query}")
-        _check_complete(answer)
-        return _addresses(answer["allocations"])
+        return Listed(_addresses(answer["allocations"]), answer["unanswered"])
 
-    async def records(self, instance: InstanceName) -> list[Address]:
+    async def claims(self, instance: InstanceName, **filters: str) -> Listed:
+        """The addresses and references of claims. Each has a name, so a member without names has none."""
+        return await self.addresses(instance, naming.NAMES, **filters)
+
+    async def records(self, instance: InstanceName) -> Listed:
         """All references and timers."""
-        return await self.addresses(instance, range=str(naming.RECORDS))
+        return await self.addresses(instance, naming.RECORDS)
+
+    async def held(self, instance: InstanceName, owner: Owner, *, is_sure: bool = True) -> Address | None:
+        """The allocation of an owner. Without `is_sure`, None may mean that its daemon is away."""
+        key = naming.key_of(owner)
+        listed = await self.addresses(
+            instance, ip_network(IPv6Address(name_address(cluster_name(key)).start))
+        )
+        return _first(listed._replace(found=[own for own in listed.found if own.key == key]), is_sure=is_sure)
+
+    async def user(self, instance: InstanceName, address: Ip, *, is_sure: bool = True) -> Address | None:
+        """The allocation that has an address. `is_sure` is as in `held`."""
+        return _first(await self.addresses(instance, ip_network(address)), is_sure=is_sure)
+
+    async def out_of_reach(self, instance: InstanceName, listed: Listed, version: int) -> list[Range]:
+        """The addresses of an IP version that belong to the members that are missing in a list."""
+        if not listed.unanswered:
+            return []
+        silent = {(member["name"], member["incarnation"]) for member in listed.unanswered}
+        runs = await self._ask("GET", "/v1/ring" + query_of(network=naming.network_of(instance)))
+        owned = (
+            parse_range(run["range"]) for run in runs if (run["owner"], run["owner_incarnation"]) in silent
+        )
+        return [addresses for family, addresses in owned if family == version]
 
     async def allocate(
         self,
@@ -167,7 +208,7 @@ class Store:
         return await self._ask("POST", "/v1/allocations", request)
 
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
-        """Releases allocations that `find` or `addresses` has returned."""
+        """Releases allocations that this store has found."""
         targets = [
             path_of("v1", "cluster", "allocations", address.key)
             + query_of(network=naming.network_of(instance), node=address.node)
@@ -176,7 +217,7 @@ class Store:
         for start in range(0, len(targets), AT_ONCE):
             some = (self._ask("DELETE", target) for target in targets[start : start + AT_ONCE])
             for answer in await asyncio.gather(*some):
-                _check_complete(answer)
+                _check_complete(answer["unanswered"])
 
 
 def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str, str]) -> dict[str, Any]:
@@ -220,11 +261,15 @@ def _addresses(allocations: Iterable[Mapping[str, Any]]) -> list[Address]:
     ]
 
 
-def _check_complete(answer: Mapping[str, Any]) -> None:
-    if answer["unanswered"]:
-        name = name_of(answer["unanswered"][0])
+def _first(listed: Listed, *, is_sure: bool) -> Address | None:
+    return next(iter(listed.complete() if is_sure and not listed.found else listed.found), None)
+
+
+def _check_complete(unanswered: Sequence[Mapping[str, Any]]) -> None:
+    if unanswered:
+        name = name_of(unanswered[0])
         raise PlanError(
             Reason.UNAVAILABLE,
             f"The daemon {name} does not answer, and may have addresses of this network instance; "
-            f"{advice_for(answer['unanswered'])}",
+            f"{advice_for(unanswered)}",
         )

@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ring.address import Family, format_address, parse_range
+from ring.address import Family, format_address, format_range, parse_range
 from weaveipam.api.async_client import Daemon, RefusedError
 from weaveipam.api.client import path_of, query_of
 from weaveipam.api.unanswered import advice_for, name_of
 from weaveipam.protocol.keys import cluster_name
 from weaveipam.protocol.requests import Reason
 from weaveipam.protocol.suggesting import did_you_mean
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.protocol.values import DEFAULT_NETWORK, NAMES
 from weaveipam.state.sticky_names import name_address
 
 WAIT_S = "4"
@@ -86,8 +86,10 @@ class Keys:
         return await self._first(range=address)
 
     async def another(self, label: str, value: str, *, than: str) -> Entry | None:
-        """An allocation with a label, except that of a key. All members must answer if there is none."""
-        return await self._first(other_than=than, label=f"{label}={value}")
+        """An allocation with a label, except that of a key. If there is none, owners of names must answer."""
+        return await self._first(
+            other_than=than, label=f"{label}={value}", range=format_range(Family.V6, NAMES)
+        )
 
     async def allocate(self, key: str, labels: Mapping[str, str], **fields: object) -> str:
         """Returns the address of a key, which can be new. `fields` are those of the HTTP request."""

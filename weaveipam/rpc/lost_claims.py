@@ -41,6 +41,10 @@ class LostClaims:
         self._watchers: dict[asyncio.Queue[Message], Message] = {}
         """The headers that wait for each client, and the kind of owners that it watches."""
         self._revision, self._swept_at = "", -math.inf
+        self._unchecked: set[InstanceName] = set()
+        """Instances whose check is due, or was refused."""
+        self._expiry_refusal: PlanError | None = None
+        """Of the last sweep."""
 
     def note(self, holding: Holding, header: Message) -> None:
         """Watches an answer from now on."""
@@ -94,17 +98,30 @@ class LostClaims:
         now = time.monotonic()
         is_due = now - self._swept_at >= SWEEP_S
         if is_due and self._expires:
-            await self._planner.expire()
+            try:
+                self._expiry_refusal = None
+                await self._planner.expire()
+            except PlanError as error:
+                self._expiry_refusal = error
         if self._answered:
             revision = await self._planner.revision()
             if is_due or revision != self._revision:
-                await self._tell_of_stale()
+                self._unchecked = {instance for instance, _ in self._answered}
                 self._revision = revision
         if is_due:
             self._swept_at = now
+        refusal = self._expiry_refusal
+        for instance in sorted(self._unchecked):
+            try:
+                await self._tell_of_stale(instance)
+                self._unchecked.discard(instance)
+            except PlanError as error:  # a daemon that is away must not stop the other instances
+                refusal = refusal or error
+        if refusal is not None:
+            raise refusal.with_traceback(None)
 
-    async def _tell_of_stale(self) -> None:
-        before = dict(self._answered)
+    async def _tell_of_stale(self, instance: InstanceName) -> None:
+        before = {names: answered for names, answered in self._answered.items() if names[0] == instance}
         for holding in await self._planner.stale([answered.holding for answered in before.values()]):
             names = (holding.instance, holding.owner)
             if self._answered.get(names) is not before[names]:

@@ -312,7 +312,7 @@ DEFECTS = (
     defect(
         "allocation-not-stored",
         "A client gets its address, and the allocation is not stored.",
-        Mutation(ClientRequests._lease, "[combine(persist, attached)]", "[]"),
+        Mutation(ClientRequests._lease, "steps.append(combine(persist, attached))", "None"),
         caught_by="durability uniqueness local node",
         seed=1,
     ),

@@ -19,6 +19,7 @@ from simulations.apiserver import ApiServer
 from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.installation import install_controller
+from support.loopback import own_place
 from weaveipam.controller.pool_deletion import POOLS
 from weaveipam.controller.process import LEASE
 from weaveipam.kube.access import from_kubeconfig
@@ -38,7 +39,7 @@ MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
 
 pytestmark = pytest.mark.slow
 
-HOSTS = {f"n{number}": f"127.84.0.{number}:6783" for number in range(1, 5)}
+HOSTS = ("n1", "n2", "n3", "n4")
 SEEDS = ("n1", "n2", "n3")
 SPACE = "kube-system"
 LATE_S = 90.0
@@ -57,18 +58,20 @@ async def client(api_server: ApiServer) -> AsyncIterator[Client]:
 @pytest.fixture
 def daemons(tmp_path: Path) -> Iterator[dict[str, Daemon]]:
     """Four daemons that do not run yet."""
+    host = own_place().bind.rpartition(":")[0]  # the tests of this module may run side by side
+    endpoints = {name: f"{host}:{port}" for port, name in enumerate(HOSTS, 6783)}
     made = {
         name: Daemon(
             DaemonPlan(
                 name=name,
                 directory=tmp_path / name,
-                place=Place(bind=address, advertise=address, namespace=None),
-                join=tuple(HOSTS[seed] for seed in SEEDS if seed != name),
+                place=Place(bind=endpoint, advertise=endpoint, namespace=None),
+                join=tuple(endpoints[seed] for seed in SEEDS if seed != name),
                 seeds=SEEDS if name in SEEDS else (),
                 pools=("pods=10.32.0.0/24",) if name in SEEDS else (),
             )
         )
-        for name, address in HOSTS.items()
+        for name, endpoint in endpoints.items()
     }
     yield made
     for daemon in made.values():

@@ -252,6 +252,16 @@ def test_a_new_manual_pool_is_divided() -> None:
     assert {Token(1, 0)} == {run.token for run in statement.runs}
 
 
+def test_each_range_of_a_manual_pool_is_divided() -> None:
+    """Each may be the whole pool of some claims. Very small ones are divided together."""
+    ranges = (Range(30, 31), Range(32, 33), Range(34, 35), Range(40, 49), Range(50, 59), Range(60, 69))
+    pool = Pool("q", "default", tuple(PoolRange(Family.V4, part, 24) for part in ranges), manual=True)
+    wanted = DecisionRequest(put=(pool,), new_space=(RingRanges(RING, ranges),))
+    (statement,) = command_of(told_by(begun(wanted=wanted), B, ring())).statements
+
+    assert [A, B, X] * 4 == [run.owner for run in statement.runs]
+
+
 def test_addresses_without_a_known_owner_are_taken() -> None:
     """All members that knew the owner are gone. A member that knows it counts first."""
     grown = Pool("p", "default", (PoolRange(Family.V4, Range(0, 32), 27),))

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Any, Self
 
+from ring.address import subtract
 from ring.merge import merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.decisions.acceptor import AcceptorState, Digest, Known, statements_about
@@ -32,6 +33,8 @@ from weaveipam.state.name_store import NameStore
 
 FIRST_OWNERS_MAX = 5
 """Among how many members the addresses of a new manual pool are divided."""
+DIVIDED_RANGES_MAX = 64
+"""How many of its ranges are each divided among them. The others are divided as a whole."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -491,8 +494,13 @@ class Proposal:
             yield RingRuns(ring, tuple(taken))
 
     def _new_space(self, takeover: Takeover) -> Iterable[RingRuns]:
+        owners = self._first_owners()
         for span in self.request.new_space:
-            yield RingRuns(span.ring, tuple(takeover.new_space(span, self._first_owners())))
+            # A controller's pool has a range for each of its objects, and none may depend on one member.
+            apart = [part for part in span.ranges if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
+            groups = [*((part,) for part in apart), subtract(span.ranges, apart)]
+            shares = (takeover.new_space(RingRanges(span.ring, parts), owners) for parts in groups if parts)
+            yield RingRuns(span.ring, tuple(Ring.of(sorted(chain(*shares), key=lambda run: run.start))))
 
     def _first_owners(self) -> list[Peer]:
         """

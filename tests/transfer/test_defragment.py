@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from itertools import accumulate, pairwise
 from random import Random
 
@@ -65,6 +66,15 @@ def test_the_largest_islands_stay() -> None:
     ring = ring_of((ME, 1), (YOU, 1), (ME, 4), (YOU, 1), (ME, 2), (YOU, 1), (ME, 3))
 
     assert given_away(daemon(ring)) == [(Range(0, 1), YOU), (Range(7, 9), YOU)]
+
+
+def test_each_range_of_a_manual_pool_stays_divided() -> None:
+    """Otherwise one member would get all addresses of a controller's pool object."""
+    ring = ring_of(*[(ME, 4), (YOU, 6)] * 3)
+    usual = pool("blue", Range(0, 9), Range(10, 19), Range(20, 29))
+
+    assert len(given_away(daemon(ring, usual))) == 1
+    assert given_away(daemon(ring, replace(usual, manual=True))) == []
 
 
 def test_the_last_free_addresses_stay() -> None:

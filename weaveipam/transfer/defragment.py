@@ -126,9 +126,10 @@ def _count_kept(local: LocalState, pool: Pool) -> int:
     How many islands of a pool to keep.
 
     With `per_node`, the block of this node is one of them. Nodes without a block allocate nothing there.
+    A manual pool stays divided in each range, so that no range depends on one member.
     """
     if not pool.per_node:
-        return ISLANDS_KEPT
+        return ISLANDS_KEPT * (len(pool.ranges) if pool.manual else 1)
     return ISLANDS_KEPT - 1 if selects_node(pool.node_selector, local.node_labels) else 0
 
 

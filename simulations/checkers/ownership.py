@@ -5,17 +5,22 @@ In a small cluster this is checked with every change, in a large one whenever al
 an old snapshot was restored without contact to up-to-date members, it is checked only once the cluster has
 settled: until they meet, two daemons may claim the same range. Daemons that an operator is removing do not
 count: they may not know it yet.
+
+A decision takes two kinds of addresses without waiting until their owner knows of it: unused addresses of
+names, and those that the owner withholds for a change of a pool, which a later pool may get. The owner cannot
+give them out, but still shows them. So these too are checked only once the cluster has settled.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from ring.address import Range
+from ring.address import Range, subtract, union
 from ring.ring import Peer
 from simulations.checkers.base import shown
-from simulations.facts import Condemned, Down, Fact, Forgot, Observed, Owns, View
-from weaveipam.protocol.values import RingId
+from simulations.facts import Began, Changing, Condemned, Down, Fact, Forgot, Observed, Owns, View
+from simulations.pools import domains_of
+from weaveipam.protocol.values import NAMES, Pool, RingId
 
 Ranges = Mapping[RingId, tuple[Range, ...]]
 
@@ -32,10 +37,16 @@ class Ownership:
         self._condemned: set[Peer] = set()
         self._apart = False
         """Whether a daemon may claim ranges that it owned in the past."""
+        self._pools: dict[str, list[Pool]] = {}
+        """Every definition that each pool may have had."""
+        self._vacated: dict[RingId, tuple[Range, ...]] = {}
+        """Addresses that a change may have taken from a pool."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
         """As `Checker.hear`."""
         match fact:
+            case Began() | Changing():
+                self._change(fact)
             case Forgot():
                 self._apart = self._apart or fact.apart
             case Condemned():
@@ -43,20 +54,35 @@ class Ownership:
                 for machine in [name for name in self._shown if self._lives[name] in fact.lives]:
                     del self._shown[machine]
             case Owns() if fact.life not in self._condemned:
-                self._shown[fact.machine], self._lives[fact.machine] = fact.ranges, fact.life
+                self._shown[fact.machine], self._lives[fact.machine] = self._sure(fact.ranges), fact.life
                 for other, ranges in self._shown.items() if not self._apart else ():
                     if other != fact.machine:
-                        yield from _common(fact.machine, fact.ranges, other, ranges)
+                        yield from _common(fact.machine, self._shown[fact.machine], other, ranges)
             case Down():
                 self._shown.pop(fact.machine, None)
             case Observed() if fact.settled or not self._apart:
-                counting = {
-                    name: view for name, view in fact.views.items() if view.life not in self._condemned
-                }
-                serving = {name: view for name, view in counting.items() if view.serving}
-                yield from _sweep({name: _owned(view) for name, view in serving.items()})
+                yield from self._look(fact)
             case _:
                 pass
+
+    def _look(self, observed: Observed) -> Iterator[str]:
+        counting = {name: view for name, view in observed.views.items() if view.life not in self._condemned}
+        owned = {name: _owned(view) for name, view in counting.items() if view.serving}
+        return _sweep(owned if observed.settled else {name: self._sure(owned[name]) for name in owned})
+
+    def _change(self, change: Began | Changing) -> None:
+        if isinstance(change, Began):
+            self._pools = {pool.name: [pool] for pool in change.pools}
+            return
+        before, wanted = self._pools.setdefault(change.name, []), [change.wanted] if change.wanted else []
+        kept = domains_of(wanted)
+        for ring, ranges in domains_of(before).items():
+            self._vacated[ring] = union((*self._vacated.get(ring, ()), *subtract(ranges, kept.get(ring, ()))))
+        before += wanted
+
+    def _sure(self, owned: Ranges) -> Ranges:
+        """The addresses that their owner cannot lose without knowing it."""
+        return {ring: subtract(owned[ring], (*self._vacated.get(ring, ()), NAMES)) for ring in owned}
 
 
 def _owned(view: View) -> Ranges:

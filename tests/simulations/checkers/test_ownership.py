@@ -16,7 +16,10 @@ from weaveipam.protocol.values import RingId
 
 Tell = Callable[[Checker, str], list[str]]
 
+SHRUNK = "began amber 10.0.0.0/28; change 1 amber 10.0.0.0/29; "
+
 FOUND = {
+    "what stays in its pool": SHRUNK + "owns n1 10.0.0.7; owns n2 10.0.0.7",
     "the same": "owns n1 10.0.0.0/25; owns n2 10.0.0.0/25",
     "a part": "owns n1 10.0.0.0/25; owns n2 10.0.0.127",
     "around": "owns n2 10.0.0.7; owns n1 10.0.0.0/25",
@@ -27,6 +30,7 @@ FOUND = {
     "what came back": "owns n1 10.0.0.0/25; down n1; owns n2 10.0.0.0/25; owns n1 10.0.0.0/25",
 }
 FINE = {
+    "what may have left its pool": SHRUNK + "owns n1 10.0.0.8; owns n2 10.0.0.8",
     "neighbours": "owns n1 10.0.0.0/25; owns n2 10.0.0.128/25",
     "interleaved": "owns n1 10.0.0.0/26 10.0.0.128/26; owns n2 10.0.0.64/26 10.0.0.192/26",
     "the same in another network": "owns n1 10.0.0.0/25; owns n2 blue:10.0.0.0/25",

@@ -18,11 +18,10 @@ from simulations.addresses import readdress
 from simulations.machine import Machine
 from simulations.network import Quality
 from simulations.poolwork import CARVED, NETWORK_ENDS, RINGS, STOCK, drawn_block, drawn_change
-from simulations.releases import PREVIOUS, RELEASES
 from simulations.trouble import Restorable, Trouble
+from simulations.upgrading import change_releases
 from simulations.views import is_ready, pools_of
 from simulations.world import World
-from weaveipam.protocol.codec import WIRE
 from weaveipam.protocol.keyring import Key, KeyRing
 from weaveipam.protocol.records import RollbackMark
 from weaveipam.protocol.requests.pools import ChangeNetwork
@@ -258,28 +257,6 @@ def _pause(trouble: Trouble, rng: Random) -> str:
 
     trouble.strike(mean_s, rng, pause)
     return f"for {long_s:g} s, every {mean_s:g} s"
-
-
-def _upgrade(trouble: Trouble, rng: Random) -> str:
-    mean_s, world = rng.choice((3.0, 10.0)), trouble.world
-    is_past = rng.random() < 2 / 3
-    older, newer = (PREVIOUS, WIRE) if is_past else (RELEASES["older"], RELEASES["newer"])
-    world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # in force from the next start on
-    for machine in world.machines.values():
-        machine.settings = replace(machine.settings, wire=world.layout.wire)
-    goals = rng.choice(((older, newer), (older, newer, newer, newer)))
-
-    def change(machine: Machine) -> None:
-        wire = rng.choice(goals)
-        others = [other for other in world.running() if other.settings.wire is not wire]
-        for changed in others if wire is newer and rng.random() < 1 / 2 else [machine]:
-            text = f"{changed.name} gets the release with wire version {wire.own.version}"
-            trouble.observer.mark("stop", text, [changed.name])
-            changed.stop()
-            changed.settings = replace(changed.settings, wire=wire)
-
-    trouble.strike(mean_s, rng, change)
-    return f"or downgrade, every {mean_s:g} s, with the {'previous' if is_past else 'next'} release"
 
 
 def _remove(trouble: Trouble, rng: Random) -> str:
@@ -548,7 +525,7 @@ FAULTS: dict[str, Fault] = {
     "clock-jump": Fault(0.15, _clock_jump),
     "crash": Fault(0.5, _crash),
     "stop": Fault(0.2, _stop),
-    "upgrade": Fault(0.25, _upgrade),
+    "upgrade": Fault(0.25, change_releases),
     "mortality": Fault(0.3, _mortality),
     "power-cut": Fault(0.25, _power_cut),
     "pause": Fault(0.3, _pause),

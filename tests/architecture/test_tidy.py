@@ -57,6 +57,7 @@ TESTED_THROUGH = {
     "simulations.removal": "tests/simulations/test_faults.py",
     "simulations.trouble": "tests/simulations/test_faults.py",
     "weaveipam.requests.name_claims": "tests/node/test_names_away.py",
+    "simulations.upgrading": "tests/simulations/test_faults.py",
     "weaveipam.api.async_client": "tests/rpc/test_purelb.py",
     "weaveipam.api.changes": "tests/rpc/test_ipam.py",
     "weaveipam.api.cluster": "tests/e2e/test_cluster_requests.py",

@@ -68,7 +68,7 @@ def records(it: Cluster, daemon: str) -> list[NameRecord]:
 
 def number(it: Cluster, daemon: str) -> int:
     """The number of decisions that a daemon knows."""
-    return it.answer(daemon, GetDecisionProgress()).number
+    return int(it.answer(daemon, GetDecisionProgress()).number)
 
 
 def delay(it: Cluster, seconds: float, is_slow: Callable[[Any], object]) -> None:
@@ -208,7 +208,7 @@ def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
     assert ask(it, "b", sticky("db", "next")).reason is Reason.IN_USE
     it.answer("e", Release(key="pod/db"))
     assert address(ask(it, "b", sticky("db", "next"))) == had
-    assert records(it, "a")[0].kept.key == kept_key("db")
+    assert [record.kept and record.kept.key for record in records(it, "a")] == [kept_key("db")]
 
 
 def test_a_key_from_before_the_upgrade_ends_its_record() -> None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.announcing import REPEAT_S, Announcer
+from weaveipam.controller.announcing import Announcer
 from weaveipam.controller.deletion import Finding
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.installed import LOOK_S, run_while
 from weaveipam.controller.reconciling import Key, Reconciler
 from weaveipam.kube.client import Client
+from weaveipam.kube.events import REPEAT_S
 from weaveipam.kube.policies import POLICIES, advice, are_ignored, named
 
 

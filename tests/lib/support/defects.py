@@ -126,9 +126,11 @@ DEFECTS = (
         "downgrade-unnoticed",
         "A peer that was downgraded is still sent messages of the newer version.",
         Mutation(Versions.heard, "wire.common", "self.dialect(header.endpoint)"),
-        caught_by="convergence liveness",
+        caught_by="convergence liveness claim",
         seed=1,
-        faults=("upgrade",),
+        scenario="rolling-upgrade",
+        nodes=3,
+        minutes=0.5,
     ),
     defect(
         "early-allocation-frees-again",

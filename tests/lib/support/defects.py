@@ -366,7 +366,7 @@ DEFECTS = (
         "A change of pools waits for members that are away.",
         Mutation(Proposal.needs_all, "self.request.mixed", "self.request.changes_pools"),
         caught_by="majority",
-        seed=4,
+        seed=1,
         faults=("off",),
     ),
     defect(

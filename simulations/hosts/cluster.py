@@ -133,7 +133,9 @@ class Cluster(Closable):
 
     def start(self) -> None:
         """
-        Starts every daemon, and waits until all are ready.
+        Starts every daemon, and waits until all are ready and know the first decision.
+
+        That decision needs all daemons, so a fault must not come before it.
 
         Raises:
             DaemonError: one was not, in time.
@@ -142,6 +144,10 @@ class Cluster(Closable):
             daemon.start()
         first = next(iter(self.daemons.values()))
         first.wait(self._all_ready, "ready, with all others", READY_TIMEOUT_S)
+        first.wait(self._all_have_decided, "past the first decision, with all others", READY_TIMEOUT_S)
+
+    def _all_have_decided(self) -> bool:
+        return all(daemon.ask("GET", "/v1/decisions")["decisions"] for daemon in self.daemons.values())
 
     def _all_ready(self) -> bool:
         """Whether all can allocate; raises DaemonError if one has ended, as the others might wait forever."""

@@ -1,4 +1,4 @@
-"""What real daemons tell an operator while nodes are off. The commands that they print are run."""
+"""Messages of real daemons while nodes are off. The commands that they print are run."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def run(at: Daemon, *arguments: str) -> tuple[int, str]:
 
 
 def read_until(command: subprocess.Popen[str], words: str) -> str:
-    """What a running command has printed on standard error, up to the line with these words."""
+    """The standard error of a running command, up to the line with these words."""
     assert command.stderr is not None
     printed = ""
     while words not in printed:
@@ -67,17 +67,8 @@ def switch_off(cluster: Cluster, *names: str) -> None:
     a.wait(lambda: dead() >= set(names), f"aware that {names} are dead")
 
 
-def wait_for_majorities(cluster: Cluster) -> None:
-    """Waits for the first decision of a new cluster, which needs all members."""
-    daemons = cluster.daemons.values()
-    cluster.daemons["a"].wait(
-        lambda: all(daemon.ask("GET", "/v1/decisions")["decisions"] for daemon in daemons), "past a decision"
-    )
-
-
 def test_a_change_names_the_owner_and_goes_on_when_it_is_back(trio: Cluster) -> None:
     """The message comes long before the timeout. Meanwhile another change is made without a word."""
-    wait_for_majorities(trio)
     a, _, c = trio.daemons.values()
     switch_off(trio, "c")
 
@@ -95,7 +86,6 @@ def test_a_change_names_the_owner_and_goes_on_when_it_is_back(trio: Cluster) -> 
 def test_a_closed_identity_waits_only_for_its_addresses(build_cluster: Callable[..., Cluster]) -> None:
     """All commands show it, and the suggested command ends both removals."""
     cluster = build_cluster("a", "b", "c", "d")
-    wait_for_majorities(cluster)
     a = cluster.daemons["a"]
     switch_off(cluster, "c", "d")
 
@@ -118,7 +108,6 @@ def test_a_closed_identity_waits_only_for_its_addresses(build_cluster: Callable[
 
 def test_each_message_has_the_command_that_works(trio: Cluster) -> None:
     """It names the earlier identity of a running daemon and the survivors. That daemon is not called dead."""
-    wait_for_majorities(trio)
     a, b, _ = trio.daemons.values()
     of_c = next(run["range"] for run in a.ask("GET", "/v1/ring") if run["owner"] == "c")
     earlier = f"b#{b.ask('GET', '/v1/status')['incarnation']}"

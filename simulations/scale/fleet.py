@@ -222,7 +222,7 @@ class Fleet:
         ]
         owned = [Owned(self.ring, run) for run in self._runs()]
         met = [KnownPeer(rumour.peer, rumour.endpoint) for rumour in roster]
-        charter = ClusterConfig(1, tuple(self._lives[:ELECTORS_MAX]), self._birth.pools)
+        charter = ClusterConfig(1, tuple(self._lives[:ELECTORS_MAX]), self._birth.pools, by_majority=True)
         common: Sequence[Record] = (Born(self._birth), ConfigRecord(charter), Admitted(1), *owned)
         enrolled = [RosterEntry(identity) for identity in self._lives]
         rng = Random(f"{self._seed}/fleet")

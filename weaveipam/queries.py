@@ -134,7 +134,7 @@ class Queries:
         return Refusal(Reason.NOT_READY, self._state(now)[1])
 
     def advice(self, about: Collection[Peer]) -> str:
-        """What an operator can do about some members; empty if they all answer."""
+        """Advice about some members; empty if they all answer."""
         return self._ways_out(about).advice(about) if about else ""
 
     def _ways_out(self, more: Collection[Peer] = ()) -> WaysOut:

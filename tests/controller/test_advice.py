@@ -1,4 +1,4 @@
-"""What operators are told about daemons that do not answer."""
+"""The advice about daemons that do not answer."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ def taking(start: int, stop: int) -> DecisionRequest:
 
 
 class Desk:
-    """What A sees of a cluster in which a majority decides."""
+    """The view of A of a cluster in which a majority decides."""
 
     def __init__(self, *present: Peer) -> None:
         self.members = Members(A, Endpoint("a", 1), 0.0)

@@ -100,7 +100,7 @@ def becomes(it: Cluster, condition: Callable[[], object], within_s: float = MINU
 
 
 def progress(it: Cluster, name: str, *about: str) -> DecisionProgress:
-    """What a daemon says about decisions, and about the removal of some members."""
+    """The answer of a daemon about decisions, and about the removal of some members."""
     answer = it.answer(name, GetDecisionProgress(about))
     assert isinstance(answer, DecisionProgress), answer
     return answer
@@ -141,7 +141,7 @@ def agree(it: Cluster, names: str) -> bool:
 
 
 def problems(it: Cluster, names: str) -> list[str]:
-    """What the checks of some daemons find."""
+    """The findings of the checks of some daemons."""
     return [problem.detail for name in names for problem in it.answer(name, GetCheck()).problems]
 
 

@@ -12,6 +12,6 @@ def name_of(member: Mapping[str, Any]) -> str:
 
 
 def advice_for(unanswered: Sequence[Mapping[str, Any]]) -> str:
-    """What to do about some members, as the end of a sentence. Daemons of earlier releases do not say it."""
+    """Advice about some members, as the end of a sentence. Daemons of earlier releases do not say it."""
     given = (str(member["advice"]) for member in unanswered if member.get("advice"))
     return next(given, "start it again, or remove it if it is gone for good")

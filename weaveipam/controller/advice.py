@@ -1,5 +1,5 @@
 """
-What operators are told about daemons that do not answer: which node it is, and each way out.
+Messages for operators about daemons that do not answer: which node it is, and each way out.
 
 This module has no I/O.  Commands work as they are printed, from any machine with `kubectl`.
 """
@@ -53,7 +53,7 @@ class Advice:
         }
 
     def unknown(self) -> list[Finding]:
-        """What to do about silent daemons that were never seen with a Node object."""
+        """Advice about silent daemons that were never seen with a Node object."""
         lost = [identity for identity in self.plan.unknown if identity not in self._fenced]
         if not lost:
             return []
@@ -124,7 +124,7 @@ class Advice:
         return name_of(identity) if identity in self.plan.away else identity
 
     def _ways_out(self, silent: Sequence[str]) -> str:
-        """What helps for some silent daemons. The controller only removes those that it has seen running."""
+        """Advice about some silent daemons. The controller only removes those that it has seen running."""
         bound = [name_of(identity) for identity in silent if identity in self.plan.bindings]
         others = [identity for identity in silent if identity not in self.plan.bindings]
         ways = ["Start the host and its daemon again."]

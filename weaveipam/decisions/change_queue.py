@@ -93,7 +93,7 @@ class ChangeQueue:
         return False
 
     def requests(self, config: ClusterConfig) -> list[DecisionRequest]:
-        """What to decide for each change."""
+        """The request for a decision for each change."""
         requests = (queued.request(config) for queued in self._queue)
         return [request for request in requests if isinstance(request, DecisionRequest)]
 

@@ -111,7 +111,7 @@ def unremoved(identities: Collection[Peer], state: AcceptorState, neighbours: Ne
 
 @dataclass(frozen=True, slots=True)
 class WaysOut:
-    """What an operator can do about identities that do not answer, at one moment."""
+    """The choices of an operator about identities that do not answer, at one moment."""
 
     silent: frozenset[Peer]
     """All that are `unremoved`.  A removal waits for each of them, so a command must name them all."""
@@ -136,7 +136,7 @@ class WaysOut:
         return f"a removal also needs an answer from {self._names(self.silent - gone)}; {self._ways()}"
 
     def problem(self, identity: Peer) -> str:
-        """What is wrong with an identity that is silent or closed, and what to do."""
+        """The problem with an identity that is silent or closed, with advice."""
         if identity in self.state.config.closed:
             return self._about_closed((identity,))
         if is_earlier(identity, self.neighbours):

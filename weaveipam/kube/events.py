@@ -19,7 +19,7 @@ CLUSTER_NAMESPACE = "default"
 
 
 class Event(NamedTuple):
-    """What has happened, and who says so."""
+    """An occurrence, and the program that reports it."""
 
     reason: str
     """One word in CamelCase."""

@@ -43,7 +43,7 @@ class Neighbours(Protocol):
 
 
 Advise: TypeAlias = Callable[[Collection[Peer]], str]
-"""What an operator can do about some members, as the end of a message; empty if they all answer."""
+"""Advice about some members, as the end of a message; empty if they all answer."""
 
 
 def no_advice(_about: Collection[Peer]) -> str:

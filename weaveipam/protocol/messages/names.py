@@ -10,7 +10,7 @@ from weaveipam.protocol.decisions import NameRecord
 
 
 class NameAction(IntEnum):
-    """What an elector is asked to do with the record of a name."""
+    """The action that an elector takes on the record of a name."""
 
     STORE = 1
     END = 2

@@ -69,7 +69,7 @@ class DecisionProgress:
     closed: tuple[Peer, ...] = ()
     """Those of `fenced` whose removal is decided, and whose addresses are not freed yet; sorted."""
     advice: str = ""
-    """What to do about the members that a removal waits for. Empty if they all seem to run."""
+    """Advice about the members that a removal waits for. Empty if they all seem to run."""
     stalled: str = ""
     """For which dead members a change or a ballot waits, and what to do. Empty if for none."""
 

@@ -118,7 +118,7 @@ class SilentMember:
     closed: bool = False
     """Whether its removal is decided, and its addresses are not freed yet."""
     advice: str = ""
-    """What to do about all the silent members of the answer. Empty if this one seems to run."""
+    """Advice about all the silent members of the answer. Empty if this one seems to run."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,8 @@ class Bounded:
 
     Their runs stay as they are, including those that they were transferring, and may separate the runs of
     others: this allows one more run for each.
+
+    A node's block is a run of its own, and can divide the range around it: this allows two more runs.
     """
 
     name = "bounded"
@@ -60,13 +62,14 @@ class Bounded:
             for addresses in pool.ranges
             for _ in lying.own_ranges(pool, addresses)
         )
+        blocks = Counter(RingId(pool.network, block.family) for pool in pools for block in pool.per_node)
         lives = {view.life for view in observed.views.values()}
         pinned = sum(sum(view.used.values()) + view.lent for view in observed.views.values())
         for machine, view in observed.views.items():
             for ring, runs in view.rings.items():
                 ranges = counts[ring]
                 orphaned = sum(not lives.issuperset((run.owner, run.author)) for run in runs)
-                most = 2 * len(lives) * ranges + pinned + 2 * orphaned
+                most = 2 * len(lives) * (ranges + blocks[ring]) + pinned + 2 * orphaned
                 if len(runs) > most:
                     yield (
                         f"{machine} holds {len(runs)} runs of {ring}, where {len(lives)} members, {ranges} "

@@ -186,6 +186,7 @@ class Policies:
             for pool in self._serving(wish, want, node_labels)
             for addresses in pool.ranges
             if want.family in {None, addresses.family}
+            if not pool.per_node or _selects(pool.node_selector, dict(node_labels))  # or it has no block
         ]
         is_particular = wish.sticky or wish.name or want.within or want.index is not None
         if is_particular and any(pool.per_node for pool, _ in carried):

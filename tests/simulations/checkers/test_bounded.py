@@ -24,7 +24,12 @@ def judged(view: Callable[..., View]) -> Callable[..., list[str]]:
     """The violations if n1 and n2 hold these runs, with so many ranges and used addresses."""
 
     def judge(
-        *owners: Peer, ranges: int = 1, used: int = 0, settled: bool = True, donor: Peer | None = None
+        *owners: Peer,
+        ranges: int = 1,
+        used: int = 0,
+        settled: bool = True,
+        donor: Peer | None = None,
+        **keys: str,
     ) -> list[str]:
         texts = [f"10.0.{place}.0/24" for place in range(ranges)]
         runs = tuple(Run(at, at + 1, Token(0, at), owner, donor or owner) for at, owner in enumerate(owners))
@@ -32,7 +37,9 @@ def judged(view: Callable[..., View]) -> Callable[..., list[str]]:
             name: replace(view(name), rings={RING: runs}, used={"default": used}) for name in ("n1", "n2")
         }
         checker = Bounded()
-        assert list(checker.hear(Began(0.0, (parse_pool({"name": "default", "ranges": texts}),)))) == []
+        assert (
+            list(checker.hear(Began(0.0, (parse_pool({"name": "default", "ranges": texts, **keys}),)))) == []
+        )
         return list(checker.hear(Observed(1.0, held, settled)))
 
     return judge
@@ -80,6 +87,14 @@ def test_what_the_dead_were_giving_stays_as_it_is(judged: Callable[..., list[str
 
     assert judged(*owners, donor=OLD) == []
     assert judged(*owners, donor=ONE)
+
+
+def test_the_block_of_a_node_can_divide_its_range(judged: Callable[..., list[str]]) -> None:
+    """With `per_node`, each member may have two more runs."""
+    owners = (ONE, TWO) * 4
+
+    assert judged(*owners, per_node="/26") == []
+    assert judged(*owners, ONE, per_node="/26")
 
 
 def test_a_ring_may_be_large_while_things_move(judged: Callable[..., list[str]]) -> None:

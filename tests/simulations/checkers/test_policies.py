@@ -32,6 +32,7 @@ POOLS: tuple[dict[str, Any], ...] = (
     {"name": "pods", "ranges": ["10.0.2.0/28"], "pod_selector": "app=web"},
     {"name": "team", "ranges": ["10.0.3.0/28"], "namespace_selector": "team"},
     {"name": "zone", "ranges": ["10.0.4.0/28"], "node_selector": "zone=a", "preallocate": {"vm": "10.0.4.3"}},
+    {"name": "blocks", "ranges": ["10.0.5.0/24"], "node_selector": "zone=c", "per_node": "/28"},
     {"name": "six", "ranges": ["fd00::/124"], "labels": {"tier": "gold"}},
 )
 
@@ -224,6 +225,14 @@ def test_a_broken_rule_is_found(story: Story, why: str) -> None:
 def test_what_pools_allow_is_fine(story: Story) -> None:
     """Answers that the rules allow cause no violation."""
     assert story.judged() == []
+
+
+@pytest.mark.parametrize(("zone", "found"), [("c", True), ("b", False)])
+def test_only_selected_nodes_have_a_block(zone: str, *, found: bool) -> None:
+    """Any other node must refuse a request for a pool with `per_node`, even if the request names it."""
+    story = Story().ask("k", Want(pools=("blocks",)), zone=zone).refused("k", "invalid")
+
+    assert bool(story.judged()) is found
 
 
 def changed(**more: Any) -> Iterator[Fact]:

@@ -36,9 +36,11 @@ from simulations.facts import (
 from simulations.machine import Answered, Machine
 from simulations.network import Network, Quality
 from simulations.pools import rings_of
+from simulations.releases import PREVIOUS
 from simulations.timeline import Timeline
 from simulations.trace import Trace
 from simulations.views import addresses_of, free_for, owned_by
+from weaveipam.decisions.member import MISSED_DECISION
 from weaveipam.forming.other_daemons import NOT_TO_FORM, Init
 from weaveipam.gossip.settings import GossipSettings
 from weaveipam.node_settings import NodeSettings
@@ -246,6 +248,9 @@ class World:
     def _reported(self, machine: Machine, report: Report) -> None:
         if report.event == "name-lost":
             self.hear(NameLost(self.now, machine.name, str(dict(report.fields)["name"])))
+        is_replaced = report.event == "next-life" and MISSED_DECISION in str(dict(report.fields)["why"])
+        if is_replaced and machine.settings.wire is PREVIOUS:
+            self.forgot(machine)  # after a downgrade, it gives up an identity that nobody has removed
 
     def _owns(self, machine: Machine) -> None:
         """State the ranges that a daemon shows as its own, if they have changed."""

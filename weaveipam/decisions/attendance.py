@@ -17,7 +17,7 @@ from weaveipam.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.protocol.decisions import MAJORITY_SINCE, RingRanges
 from weaveipam.rules import RULES
 from weaveipam.state.extent import merge_spans, subtract_spans
-from weaveipam.state.neighbours import Neighbours, as_identity
+from weaveipam.state.neighbours import Neighbours, is_present
 from weaveipam.state.settings import AllocationSettings
 
 UNCONFIRMED_PAUSE_MAX = 256
@@ -64,8 +64,7 @@ class Attendance:
 
     def is_present(self, identity: Peer) -> bool:
         """Whether an identity seems to run."""
-        member = as_identity(identity, self._neighbours)
-        return identity == self._acceptor.me or (member is not None and member.present)
+        return identity == self._acceptor.me or is_present(identity, self._neighbours)
 
     def present(self) -> set[Peer]:
         """This member, and all that seem to run."""

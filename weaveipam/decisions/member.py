@@ -39,12 +39,13 @@ from weaveipam.protocol.requests.membership import DecisionProgress
 from weaveipam.protocol.values import Birth
 from weaveipam.rules import RULES
 from weaveipam.state.local_state import LocalState
-from weaveipam.state.neighbours import Neighbours, as_identity
+from weaveipam.state.neighbours import Neighbours, is_present
 from weaveipam.state.readiness import Readiness
 from weaveipam.state.settings import AllocationSettings
 
 NOTICE_INTERVAL_S = 1.0
 """Between two notices to removed daemons that still send packets."""
+MISSED_DECISION = "knows a decision that was made without this daemon"
 
 
 class DecisionMember:
@@ -180,8 +181,8 @@ class DecisionMember:
         if not state.admitted or (own is not None and own.asks_names and own.ballot == state.promised):
             return []
         if state.promised is not None:
-            other = as_identity(state.promised.proposer, self._neighbours)
-            lists = state.freezes_names and other is not None and other.present and other.peer != self._me
+            other = state.promised.proposer
+            lists = state.freezes_names and other != self._me and is_present(other, self._neighbours)
             patience_s = settings.member_check_s if lists else settings.donor_timeout_s + settings.repeat_s
             if now < self._promised_at + patience_s:
                 return []
@@ -222,7 +223,7 @@ class DecisionMember:
                 return self._catch_up(header, message, now)
 
     def learns_from(self, sender: Peer) -> bool:
-        """Whether the decisions and owners that a daemon tells of count."""
+        """Whether this member accepts decisions and owners from the sender."""
         return not self.acceptor.state.config.by_majority or self._local.trust.learns_from(sender)
 
     def missing_config(self, header: Header, number: int) -> list[Tell]:
@@ -332,7 +333,7 @@ class DecisionMember:
             state.admitted and config.has_forgotten_since(state.config.number)
         ):
             return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
-        why = f"{header.sender.name} knows a decision that was made without this daemon"
+        why = f"{header.sender.name} {MISSED_DECISION}"
         return [TakeNewIdentity(f"{why}: it was removed, or its disk went back in time")]
 
     def _config_for(self, header: Header) -> Tell:

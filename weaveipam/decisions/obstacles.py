@@ -21,7 +21,7 @@ from weaveipam.protocol.requests.conflicts import Problem
 from weaveipam.protocol.suggesting import listed
 from weaveipam.protocol.values import MemberState
 from weaveipam.rules import RULES
-from weaveipam.state.neighbours import Neighbours, as_identity, display_name
+from weaveipam.state.neighbours import Neighbours, display_name, is_present
 
 TAINT = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 """The controller removes the daemon of a Kubernetes node that has this taint."""
@@ -189,5 +189,4 @@ class WaysOut:
 
 
 def _answers_or_left(identity: Peer, neighbours: Neighbours) -> bool:
-    member = as_identity(identity, neighbours)
-    return (member is not None and member.present) or neighbours.state_of(identity) is MemberState.LEFT
+    return is_present(identity, neighbours) or neighbours.state_of(identity) is MemberState.LEFT

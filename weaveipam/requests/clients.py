@@ -511,8 +511,7 @@ class ClientRequests:
 
     def _holder_of_name(self, ring: RingId, within: Sequence[Range]) -> Peer | None:
         """The member with the addresses of a name. None: the query is for no name, or the name has none."""
-        run = self._local.rings[ring].at(within[0].start) if is_name_address(within) else None
-        return None if run is None else self._local.current_holder(run)
+        return self._local.holder_at(ring, within[0].start) if is_name_address(within) else None
 
 
 def _alike(request: Allocate) -> Allocate:

@@ -32,7 +32,7 @@ from weaveipam.protocol.values import NAMES, Birth
 from weaveipam.rules import RULES
 from weaveipam.state.local_state import LocalState
 from weaveipam.state.name_store import Place
-from weaveipam.state.neighbours import Neighbours, as_identity, display_name
+from weaveipam.state.neighbours import Neighbours, as_identity, display_name, is_present
 from weaveipam.state.sticky_names import name_place, name_record
 from weaveipam.transfer.waiting_clients import WaitingClients
 
@@ -362,9 +362,7 @@ class NameClaims:
         return writes
 
     def _holder(self, place: Place) -> Peer | None:
-        run = self._local.rings[place[0]].at(place[1].start)
-        return None if run is None else self._local.current_holder(run)
+        return self._local.holder_at(place[0], place[1].start)
 
     def _is_present(self, identity: Peer) -> bool:
-        member = as_identity(identity, self._neighbours)
-        return identity == self._local.me or (member is not None and member.present)
+        return identity == self._local.me or is_present(identity, self._neighbours)

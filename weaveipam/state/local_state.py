@@ -422,6 +422,11 @@ class LocalState:
         """The daemon that has the allocations of a run: the owner, or the donor until its grant arrives."""
         return run.author if self._is_awaited(run) else run.owner
 
+    def holder_at(self, ring: RingId, address: int) -> Peer | None:
+        """As `current_holder`, of one address; None if it has no owner."""
+        run = self.rings[ring].at(address)
+        return None if run is None else self.current_holder(run)
+
     def _is_awaited(self, run: Run) -> bool:
         """As `awaited`, of one run."""
         if run.author == self.me or run.owner != self.me:

@@ -62,6 +62,12 @@ def as_identity(identity: Peer, neighbours: Neighbours) -> Neighbour | None:
     return latest if latest is not None and latest.peer == identity else None
 
 
+def is_present(identity: Peer, neighbours: Neighbours) -> bool:
+    """Whether another member with exactly this identity seems to run."""
+    member = as_identity(identity, neighbours)
+    return member is not None and member.present
+
+
 def display_name(identity: Peer, neighbours: Neighbours) -> str:
     """The name of a member for operators; `name#incarnation` if the name has a newer identity."""
     latest = neighbours.get(identity.name)

@@ -52,7 +52,7 @@ class TrustFilter:
         return not RULES.may_receive(peer, self._over)
 
     def learns_from(self, sender: Peer) -> bool:
-        """Whether the decisions and owners that a daemon tells of count, whoever has stated them."""
+        """Whether to accept decisions and owners from the sender, including those that it only passes on."""
         return RULES.learns_from(sender, self._over)
 
     def is_closed(self, peer: Peer) -> bool:

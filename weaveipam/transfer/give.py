@@ -31,7 +31,7 @@ from weaveipam.state import sticky_names
 from weaveipam.state.grants import UNSOLICITED, grant_message
 from weaveipam.state.home_ranges import HomeRanges
 from weaveipam.state.local_state import LocalState
-from weaveipam.state.neighbours import Neighbours, as_identity
+from weaveipam.state.neighbours import Neighbours, as_identity, is_present
 from weaveipam.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.state.pools import PoolSlice
 from weaveipam.state.rings import RingChange, combine
@@ -239,8 +239,7 @@ class Giver:
 
     def can_receive(self, peer: Peer) -> bool:
         """Whether a peer may get addresses: it is reachable, and neither leaving nor removed."""
-        member = as_identity(peer, self._neighbours)
-        return member is not None and member.present and not self._is_leaving_or_removed(peer)
+        return is_present(peer, self._neighbours) and not self._is_leaving_or_removed(peer)
 
     def _is_free(self, pool_slice: PoolSlice, addresses: Range, asker: Peer | None = None) -> bool:
         """

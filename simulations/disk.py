@@ -7,6 +7,7 @@ the commits.  Records are kept as encoded bytes. The caller lets the time pass t
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -74,6 +75,8 @@ class Disk:
     def __init__(self, rng: Random) -> None:
         self.slowness = 1.0
         """How many times as long as usual a sync takes."""
+        self.longest_s = math.inf
+        """A limit for the time of a commit."""
         self.counters: Counter[str] = Counter()
         """
         Events so far.
@@ -136,7 +139,7 @@ class Disk:
             raise StorageError("cannot write to the store (disk is full): free some space and start again")
         durability = max((persist.durability for persist in persists), default=Durability.PROCESS)
         self._begun = commit, durability
-        return commit_s(durability, self._rng, self.slowness)
+        return min(commit_s(durability, self._rng, self.slowness), self.longest_s)
 
     def finish(self) -> None:
         """Finish the commit; with HOST, it and all earlier ones are on stable storage."""

@@ -10,6 +10,7 @@ from random import Random
 from simulations import faults
 from simulations.checkers.bounded import quiet_s
 from simulations.checkers.convergence import disagreements
+from simulations.checkers.majority import HEALTHY_COMMIT_S
 from simulations.checkers.together import AllCheckers
 from simulations.clients import HANDED, OVER, Client, Clients, Habits
 from simulations.cluster_keys import NameClients
@@ -339,7 +340,8 @@ class SimulatedStage:
             self.checkers.report("claim", self.world.now, text)
 
     def expect_majority(self) -> None:
-        """As `Stage.expect_majority`."""
+        """As `Stage.expect_majority`. A disk that stalls for seconds would be another fault."""
+        self.world.limit_commits(HEALTHY_COMMIT_S)
         self.world.hear(Connected(self.world.now))
 
     def settle(self) -> None:

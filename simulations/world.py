@@ -127,6 +127,7 @@ class World:
         """Called when a daemon is gone, with the reason."""
         self.on_ownership: Callable[[], None] = lambda: None
         """Called when any daemon's ring may have changed."""
+        self._longest_commit_s = math.inf
         self.forgetful = False
         """Whether a daemon has lost its records."""
         self.departed: set[Peer] = set()
@@ -213,8 +214,15 @@ class World:
         machine.on_left = self._left
         machine.on_report = self._reported
         machine.measure = self._measure
+        machine.disk.longest_s = self._longest_commit_s
         self.machines[machine.name] = machine
         return machine
+
+    def limit_commits(self, seconds: float) -> None:
+        """From now on no disk takes longer for a commit, including those of later machines."""
+        self._longest_commit_s = seconds
+        for machine in self.machines.values():
+            machine.disk.longest_s = seconds
 
     def clone(self, machine: Machine, name: str) -> Machine:
         """Add a host, without starting it, with a copy of this one's disk, and so with its daemon's name."""

@@ -15,6 +15,8 @@ from weaveipam.state.sticky_names import sticky_name_of
 
 PROMPT_S = 2.0
 """Seconds within which each of these requests is done."""
+HEALTHY_COMMIT_S = 0.25
+"""This holds if no disk takes longer for a commit. A daemon answers nobody while it waits for its disk."""
 
 
 class Majority:

@@ -243,6 +243,14 @@ class TestDelays:
         assert 0.001 < median(delays) < 0.003
         assert 0.05 < max(delays) <= 10.0
 
+    def test_a_limit(self) -> None:
+        """Even a very slow disk keeps it."""
+        disk = Disk(Random(1))
+        disk.slowness, disk.longest_s = 1e6, 0.25
+        disk.open()
+
+        assert disk.begin([Persist((owned(1, 10),), (), Durability.HOST)]) == 0.25
+
     def test_slowness(self) -> None:
         """`slowness` multiplies the duration of commits with a sync."""
         usual, slow = Disk(Random(1)), Disk(Random(1))

@@ -266,6 +266,10 @@ spec:
                 serviceSelector:
                   type: string
                   description: Which Services the pool serves, by their labels.
+                masquerade:
+                  type: boolean
+                  description: Whether packets of its pods to other networks get the address of the node.
+                    By default, "masquerade" in the table [routes] decides, and that is true.
                 manual:
                   type: boolean
                   description: Whether the pool only serves pods that name it, or select it by its labels.

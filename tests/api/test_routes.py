@@ -74,7 +74,7 @@ async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aioht
         "state": "ready",
         "ready": True,
         "known": True,
-        "pools": [{"name": "p", "network": "default", "ranges": [gateway]}],
+        "pools": [{"name": "p", "network": "default", "ranges": [gateway], "masquerade": None}],
         "unrouted": {},
         "members": [{"name": "a", "host": "192.0.2.1", "owned": ["0.0.0.0/24"], "lent": []}],
     }

@@ -163,3 +163,13 @@ def test_a_change_without_settings_changes_nothing(
     assert held == patched(held, {}) == replaced(held, pool_table(held)) == parse_pool(pool_table(held))
     without = patched(held, {"limit": None})
     assert assignable(free) == assignable(without)
+
+
+@pytest.mark.parametrize("masquerade", [True, False])
+def test_masquerade_stays_until_it_is_removed(*, masquerade: bool) -> None:
+    """It is stored as a label, but changes of labels leave it alone."""
+    pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], "masquerade": masquerade})
+
+    assert patched(pool, {"labels": None}).masquerade is masquerade
+    assert patched(pool, {"masquerade": not masquerade}).masquerade is not masquerade
+    assert patched(pool, {"masquerade": None}).labels == ()

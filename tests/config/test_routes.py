@@ -68,3 +68,22 @@ def test_the_daemon_accepts_the_table_and_checks_it(tmp_path: Path) -> None:
     file.write_text('name = "a"\n[routes]\nmode = "fast"\n')
     with pytest.raises(ConfigError, match=r"routes\.mode: expected auto, direct or vxlan, not 'fast'"):
         load({}, environ, file, host_name="a")
+
+
+def test_networks_without_masquerading() -> None:
+    """A variable lists them with commas or spaces. An address is a network too."""
+    environ = {"WEAVEIPAM_ROUTES_MASQUERADE_EXCEPT": "10.0.0.0/8, FD00::/8 192.0.2.1"}
+
+    loaded = load_routes({"pools": ("pods",)}, environ, None)
+
+    assert list(map(str, loaded.masquerade_except)) == ["10.0.0.0/8", "fd00::/8", "192.0.2.1/32"]
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [("10.1.0.0/8", "Did you mean 10.0.0.0/8"), ("lan", "such as 10.0.0.0/8"), ("fe80::%a b/64", "such as")],
+)
+def test_a_wrong_network_is_refused(text: str, why: str) -> None:
+    """The text would otherwise get into a rule of iptables."""
+    with pytest.raises(ConfigError, match=why):
+        load_routes({"pools": ("pods",), "masquerade_except": (text,)}, {}, None)

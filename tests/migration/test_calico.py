@@ -215,3 +215,18 @@ def test_other_unknown_keys_are_named() -> None:
     """Later releases of Calico add keys, so they do not stop the import."""
     found = read_calico([calico_pool("a", "10.0.0.0/24", awsSubnetID="x", natOutgoing=True)])
     assert (1, {"ignored_keys": "'awsSubnetID' in IPPool"}) == (len(found.pools), found.facts)
+
+
+@pytest.mark.parametrize(
+    ("spec", "masquerade"),
+    [
+        ({"natOutgoing": True}, None),
+        ({"nat-outgoing": True}, None),
+        ({"natOutgoing": False}, False),
+        ({}, False),
+    ],
+)
+def test_pods_keep_their_addresses_without_nat_outgoing(spec: dict[str, bool], masquerade: object) -> None:
+    """Calico leaves the key out if it is false."""
+    (pool,) = read_calico([{**calico_pool("a", ""), "spec": {"cidr": "10.0.0.0/24", **spec}}]).pools
+    assert pool.settings.get("masquerade") is masquerade

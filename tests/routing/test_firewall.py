@@ -12,6 +12,7 @@ import pytest
 
 from simulations.hosts.place import within
 from weaveipam.protocol.reports import Level
+from weaveipam.routing.chains import masquerade_chain
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables, of_host
 from weaveipam.routing.log import Log
@@ -103,3 +104,33 @@ def saved(variant: str) -> str:
     """All rules of both families, without counters and comments."""
     lines = [line for version in (4, 6) for line in Iptables(variant).save(version).splitlines()]
     return "\n".join(sorted(line.partition(" [")[0] for line in lines if not line.startswith("#")))
+
+
+def test_pools_and_destinations_can_be_left_out_of_masquerading() -> None:
+    """The setting of an inner pool comes before that of the pool around it."""
+    pods = {ip_network("10.32.0.0/16"): True, ip_network("10.32.5.0/24"): False}
+
+    chain = masquerade_chain(pods, [ip_network("192.168.0.0/16"), ip_network("fd00::/8")])
+
+    assert chain is not None
+    assert chain.rules[-4:] == (
+        "-d 192.168.0.0/16 -j RETURN",
+        "-d 224.0.0.0/4 -j RETURN",
+        "-s 10.32.5.0/24 -j RETURN",
+        "-s 10.32.0.0/16 -j MASQUERADE --random-fully",
+    )
+    assert masquerade_chain(dict.fromkeys(pods, False), []) is None
+
+
+def test_the_setting_of_a_pool_overrides_that_of_the_node(host: str) -> None:
+    """Only the pool that asks for it is masqueraded, and the chain goes with that setting."""
+    firewall = Firewall(masquerade=False, forward_accept=True, log=Log("json", Level.INFO, io.StringIO()))
+
+    def change() -> None:
+        firewall.keep(Needs(PODS, masquerade={PODS[1]: True}))
+        (rule,) = (line for line in saved("nft").splitlines() if "MASQUERADE" in line)
+        assert "-s 10.40.0.0/24" in rule
+        firewall.keep(Needs(PODS))
+        assert "WEAVEIPAM-MASQ" not in saved("nft")
+
+    within(host, change)

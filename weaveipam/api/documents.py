@@ -298,7 +298,7 @@ def _routed_pool(pool: Pool) -> dict[str, Any]:
         }
         for part in pool.ranges
     ]
-    return {"name": pool.name, "network": pool.network, "ranges": ranges}
+    return {"name": pool.name, "network": pool.network, "ranges": ranges, "masquerade": pool.masquerade}
 
 
 def _holder(holder: Holder) -> dict[str, Any]:

@@ -16,7 +16,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 CLEARABLE = (
     *("gateway", "prefix_length", "set_aside", "exclude", "reserve", "dns", "routes", "vlan", "labels"),
     *("order", "node_selector", "namespace_selector", "pod_selector", "cooldown", "limit", "node_limit"),
-    *("preallocate", "kind", "per_node", "block_size", "services", "service_selector"),
+    *("preallocate", "kind", "per_node", "block_size", "services", "service_selector", "masquerade"),
 )
 """Keys that are optional in a pool."""
 
@@ -60,6 +60,11 @@ _OPTIONS = (
         "--services", metavar="local|remote|auto", help="Serve Services of type LoadBalancer, and no pods."
     ),
     click.option("--service-selector", metavar="S", help="Serve only these Services."),
+    click.option(
+        "--masquerade/--no-masquerade",
+        default=None,
+        help="Packets of its pods to other networks leave with the node's address. Default: as in [routes].",
+    ),
     click.option(
         "--cooldown", type=int, metavar="S", help="Seconds before a released address is allocated again."
     ),

@@ -46,6 +46,9 @@ if TYPE_CHECKING:
     default=None,
     help="Packets from pods to other networks leave with the node's address.",
 )
+@click.option(
+    "--masquerade-except", metavar="CIDR", multiple=True, help="Pods keep their address there; repeatable."
+)
 @click.option("--forward-accept/--no-forward-accept", default=None, help="Accept pods' packets in FORWARD.")
 @click.option(
     "--close-ports/--no-close-ports", default=None, help="Keep pods from the gossip and tunnel ports."

@@ -18,6 +18,7 @@ from weaveipam.protocol.nesting import Kind
 from weaveipam.protocol.selectors import labels_problems, parse_selector
 from weaveipam.protocol.values import (
     DEFAULT_NETWORK,
+    MASQUERADE_LABEL,
     NAME_CHARACTERS_MAX,
     SERVICES_LABEL,
     Order,
@@ -50,6 +51,7 @@ KEYS = (
     "pod_cidr",
     "services",
     "service_selector",
+    "masquerade",
 )
 SERVICE_MODES = ("local", "remote", "auto")
 WHOLE_KINDS = (Kind.AGGREGATE, Kind.POOL, Kind.LOOPBACK)
@@ -197,6 +199,10 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
             table.wrong("services", f"expected {', '.join(SERVICE_MODES)} or nothing, not {mode!r}")
         elif table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:
             table.wrong("services", f"only pools of the network {DEFAULT_NETWORK} can serve Services")
+    if (masquerade := table.switch("masquerade")) is not None:
+        labels = {**labels, MASQUERADE_LABEL: "true" if masquerade else "false"}
+    if labels.get(MASQUERADE_LABEL, "true") not in {"true", "false"}:
+        table.wrong("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
     return tuple(sorted(labels.items()))
 
 

@@ -12,7 +12,7 @@ from weaveipam.config.pools import has_subnets
 from weaveipam.protocol.values import (
     DEFAULT_NETWORK,
     NO_ATTRIBUTES,
-    SERVICES_LABEL,
+    SETTING_LABELS,
     Attributes,
     Order,
     Pool,
@@ -37,7 +37,7 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         "network": "" if pool.network == DEFAULT_NETWORK else pool.network,
         "kind": pool.kind,
         "disabled": pool.disabled,
-        "labels": {key: text for key, text in pool.labels if key != SERVICES_LABEL},
+        "labels": {key: text for key, text in pool.labels if key not in SETTING_LABELS},
         "services": pool.services,
         "order": "" if pool.order is Order.SPREAD else pool.order.name.lower(),
         "manual": pool.manual and not pool.services,
@@ -51,7 +51,7 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         "pod_cidr": pool.pod_cidr,
         "preallocate": named,
     }
-    cooldown = {} if pool.cooldown_s is None else {"cooldown": pool.cooldown_s}
+    optional = {"cooldown": pool.cooldown_s, "masquerade": pool.masquerade}
     subnets = has_subnets(pool) if subnets is None else subnets
     gateway, gateways = gateway_entries(pool.ranges, subnets=subnets)
     return {
@@ -61,7 +61,7 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         ],
         **gateway,
         **{key: value for key, value in table.items() if value},
-        **cooldown,
+        **{key: value for key, value in optional.items() if value is not None},
     }
 
 

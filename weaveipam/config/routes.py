@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +34,9 @@ class RoutesConfig:
     mtu: int | None = None
     """MTU of the tunnel and of pods. None: the largest that the network between nodes allows."""
     masquerade: bool = True
+    """The default for pools without this setting."""
+    masquerade_except: tuple[IPv4Network | IPv6Network, ...] = ()
+    """Networks towards which pods keep their addresses."""
     forward_accept: bool = True
     close_ports: bool = True
     """Whether pods are kept from the ports of gossip and of the tunnel."""
@@ -105,6 +108,23 @@ def _patterns(value: object) -> tuple[str, ...]:
     return patterns
 
 
+def _networks(value: object) -> tuple[IPv4Network | IPv6Network, ...]:
+    texts = (text for entry in normal("texts", value) for text in normal("texts", entry))
+    return tuple(dict.fromkeys(map(_network, texts)))
+
+
+def _network(text: str) -> IPv4Network | IPv6Network:
+    try:
+        network = ip_network(text, strict=False)
+    except ValueError:
+        network = None
+    if network is None or "%" in text:
+        raise ValueError(f"expected networks such as 10.0.0.0/8, not {text!r}")
+    if network.network_address != ip_address(text.partition("/")[0]):
+        raise ValueError(f"{text} has host bits. Did you mean {network}?")
+    return network
+
+
 def _device(value: object) -> str:
     if isinstance(value, str) and re.fullmatch(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}", value):
         return value
@@ -119,6 +139,7 @@ _PARSERS: Mapping[str, Callable[[object], Any]] = {
     "port": _whole(1, 65535),
     "mtu": _whole(576, 65535),
     "masquerade": partial(normal, "switch"),
+    "masquerade_except": _networks,
     "forward_accept": partial(normal, "switch"),
     "close_ports": partial(normal, "switch"),
     "protocol": _whole(5, 255),

@@ -48,8 +48,10 @@ KINDS = {
             "assignmentMode",
             "nodeSelector",
             "namespaceSelector",
+            "natOutgoing",
+            "nat-outgoing",
         ),
-        ("vxlanMode", "ipipMode", "ipip", "natOutgoing", "nat-outgoing", "disableBGPExport"),
+        ("vxlanMode", "ipipMode", "ipip", "disableBGPExport"),
     ),
     "IPReservation": Keys(("reservedCIDRs",)),
     "IPAMBlock": Keys(
@@ -234,6 +236,9 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
             settings["manual"] = True
         elif selector:
             settings[ours] = selector
+    _check_choice("natOutgoing", spec.get("natOutgoing"), (True, False))
+    if not (spec.get("natOutgoing") or spec.get("nat-outgoing")):
+        settings["masquerade"] = False
     if spec.get("disabled") and in_use:
         settings["manual"] = True
         notes.append("it is disabled in Calico. After the import on all nodes, disable it here too")

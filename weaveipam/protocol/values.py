@@ -129,6 +129,10 @@ The label of a pool for Kubernetes Services. Its value says how nodes announce t
 Such a pool is `manual`, so daemons of earlier releases also keep pods from it. Its `pod_selector` selects
 Services.
 """
+MASQUERADE_LABEL = "weaveipam.io/masquerade"
+"""`true` or `false`: whether packets of a pool's pods to other networks get the address of their node."""
+SETTING_LABELS = frozenset({SERVICES_LABEL, MASQUERADE_LABEL})
+"""Labels that store a setting of a pool. Daemons of earlier releases keep them like any other label."""
 
 
 class Order(IntEnum):
@@ -249,7 +253,16 @@ class Pool:
     @property
     def services(self) -> str:
         """The value of its `SERVICES_LABEL`. Empty: it is no pool for Services."""
-        return next((text for key, text in self.labels if key == SERVICES_LABEL), "")
+        return self.label(SERVICES_LABEL)
+
+    @property
+    def masquerade(self) -> bool | None:
+        """The value of its `MASQUERADE_LABEL`. None: each node's configuration decides."""
+        return {"true": True, "false": False}.get(self.label(MASQUERADE_LABEL))
+
+    def label(self, key: str) -> str:
+        """The value of a label; empty if the pool does not have it."""
+        return next((text for name, text in self.labels if name == key), "")
 
 
 def is_identical(pools: Sequence[Pool | None], others: Sequence[Pool | None]) -> bool:

@@ -64,12 +64,22 @@ class Pods(NamedTuple):
     """Whether the names of devices count too. A pod can forge its source address, or use a link-local one."""
 
 
-def masquerade_chain(prefixes: Sequence[Prefix]) -> Chain:
-    """Replaces the source address of packets from these ranges to others, except to multicast addresses."""
-    version = prefixes[0].version
-    rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN"]
-    rules += [f"-d {prefix} -j RETURN" for prefix in (*prefixes, _MULTICAST[version])]
-    rules += [f"-s {prefix} -j MASQUERADE --random-fully" for prefix in prefixes]
+def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) -> Chain | None:
+    """
+    Replaces the source address of packets from pods to other hosts. None if no range needs that.
+
+    Args:
+        pods: The routed ranges of one family, each with whether it is masqueraded.
+        exceptions: Destinations that see the addresses of pods, besides pods and multicast addresses.
+    """
+    if not any(pods.values()):
+        return None
+    version = next(iter(pods)).version
+    kept = (*pods, *(prefix for prefix in exceptions if prefix.version == version), _MULTICAST[version])
+    rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *(f"-d {prefix} -j RETURN" for prefix in kept)]
+    inner_first = sorted(pods, key=lambda prefix: -prefix.prefixlen)  # a pool can be inside another one
+    targets = {True: "MASQUERADE --random-fully", False: "RETURN"}
+    rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in inner_first]
     return Chain(version, MASQUERADE, tuple(rules))
 
 

@@ -196,7 +196,7 @@ def _pool(document: Any) -> Pool:
     prefixes = [
         prefix_of(family, block) for family, addresses in sorted(ranges) for block in blocks(addresses)
     ]
-    return Pool(document["name"], tuple(prefixes))
+    return Pool(document["name"], tuple(prefixes), document.get("masquerade"))
 
 
 def _pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:

@@ -6,8 +6,9 @@ A rule that accepts must be called from iptables' own chain: otherwise the polic
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
+from types import MappingProxyType
 from typing import NamedTuple
 
 from weaveipam.protocol.reports import Report
@@ -38,14 +39,20 @@ class Needs(NamedTuple):
     """The ports of nodes that pods must not reach."""
     services: ServicePorts | None = None
     """None: not known yet."""
+    masquerade: Mapping[Prefix, bool] = MappingProxyType({})
+    """The ranges of pools that have this setting."""
 
 
 class Firewall:
     """Keeps the rules up to date."""
 
-    def __init__(self, *, masquerade: bool, forward_accept: bool, log: Log) -> None:
-        """Changes nothing yet. The switches say whether these two chains are wanted."""
-        self._kinds = [masquerade_chain] * masquerade + [forward_chain] * forward_accept
+    def __init__(
+        self, *, masquerade: bool, forward_accept: bool, log: Log, masquerade_except: Collection[Prefix] = ()
+    ) -> None:
+        """The arguments but `log` are those of `RoutesConfig`."""
+        self._masquerade = masquerade
+        self._masquerade_except = masquerade_except
+        self._forward_accept = forward_accept
         self._log = log
         self._listed: dict[Chain, str | None] = {}
         """The output of iptables for each chain when it was last correct."""
@@ -76,12 +83,15 @@ class Firewall:
 
     def _chains(self, version: int, needs: Needs) -> list[Chain]:
         own = [prefix for prefix in needs.prefixes if prefix.version == version]
-        chains = [kind(own) for kind in self._kinds] if own else []
+        masqueraded = {prefix: needs.masquerade.get(prefix, self._masquerade) for prefix in own}
+        chains = [masquerade_chain(masqueraded, self._masquerade_except)]
+        if own and self._forward_accept:
+            chains.append(forward_chain(own))
         # Pods without IPv6 addresses from a pool still have link-local ones.
         if needs.closed and (own or (needs.prefixes and has_ipv6())):
             chains += node_chains(version, needs.pods, needs.closed)
-        services = services_chain(version, needs.services or {})
-        return [*chains, services] if services else chains
+        chains.append(services_chain(version, needs.services or {}))
+        return [chain for chain in chains if chain is not None]
 
     def _keep(self, chain: Chain) -> None:
         if self._iptables is not None:

@@ -147,7 +147,13 @@ class Follower:
             return
         self._log.update("kernel", None)
         self._sources.want(view.name, {} if view.state in _LEAVING else outcome.sources)
-        needs = Needs(outcome.prefixes, outcome.pods, self._closed_ports())
+        masquerade = {
+            prefix: pool.masquerade
+            for pool in view.pools
+            if pool.masquerade is not None
+            for prefix in pool.prefixes
+        }
+        needs = Needs(outcome.prefixes, outcome.pods, self._closed_ports(), masquerade=masquerade)
         if needs != self._needs:
             self._needs = needs
             self._rules_due.set()
@@ -177,7 +183,10 @@ class Follower:
     def _keep_rules(self) -> None:
         """Runs in its own thread, because iptables waits while other programs change rules."""
         firewall = Firewall(
-            masquerade=self._config.masquerade, forward_accept=self._config.forward_accept, log=self._log
+            masquerade=self._config.masquerade,
+            masquerade_except=self._config.masquerade_except,
+            forward_accept=self._config.forward_accept,
+            log=self._log,
         )
         while True:
             self._rules_due.clear()

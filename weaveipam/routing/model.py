@@ -45,6 +45,8 @@ class Pool(NamedTuple):
     name: str
     prefixes: tuple[Prefix, ...]
     """All its addresses, sorted, IPv4 first."""
+    masquerade: bool | None = None
+    """None: the configuration of this node decides."""
 
 
 class Piece(NamedTuple):

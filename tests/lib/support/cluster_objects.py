@@ -46,11 +46,12 @@ def block(cidr: str, node: str, owners: Mapping[int, Object], size: int = 64) ->
 
 def calico_pool(name: str, cidr: str, **spec: object) -> Object:
     """An `IPPool` of Calico."""
+    usual = {"blockSize": 26, "nodeSelector": "all()", "vxlanMode": "Always", "natOutgoing": True}
     return {
         "apiVersion": "crd.projectcalico.org/v1",
         "kind": "IPPool",
         "metadata": {"name": name},
-        "spec": {"cidr": cidr, "blockSize": 26, "nodeSelector": "all()", "vxlanMode": "Always"} | spec,
+        "spec": {"cidr": cidr} | usual | spec,
     }
 
 

@@ -279,3 +279,9 @@ def test_every_right_has_a_reason() -> None:
     listed = [set(row.findall(table.partition("\n\n")[0])) for table in tables]
 
     assert listed == [rights(base(), "weaveipam"), rights(base(), "weaveipam-controller")]
+
+
+def test_the_preset_own_begins_with_the_default_settings() -> None:
+    """A user who copies it only to name an image gets the same addresses."""
+    default = base()["ConfigMap", "weaveipam"]["data"]["config.toml"]
+    assert tomllib.loads((PRESETS / "own" / "config.toml").read_text()) == tomllib.loads(default)

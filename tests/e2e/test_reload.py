@@ -145,3 +145,16 @@ def test_pools_wait_for_most_electors_and_the_rest_does_not(
     assert {"name": "more", "outcome": "created", "detail": ""} in json.loads(ran.stdout)["pools"]
     other = cluster.daemons["c"]
     other.wait(lambda: ["more", "pods"] == [each["name"] for each in other.ask("GET", "/v1/pools")], "told")
+
+
+def test_check_tells_of_a_file_that_differs(cluster: Cluster, file: Path) -> None:
+    """It is a notice, as an operator may have changed the pools by command. It ends with the reload."""
+    daemon = cluster.daemons["a"]
+    file.write_text(POD.replace("10.32.0.0/24", "10.244.0.0/16") + MORE)
+
+    checked = cli(daemon, "check")
+
+    assert checked.returncode == 0
+    assert "in force: more (only in the file), pods (ranges)." in checked.stderr
+    assert cli(daemon, "reload").returncode == 0
+    assert "differs" not in cli(daemon, "check").stderr

@@ -14,6 +14,7 @@ from weaveipam.api.client import query_of
 from weaveipam.cli.audit import Use, full_pools, member_problems, silent_problem, twice_problem, used_twice
 from weaveipam.cli.common import Failure, ask, ask_entries, common
 from weaveipam.cli.completing import complete_member
+from weaveipam.cli.notices import notices
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.repeating import repeat_until, waiting, watchable
 from weaveipam.errors import ConfigError
@@ -28,10 +29,6 @@ LENT_COLUMNS = "lent network key holder holder_incarnation+"
 PROBLEM_COLUMNS = "kind node? detail"
 TWICE_MAX = 100
 """Most addresses in use twice that `check --all` names."""
-UNSEALED_NOTICE = (
-    "notice: this daemon accepts packets without a key, so any host that reaches it can change the owners of "
-    "addresses. On Kubernetes, run weaveipam keyring rotate. Elsewhere, see weaveipam keyring --help"
-)
 
 
 @common(
@@ -107,7 +104,8 @@ def check(*, everywhere: bool, wait: bool, timeout: float) -> None:
     With --all, these are the problems of all daemons, and also: members that do not answer, addresses that
     two keys have anywhere in the cluster, full pools, and daemons with another version, preset or keys.
 
-    If packets are not sealed, a notice on standard error says so. It does not change the exit status.
+    Notices on standard error say if packets are not sealed, or if the configuration file differs from the
+    pools of the cluster. They do not change the exit status.
     """
     document: list[dict[str, Any]] = []
 
@@ -120,8 +118,8 @@ def check(*, everywhere: bool, wait: bool, timeout: float) -> None:
     rows = [{**problem, "node": _one_or_number(problem.get("nodes"))} for problem in document]
     tables = [Table(PROBLEM_COLUMNS, rows)] if document else []
     emit(document, *tables, facts={} if document else {"problems": "none"})
-    if not ask("GET", "/v1/status")["sealed"]:
-        print(UNSEALED_NOTICE, file=sys.stderr)
+    for notice in notices():
+        print(f"notice: {notice}", file=sys.stderr)
     if document:
         raise click.exceptions.Exit(EXIT_PROBLEMS)
 

@@ -1,0 +1,43 @@
+"""Notices of `weaveipam check`: things that an operator should know, but may have chosen."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from weaveipam.cli.common import Failure, ask
+from weaveipam.protocol.suggesting import listed
+
+UNSEALED = (
+    "this daemon accepts packets without a key, so any host that reaches it can change the owners of "
+    "addresses. On Kubernetes, run weaveipam keyring rotate. Elsewhere, see weaveipam keyring --help"
+)
+
+
+def notices() -> Iterator[str]:
+    """A sentence for each notice about the daemon."""
+    if not ask("GET", "/v1/status")["sealed"]:
+        yield UNSEALED
+    if differing := _differing_pools():
+        yield (
+            "the configuration file differs from the cluster's pools, which are in force: "
+            f"{listed(differing)}. See weaveipam reload --dry-run. Edit the file, or apply it with "
+            "weaveipam reload"
+        )
+
+
+def _differing_pools() -> list[str]:
+    """The pools that a reload would create or change. Empty if the client may not ask, as with a bundle."""
+    try:
+        preview = ask("POST", "/v1/reload?dry_run=true")
+    except Failure:
+        return []
+    outcomes = ("created", "changed", "refused")
+    return [_difference(pool) for pool in preview["pools"] if pool["outcome"] in outcomes]
+
+
+def _difference(pool: Mapping[str, Any]) -> str:
+    if pool["outcome"] == "created":
+        return f"{pool['name']} (only in the file)"
+    keys = ", ".join(change["key"] for change in pool["changes"])
+    return f"{pool['name']} ({keys})" if keys else str(pool["name"])

@@ -96,6 +96,23 @@ async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:
         await cluster.eventually(lambda: not cluster.keys())
 
 
+async def test_no_service_changes_another(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A Service keeps its policy `Local` while another one shares its address, and afterwards."""
+    async with serving_services(any_kubeconfig, daemon, "policy") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/30")})
+        key = {"metallb.io/allow-shared-ip": "k"}
+        first = await cluster.service("first", key, externalTrafficPolicy="Local", selector={"app": "a"})
+        await cluster.served("first", "192.0.2.0")
+        other = ServiceCluster(cluster.client, cluster.client, daemon, "default")
+        second = await other.service("second", key, port=99, selector={"app": "b"})
+        assert (await other.served("second", "192.0.2.0"))["spec"] == second["spec"]
+        assert (await cluster.item(SERVICES, "first"))["spec"] == first["spec"]
+        await other.delete(SERVICES, "second")
+        await cluster.service("third", key, port=99)  # it gets the port once the deletion is handled
+        await cluster.served("third", "192.0.2.0")
+        assert (await cluster.item(SERVICES, "first"))["spec"] == first["spec"]
+
+
 async def test_users_do_not_choose_the_mode(any_kubeconfig: Path, daemon: Daemon) -> None:
     """No annotation changes how an address is announced, also if its group is gone."""
     async with serving_services(any_kubeconfig, daemon, "forged") as cluster:

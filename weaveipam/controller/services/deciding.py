@@ -15,6 +15,7 @@ from weaveipam.controller.services.ledger import Ledger
 from weaveipam.controller.services.service import ADDRESSES, ALLOCATED_FROM, MULTI_POOL, Service
 from weaveipam.controller.services.sources import Part, Source
 from weaveipam.controller.services.waiting import NODES, RETRY
+from weaveipam.kube.objects import Condition
 from weaveipam.managers.interface import Wanted
 
 
@@ -52,6 +53,8 @@ class Plan:
     """As in `Waiting`: what can change the decision."""
     notes: list[Finding] = field(default_factory=list)
     """For events."""
+    conditions: list[Condition] = field(default_factory=list)
+    """For the status, beside those about the addresses."""
 
     def has(self, place: Place, group: str) -> bool:
         """Whether the Service keeps an address, and no other manager than that of this group has given it."""

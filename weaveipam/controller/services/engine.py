@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -13,15 +14,16 @@ from weaveipam.controller.book import Place
 from weaveipam.controller.deletion import Finding
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.reconciling import Key, Reconciler, RepeatError, key_of
-from weaveipam.controller.services import outputs, sharing
+from weaveipam.controller.services import contests, outputs, sharing
 from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.deciding import Plan, World, decide, homes, in_order
 from weaveipam.controller.services.holdings import Holdings
 from weaveipam.controller.services.links import BusyError, Link
-from weaveipam.controller.services.service import CLASSES, Service, reduced
+from weaveipam.controller.services.service import CLASSES, CONTESTED, Service, reduced
 from weaveipam.controller.services.waiting import CATALOG, RETRY, Waiting
 from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import Client, NotFoundError, Object
+from weaveipam.kube.objects import Condition
 
 AT_ONCE = 16
 ATTEMPTS = 64
@@ -71,6 +73,7 @@ class Engine:
         self._ledger.changed = self.waiting.wake
         self._complete: dict[Key, Service] = {}
         """The state of Services before another program removed our annotations."""
+        self._contests = contests.Contests()
 
     def find(self, key: Key) -> Service | None:
         """A Service as it was last seen."""
@@ -106,6 +109,7 @@ class Engine:
             if service and self._is_served(service):
                 return await self._serve(service)
             self._see(key, offers=())
+            self._contests.forget(key)
             topics = await self._leave(service) if service and self._was_served(service) else ()
             self.waiting.wait(key, topics)
         except NotFoundError:
@@ -131,7 +135,7 @@ class Engine:
         if not (name in CLASSES if name else self._parts.serves_classless):
             return False
         self._parts.prepare(service)
-        if service.is_marked or not service.ingress or outputs.was_assigned(service):
+        if service.is_marked or service.is_replaced or not service.ingress or outputs.was_assigned(service):
             return True
         # Another controller may have given addresses that are in no group or pool.
         return any(homes(service, self._world.catalog).values())
@@ -140,27 +144,40 @@ class Engine:
     def _was_served(service: Service) -> bool:
         """Whether a Service that is not served has something that this controller must take back."""
         if service.is_balancer:
-            return service.has_finalizer and "deletionTimestamp" in service.about
+            return service.is_replaced or (service.has_finalizer and "deletionTimestamp" in service.about)
         return service.is_marked or service.has_finalizer or outputs.has_condition(service)
 
     async def _leave(self, service: Service) -> Sequence[Hashable]:
         """Returns what it waits for."""
         plan = Plan(addresses={})
-        await self._finish(service, plan, is_served=False)
+        await self._finish(service, plan, is_served=False, keeps_ingress=service.is_replaced)
         return plan.topics
 
     async def _serve(self, service: Service) -> float | None:
+        if service.is_replaced and self._contests.accepts(service, self._world.catalog):
+            status = {"conditions": service.without_record().item["status"]["conditions"]}
+            service = await self._write(service, {"status": status}, "status")
+            self._contests.wrote(service.key, time.monotonic())
         try:
             service, plan = await self._obtain(service)
         except BusyError:
             return None
-        service = await self._finish(service, plan, is_served=True)
+        verdict = self._contests.judge(service, time.monotonic())
+        if verdict.message:
+            plan.conditions.append(Condition(CONTESTED, True, contests.REASON, verdict.message))
+            plan.notes.append(Finding(contests.REASON, verdict.message))
+        if verdict.pauses:
+            plan.wait = Finding(contests.REASON, verdict.message, is_warning=False)
+        restores = service.is_replaced and not verdict.pauses
+        service = await self._finish(service, plan, is_served=True, keeps_ingress=verdict.pauses)
+        if restores:
+            self._contests.wrote(service.key, time.monotonic())
         if service.sharing_key:
             await self._share(service, plan)
         self.waiting.wait(service.key, [*plan.topics, CATALOG] if plan.wait else plan.topics)
         if plan.ask and not plan.wait:
             self.objects.again(service.key)  # it may need more than one request
-        return await self._secure_old(service, plan)
+        return min(filter(None, (await self._secure_old(service, plan), verdict.again_s)), default=None)
 
     async def _obtain(self, service: Service) -> tuple[Service, Plan]:
         """Returns the Service, and a plan whose new addresses are allocated."""
@@ -232,11 +249,14 @@ class Engine:
         managed = service.managed
         return await self._mark(service, {**managed, link.name: [*{*managed[link.name], *places}]})
 
-    async def _finish(self, service: Service, plan: Plan, *, is_served: bool) -> Service:
-        """Writes a plan into the Service, and tells its user."""
+    async def _finish(self, service: Service, plan: Plan, *, is_served: bool, keeps_ingress: bool) -> Service:
+        """Writes a plan into the Service, and tells its user. It can leave the addresses in the status."""
         before = service
         about = outputs.metadata_change(service, plan)
-        if status := outputs.status_change(service, plan, is_served=is_served):
+        status = outputs.status_change(service, plan, is_served=is_served)
+        if keeps_ingress:
+            status.pop("loadBalancer", None)
+        if status:
             # Both in one step. Some API servers ignore the metadata here.
             service = await self._write(service, {"metadata": about, "status": status}, "status")
             about = outputs.metadata_change(service, plan)

@@ -90,8 +90,8 @@ class Ledger:
         """
         before, had = self.services.pop(key, None), self._offers.pop(key, ())
         offers = () if service is None else had if offers is None else offers
-        old = dict.fromkeys((*before.addresses, *had)) if before else {}
-        new = dict.fromkeys((*service.addresses, *offers)) if service else {}
+        old = dict.fromkeys((*_places(before), *had)) if before else {}
+        new = dict.fromkeys((*_places(service), *offers)) if service else {}
         if before:
             self._count(before, old, -1)
         if service and new:
@@ -162,6 +162,11 @@ class Ledger:
                     part.book.release(place)
                     self.changed(("free", str(source), place.family))
                     self.changed(("free", str(source), place.family, part.text))
+
+
+def _places(service: Service) -> tuple[Place, ...]:
+    """The addresses of a Service, and those that another controller has written in their place."""
+    return (*service.addresses, *service.written) if service.is_replaced else service.addresses
 
 
 def _sharing(service: Service) -> object:

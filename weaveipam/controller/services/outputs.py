@@ -12,6 +12,8 @@ from weaveipam.controller.services.service import (
     ALLOCATED_BY,
     ALLOCATED_FOR,
     ALLOCATED_FROM,
+    ANNOUNCED,
+    CONTESTED,
     FINALIZER,
     MANAGED,
     MANAGED_RECORD,
@@ -25,7 +27,7 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
 
 CONDITION = ASSIGNED
-_CONDITIONS = (CONDITION, RECORD, MANAGED_RECORD)
+_CONDITIONS = (CONDITION, RECORD, MANAGED_RECORD, CONTESTED, ANNOUNCED)
 BRAND = "PureLB"
 """PureLB only recognises addresses with this value, so users can switch back."""
 _OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
@@ -123,6 +125,7 @@ def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
             managed.setdefault(name, []).append(place)
     if text := _managed_text(managed):
         yield Condition(MANAGED_RECORD, True, "Assigned", text)
+    yield from plan.conditions
 
 
 def _managed_text(managed: Mapping[str, Sequence[Place]]) -> str | None:

@@ -38,6 +38,10 @@ MANAGED = "weaveipam.io/managed"
 """JSON: the groups whose managers may have addresses for the Service, each with those that are known."""
 MANAGED_RECORD = "weaveipam.io/Managed"
 """A condition with the same JSON, for the addresses in the status. Users cannot change or remove it."""
+CONTESTED = "weaveipam.io/Contested"
+"""The condition of a Service whose status another controller writes too."""
+ANNOUNCED = "weaveipam.io/Announced"
+"""The condition that says whether a node announces its addresses."""
 FINALIZER = "weaveipam.io/release-addresses"
 
 _PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB)
@@ -61,7 +65,16 @@ def reduced(item: Object) -> Object:
         "metadata": {**_only(about, (*_ABOUT, *_MORE_ABOUT)), "annotations": notes, "generation": 0},
         "spec": {**_only(spec, _SPEC), "ports": announced.ports_of(item)},
         "status": item.get("status") or {},
+        "writer": _writer(about),
     }
+
+
+def _writer(about: Object) -> str:
+    """The program that has written the addresses in the status, as the API server has noted it."""
+    for entry in about.get("managedFields") or ():
+        if "f:ingress" in (entry.get("fieldsV1") or {}).get("f:status", {}).get("f:loadBalancer", {}):
+            return str(entry.get("manager", ""))
+    return ""
 
 
 def _only(fields: Mapping[str, Any], keys: Iterable[str]) -> Object:
@@ -71,7 +84,7 @@ def _only(fields: Mapping[str, Any], keys: Iterable[str]) -> Object:
 class Service:
     """One state of a Service."""
 
-    __slots__ = ("about", "addresses", "annotations", "item", "key", "spec")
+    __slots__ = ("about", "addresses", "annotations", "is_replaced", "item", "key", "spec")
 
     def __init__(self, item: Object) -> None:
         """`item` is a result of `reduced`."""
@@ -80,8 +93,28 @@ class Service:
         self.about: Object = item["metadata"]
         self.spec: Object = item.get("spec") or {}
         self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
-        self.addresses = places_in(entry.get("ip", "") for entry in self.ingress)
-        """Those in the status."""
+        written = self.written
+        given = places_in(entry.address for entry in announced.recorded(item)) if self.is_balancer else ()
+        self.is_replaced = bool(given) and (set(given) != set(written) or len(written) != len(self.ingress))
+        """Whether the status has other addresses than this controller has given."""
+        self.addresses = given if self.is_replaced else written
+        """Those that this controller has given, or else those in the status."""
+
+    @property
+    def written(self) -> tuple[Place, ...]:
+        """The addresses in the status."""
+        return places_in(entry.get("ip", "") for entry in self.ingress)
+
+    @property
+    def writer(self) -> str:
+        """The name of the program that has written them. Empty: not known."""
+        return str(self.item.get("writer", ""))
+
+    def without_record(self) -> Service:
+        """The same Service, as if the addresses in its status had come from another controller."""
+        status = self.item["status"]
+        conditions = [each for each in status["conditions"] if each["type"] != announced.RECORD]
+        return Service({**self.item, "status": {**status, "conditions": conditions}})
 
     @property
     def name(self) -> str:

@@ -94,7 +94,7 @@ async def test_beside_k3s(any_kubeconfig: Path, daemon: Daemon) -> None:
         await cluster.served("web", "192.0.2.1")
 
         def pauses(item: Object) -> bool:
-            return condition_of(item, CONDITION)["reason"] == REASON
+            return bool(condition_of(item, CONDITION)["reason"] == REASON)
 
         item: Object = {}
         while not (item and pauses(item)):

@@ -266,6 +266,16 @@ spec:
                 serviceSelector:
                   type: string
                   description: Which Services the pool serves, by their labels.
+                announcerSelector:
+                  type: string
+                  description: Which nodes announce the addresses of its Services, by their labels.
+                    By default, nodeSelector decides.
+                announcerInterfaces:
+                  type: array
+                  description: The interfaces on which nodes announce local addresses, as names or as
+                    regular expressions for whole names. By default, all.
+                  items:
+                    type: string
                 masquerade:
                   type: boolean
                   description: Whether packets of its pods to other networks get the address of the node.

@@ -22,6 +22,15 @@ def test_the_pool_is_manual_and_has_all_its_addresses() -> None:
     assert pool_table(patched(pool, {"services": "remote"})) == {**TABLE, "services": "remote"}
 
 
+def test_announcers_stay_until_they_are_removed() -> None:
+    """They are stored as labels, but changes of labels leave them alone."""
+    keys = {"announcer_selector": "dmz=yes,zone in (a,b)", "announcer_interfaces": ["eth1", "bond.*"]}
+    pool = parse_pool({**TABLE, **keys})
+
+    assert pool_table(patched(pool, {"labels": None})) == {**TABLE, **keys}
+    assert pool_table(patched(pool, dict.fromkeys(keys))) == TABLE
+
+
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
@@ -29,6 +38,10 @@ def test_the_pool_is_manual_and_has_all_its_addresses() -> None:
         ({"services": ""}, "serves no Services"),
         ({"pod_selector": "a=b"}, "Write service_selector"),
         ({"network": "other"}, "only pools of the network default"),
+        ({"announcer_selector": "a=b=c"}, "announcer_selector: "),
+        ({"announcer_interfaces": ["eth["]}, "no name or regular expression"),
+        ({"announcer_interfaces": ["eth0 eth1"]}, "one name in each entry"),
+        ({"services": "", "service_selector": "", "announcer_selector": "a"}, "serves no Services"),
     ],
 )
 def test_mistakes(change: dict[str, Any], expected: str) -> None:

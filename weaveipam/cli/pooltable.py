@@ -17,6 +17,7 @@ CLEARABLE = (
     *("gateway", "prefix_length", "set_aside", "exclude", "reserve", "dns", "routes", "vlan", "labels"),
     *("order", "node_selector", "namespace_selector", "pod_selector", "cooldown", "limit", "node_limit"),
     *("preallocate", "kind", "per_node", "block_size", "services", "service_selector", "masquerade"),
+    *("announcer_selector", "announcer_interfaces"),
 )
 """Keys that are optional in a pool."""
 
@@ -60,6 +61,10 @@ _OPTIONS = (
         "--services", metavar="local|remote|auto", help="Serve Services of type LoadBalancer, and no pods."
     ),
     click.option("--service-selector", metavar="S", help="Serve only these Services."),
+    click.option("--announcer-selector", metavar="S", help="Only these nodes announce its Services."),
+    click.option(
+        "--announcer-interfaces", metavar="REGEX", multiple=True, help="They announce only on these."
+    ),
     click.option(
         "--masquerade/--no-masquerade",
         default=None,

@@ -17,7 +17,9 @@ from weaveipam.protocol.fields import codec_of
 from weaveipam.protocol.nesting import Kind
 from weaveipam.protocol.selectors import labels_problems, parse_selector
 from weaveipam.protocol.values import (
+    ANNOUNCERS_LABEL,
     DEFAULT_NETWORK,
+    INTERFACES_LABEL,
     MASQUERADE_LABEL,
     NAME_CHARACTERS_MAX,
     SERVICES_LABEL,
@@ -51,6 +53,8 @@ KEYS = (
     "pod_cidr",
     "services",
     "service_selector",
+    "announcer_selector",
+    "announcer_interfaces",
     "masquerade",
 )
 SERVICE_MODES = ("local", "remote", "auto")
@@ -203,7 +207,27 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
         labels = {**labels, MASQUERADE_LABEL: "true" if masquerade else "false"}
     if labels.get(MASQUERADE_LABEL, "true") not in {"true", "false"}:
         table.wrong("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
-    return tuple(sorted(labels.items()))
+    return tuple(sorted({**labels, **_announcer_labels(table, labels)}.items()))
+
+
+def _announcer_labels(table: Table, labels: Mapping[str, str]) -> dict[str, str]:
+    """The labels that store which nodes and interfaces announce the addresses of Services."""
+    patterns = table.texts("announcer_interfaces")
+    for pattern in patterns:
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError, RecursionError) as error:
+            table.wrong("announcer_interfaces", f"{pattern!r} is no name or regular expression: {error}")
+        if pattern.split() != [pattern]:
+            table.wrong("announcer_interfaces", f"expected one name in each entry, not {pattern!r}")
+    settings = {
+        "announcer_selector": (ANNOUNCERS_LABEL, _selector(table, "announcer_selector")),
+        "announcer_interfaces": (INTERFACES_LABEL, " ".join(patterns)),
+    }
+    for key, (_, text) in settings.items():
+        if text and SERVICES_LABEL not in labels:
+            table.wrong(key, "the pool serves no Services. Add services, for example local")
+    return {label: text for label, text in settings.values() if text}
 
 
 def _user_selector(table: Table, *, for_services: bool) -> str:

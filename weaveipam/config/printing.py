@@ -39,6 +39,8 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         "disabled": pool.disabled,
         "labels": {key: text for key, text in pool.labels if key not in SETTING_LABELS},
         "services": pool.services,
+        "announcer_selector": pool.announcer_selector,
+        "announcer_interfaces": list(pool.announcer_interfaces),
         "order": "" if pool.order is Order.SPREAD else pool.order.name.lower(),
         "manual": pool.manual and not pool.services,
         "node_selector": pool.node_selector,

@@ -131,7 +131,11 @@ Services.
 """
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
 """`true` or `false`: whether packets of a pool's pods to other networks get the address of their node."""
-SETTING_LABELS = frozenset({SERVICES_LABEL, MASQUERADE_LABEL})
+ANNOUNCERS_LABEL = "weaveipam.io/announcer-selector"
+"""A canonical label selector for the nodes that announce the addresses of a pool for Services."""
+INTERFACES_LABEL = "weaveipam.io/announcer-interfaces"
+"""Regular expressions for the whole names of their interfaces, separated by spaces."""
+SETTING_LABELS = frozenset({SERVICES_LABEL, MASQUERADE_LABEL, ANNOUNCERS_LABEL, INTERFACES_LABEL})
 """Labels that store a setting of a pool. Daemons of earlier releases keep them like any other label."""
 
 
@@ -259,6 +263,16 @@ class Pool:
     def masquerade(self) -> bool | None:
         """The value of its `MASQUERADE_LABEL`. None: each node's configuration decides."""
         return {"true": True, "false": False}.get(self.label(MASQUERADE_LABEL))
+
+    @property
+    def announcer_selector(self) -> str:
+        """The value of its `ANNOUNCERS_LABEL`. Empty: `node_selector` chooses the announcers."""
+        return self.label(ANNOUNCERS_LABEL)
+
+    @property
+    def announcer_interfaces(self) -> tuple[str, ...]:
+        """The expressions in its `INTERFACES_LABEL`. Empty: all interfaces."""
+        return tuple(self.label(INTERFACES_LABEL).split())
 
     def label(self, key: str) -> str:
         """The value of a label; empty if the pool does not have it."""

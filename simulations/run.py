@@ -19,6 +19,7 @@ from simulations.checkers.together import AllCheckers, all_checkers
 from simulations.clients import Habits
 from simulations.cluster_keys import NameClients
 from simulations.facts import Connected
+from simulations.inspections import Inspectors
 from simulations.machine import Machine, NodeError
 from simulations.outcome import Outcome, percentiles
 from simulations.plan import SWARM, Plan
@@ -54,6 +55,8 @@ PREPARED = 0.5
 """Chance of such a run to begin with a pool for names. In the others, the daemons create it."""
 STICKY = 0.3
 """Chance of a client in such a run to use a name."""
+INSPECTED = 0.1
+"""Chance of a run whose operators check the network."""
 CLUSTER_KEYS = 2 / 3
 """Chance of such a run to have cluster-wide keys and shared addresses as well."""
 BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
@@ -208,6 +211,10 @@ def _live(
         named.start()
         world.timeline.after(stage.seconds, named.stop)
         strengths["keys"] = "cluster-wide keys, remote releases and shared addresses"
+    if Random(f"{seed}/inspected").random() < INSPECTED:
+        inspectors = Inspectors(stage.clients, Random(f"{seed}/inspectors"))
+        inspectors.start()
+        world.timeline.after(stage.seconds, inspectors.stop)
     stage.run(stage.seconds)
     cored = (plan.faults is None or CORE in plan.faults) and WAITING.isdisjoint(drawn)
     core = _core(stage, Random(f"{seed}/core")) if cored else None

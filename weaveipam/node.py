@@ -73,8 +73,9 @@ from weaveipam.protocol.requests.membership import (
     ReplaceElectors,
     Stay,
 )
+from weaveipam.protocol.requests.network import ReportNetwork
 from weaveipam.protocol.requests.pools import ChangeNetwork, ChangePool
-from weaveipam.protocol.requests.remote import AskMembers, MemberReport, MemberRequest
+from weaveipam.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberRequest
 from weaveipam.protocol.requests.settings import (
     GetKeyring,
     SetCordoned,
@@ -225,6 +226,11 @@ class Node:
             case ReportVanished():
                 self._local.vanished = request
                 steps = [Reply(request_id, Check(tuple(pod_problems(self._local))))]
+            case ReportNetwork():
+                self._local.inspections.take(request)
+                steps = [Reply(request_id, Check(request.network.findings))]
+            case GetReport():
+                steps = self._answer_member(request_id, request, now)
             case Leave() | Stay():
                 steps = self._allocator.leave(request_id, request, now)
             case RemovePeers():
@@ -325,10 +331,11 @@ class Node:
         """Answer a request of another member as for a client of this daemon."""
         if isinstance(request, Release):
             return self._allocator.release(request_id, request, now)
+        steps = self._local.inspections.want(request.inspection) if isinstance(request, GetReport) else []
         answer = self._queries.answer(request, now)
         if isinstance(answer, MemberReport):
             answer = replace(answer, options=self._common_options)
-        return [Reply(request_id, answer)]
+        return [*steps, Reply(request_id, answer)]
 
     # Requests of operators
 

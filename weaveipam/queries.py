@@ -283,7 +283,8 @@ class Queries:
         problems += [
             Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
         ]
-        return Check((*problems, *conflict_problems(self._conflicts())))
+        findings = self._local.inspections.network.findings
+        return Check((*problems, *conflict_problems(self._conflicts()), *findings))
 
     def _report(self, query: GetReport, now: float) -> MemberReport:
         state, why = self._state(now)
@@ -295,6 +296,8 @@ class Queries:
             counts=views.pool_counts(self._local, all_pools=query.all_pools),
             keys=tuple(key.id for key in keys),
             problems=self._check(now).problems if query.check else (),
+            network=self._local.inspections.shown(query.inspection),
+            inspecting=self._local.inspections.is_open(query.inspection),
         )
 
     def _status(self, now: float) -> Status:

@@ -49,6 +49,7 @@ from weaveipam.protocol.requests.membership import (
     ReplaceElectors,
     Stay,
 )
+from weaveipam.protocol.requests.network import Depth
 from weaveipam.protocol.requests.pools import (
     ChangeNetwork,
     GetNetworks,
@@ -58,6 +59,7 @@ from weaveipam.protocol.requests.pools import (
     Pools,
     PoolUse,
 )
+from weaveipam.protocol.requests.remote import GetReport
 from weaveipam.protocol.requests.settings import GetKeyring, Join, Keyring
 from weaveipam.protocol.requests.status import GetMembers, GetRing, GetStatus, Members, RingView, Status
 from weaveipam.protocol.values import Allocation, Assigned, Pool, PoolRange, RingId
@@ -128,7 +130,7 @@ class Daemon:
                 return DecisionProgress(1, False, (), (), False, "", (PEER,))
             case GetConflicts():
                 return Conflicts((), (), ())
-            case GetCheck():
+            case GetCheck() | GetReport():
                 return Check(())
             case ResolveConflict():
                 return Resolution("decided")
@@ -197,7 +199,6 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
         ("/v1/keyring", GetKeyring()),
         ("/v1/decisions", GetDecisionProgress()),
         ("/v1/conflicts", GetConflicts()),
-        ("/v1/check", GetCheck()),
         ("/v1/leave", GetLeaveProgress()),
         ("/v1/lookup/k", Lookup(key="k")),
         ("/v1/lookup/fd00%3A%3A1?network=b", Lookup(address=parse_address("fd00::1"), network="b")),
@@ -208,6 +209,16 @@ async def test_each_get_is_one_request(api: Api, path: str, request_: Request) -
     await api.get(path)
 
     assert [request_] == api.daemon.asked
+
+
+async def test_a_check_first_inspects_the_network(api: Api) -> None:
+    """So it shows the present."""
+    await api.get("/v1/check")
+
+    first, last = api.daemon.asked
+    assert isinstance(first, GetReport)
+    assert first.inspection is not None
+    assert (first.inspection.depth, last) == (Depth.HOST, GetCheck())
 
 
 class Watched(tuple[PoolUse, ...]):

@@ -19,9 +19,11 @@ from ring.address import Family
 from ring.ring import Peer
 from weaveipam.api import schema
 from weaveipam.api.documents import allocation_document, answer_document, peer_document
-from weaveipam.api.replies import RefusedError, as_json, parameters, reply, seconds
+from weaveipam.api.replies import RefusedError, as_json, parameters, reply, seconds, switch
+from weaveipam.daemon.inspector import inspect_members, new_inspection
 from weaveipam.protocol.requests import Ask, Refusal, Request
 from weaveipam.protocol.requests.allocation import Allocations, Found, GetAllocations, Released
+from weaveipam.protocol.requests.network import Depth, Inspection
 from weaveipam.protocol.requests.remote import (
     AskMembers,
     GetReport,
@@ -131,9 +133,13 @@ class _Handlers:
         return as_json({"pools": pools, "unanswered": _unanswered(answers)})
 
     async def check(self, request: web.Request) -> web.Response:
-        """The state and the problems of every member."""
-        asked = parameters(request, "wait")
-        answers = await self._members(AskMembers(GetReport(check=True), wait_s=_wait_s(asked)))
+        """The state and the problems of every member. Each looks at its network again, unless `cached`."""
+        asked = parameters(request, "wait", "cached")
+        inspection = Inspection() if switch(asked, "cached") else new_inspection(Depth.HOST)
+        query = GetReport(check=True, inspection=inspection)
+        answers = await inspect_members(self.ask, AskMembers(query, wait_s=_wait_s(asked)))
+        if isinstance(answers, Refusal):
+            return await reply(answers)
         members = [
             {**peer_document(answer.peer), **_report(answer.answer)}
             for answer in answers.answers
@@ -260,6 +266,7 @@ def _report(report: MemberReport) -> dict[str, Any]:
         "why_not_ready": report.why_not_ready,
         "keys": list(report.keys),
         "options": dict(report.options),
+        "routes": dict(report.network.settings) if report.network is not None else {},
         "problems": [{"kind": problem.kind, "detail": problem.detail} for problem in report.problems],
     }
 

@@ -33,6 +33,7 @@ from weaveipam.api.pools import routes as pool_routes
 from weaveipam.api.replies import RefusedError, as_json, parameters, problem_reply, reply, seconds
 from weaveipam.api.routes import routes as routing_routes
 from weaveipam.api.schema import InvalidError
+from weaveipam.daemon.inspector import inspect_here
 from weaveipam.daemon.keyring import Keeper
 from weaveipam.daemon.metrics import CONTENT_TYPE
 from weaveipam.daemon.reloading import Reloader
@@ -104,7 +105,9 @@ def application(
     api = web.Application(
         middlewares=[attended, problems, _authorization(token, public, door)], client_max_size=BODY_BYTES_MAX
     )
-    api.add_routes(web.get(path, _answering(partial(ask, question))) for path, question in QUESTIONS.items())
+    api.add_routes(
+        web.get(path, _answering(partial(_inquire, ask, query))) for path, query in QUESTIONS.items()
+    )
     api.add_routes(
         [
             web.get("/v1/ring", handlers.ring),
@@ -139,6 +142,13 @@ def application(
     if keeper is not None:
         api.add_routes(_keyring_routes(keeper))
     return api
+
+
+async def _inquire(ask: Ask, question: Request) -> Answer:
+    """A check shows the present, so the node first looks at its network again."""
+    if isinstance(question, GetCheck):
+        await inspect_here(ask)
+    return await ask(question)
 
 
 def _keyring_routes(keeper: Keeper) -> list[web.RouteDef]:

@@ -31,6 +31,7 @@ from weaveipam.cli.listeners import LongPolls, open_listeners
 from weaveipam.cli.shared_keys import SharedKeys
 from weaveipam.config.config import Config
 from weaveipam.daemon.driver import Driver, Inbox
+from weaveipam.daemon.inspector import Inspector
 from weaveipam.daemon.keyring import Keeper, KeyringFile
 from weaveipam.daemon.lock import DaemonLock
 from weaveipam.daemon.metrics import Metrics, counts_of
@@ -126,7 +127,9 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         settings = with_node(config.settings(place.endpoint), config.data_dir)
         ring = ring if shared is None else shared.first_ring()
         node = _node(me, settings, ring, opened.records, loop.time())
-        driver = Driver(node, opened.store, transport, _announcing(reporter, notifier), inbox, rebuild)
+        inspector = Inspector(config.socket)
+        announce = _announcing(reporter, notifier, inspector)
+        driver = Driver(node, opened.store, transport, announce, inbox, rebuild)
         reporter(Report.info("starting", identity=str(me), endpoint=str(place.endpoint)))
         _warn_of_open_packets(ring, reporter)
         metrics = Metrics(driver.ask, partial(counts_of, driver, transport, reporter))
@@ -151,6 +154,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "kubernetes": accompany(config, driver.ask, reporter, lambda: reloader.running.join, shared),
             "node": follow_node(config, driver.ask, reporter),
             "addresses": follow(place, transport, driver.ask, reporter),
+            "inspector": inspector.run(driver.ask),
         }
         await _until_stopped(driving, stop_signal, beside)
         notifier.stopping()
@@ -276,11 +280,12 @@ def _warn_of_open_packets(ring: KeyRing, reporter: Reporter) -> None:
         reporter(Report.warning("unsealed", detail=detail))
 
 
-def _announcing(reporter: Reporter, notifier: Notifier) -> Callable[[Report], None]:
-    """Passes reports on, and tells systemd when the node can allocate."""
+def _announcing(reporter: Reporter, notifier: Notifier, inspector: Inspector) -> Callable[[Report], None]:
+    """Passes reports to the log and the inspector, and tells systemd when the node can allocate."""
 
     def announce(report: Report) -> None:
         reporter(report)
+        inspector.hear(report)
         if report.event == READY_EVENT:
             notifier.status("ready")
 

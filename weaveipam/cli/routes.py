@@ -102,12 +102,14 @@ def _check(config: RoutesConfig) -> None:
 
 
 def _remove(config: RoutesConfig) -> None:
+    from weaveipam.routing.server import remove_socket  # noqa: PLC0415 - as above
     from weaveipam.routing.state import StateFile  # noqa: PLC0415 - as above
     from weaveipam.routing.undoing import undo  # noqa: PLC0415 - as above
 
     try:
         if not StateFile(config.socket).lock():
             raise Failure("weaveipam routes runs on this host and would set them again. Stop it first")
+        remove_socket(config.socket)
         for sentence in undo(config):
             print(sentence)
     except OSError as error:

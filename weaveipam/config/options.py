@@ -18,6 +18,8 @@ from weaveipam.config.documents import read_table
 DEFAULT_SOCKET = "/run/weaveipam/api.sock"
 """The socket of the API, for the daemon and its clients."""
 
+ROUTES_SOCKET_NAME = "net.sock"
+"""The socket of the routes process, beside that of the API."""
 CNI_SOCKET_NAME = "cni.sock"
 """Name of the CNI socket, in the same directory."""
 

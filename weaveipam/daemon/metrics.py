@@ -23,6 +23,7 @@ from weaveipam.daemon.transport import Transport
 from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal, Request
 from weaveipam.protocol.requests.allocation import Allocate
+from weaveipam.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.protocol.requests.status import GetStatus, Status
 
@@ -102,12 +103,13 @@ class Metrics:
         Without an answer of the node, its status is missing.
         """
         status = await self._ask(GetStatus())
-        report = await self._ask(GetReport(all_pools=True))
+        report = await self._ask(GetReport(all_pools=True, inspection=Inspection()))
         self._snapshot.status = None
         if isinstance(status, Status):
             pools = tuple(use for use in status.pools if not is_for_names(use.pool))
             self._snapshot.status = replace(status, pools=pools)
         self._snapshot.counts_of_pools = report.counts if isinstance(report, MemberReport) else ()
+        self._snapshot.network = report.network if isinstance(report, MemberReport) else None
         return generate_latest(self._registry)
 
 
@@ -118,6 +120,7 @@ class _Snapshot(Collector):
         self._counts = counts
         self.status: Status | None = None
         self.counts_of_pools: Sequence[PoolCount] = ()
+        self.network: NodeNetwork | None = None
 
     def describe(self) -> Iterable[Metric]:
         """Returns nothing: the names are fixed, and the node cannot answer yet when this is registered."""
@@ -128,6 +131,8 @@ class _Snapshot(Collector):
             yield from _of_node(self.status)
             yield from _of_pools(self.status)
             yield from _of_families(self.status, self.counts_of_pools)
+        if self.network is not None:
+            yield _of_network(self.network)
         counts = self._counts()
         yield _gauge("pending_requests", "Requests that wait for an answer.", counts["pending"])
         yield _gauge("event_loop_lag_seconds", "By how much the last timer was late.", counts["lag_s"])
@@ -156,6 +161,12 @@ def _of_node(status: Status) -> Iterable[Metric]:
     yield _gauge("unacknowledged_grants", "Grants that their receivers have not confirmed.", status.outgoing)
     yield _gauge("waiting_for_space_requests", "Requests that wait for space from peers.", status.pending)
     yield _gauges("build_info", "Always 1.", "version", {status.version: 1})
+
+
+def _of_network(network: NodeNetwork) -> Metric:
+    kinds = [finding.kind for finding in network.findings]
+    counts = {kind: kinds.count(kind) for kind in kinds}
+    return _gauges("network_findings", "Problems of this node's network, by kind.", "kind", counts)
 
 
 def _of_pools(status: Status) -> Iterable[Metric]:

@@ -89,6 +89,9 @@ SINCE: Mapping[str, int] = {
     "SpaceRequest.name": 3,
     "NameRequest": 3,
     "NameReply": 3,
+    "GetReport.inspection": 3,
+    "MemberReport.network": 3,
+    "MemberReport.inspecting": 3,
 }
 """
 The version that brought a message (`Grant`) or a field of any class (`Peer.name`).

@@ -14,8 +14,9 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from typing import Any
 
 from weaveipam.api.client import Client, RefusedError, UnreachableError
 from weaveipam.config.routes import RoutesConfig
@@ -24,17 +25,22 @@ from weaveipam.routing.announcer import Announcer
 from weaveipam.routing.chains import Port
 from weaveipam.routing.daemon import Answers
 from weaveipam.routing.events import Events
+from weaveipam.routing.findings import findings_of
 from weaveipam.routing.firewall import Firewall, Needs
 from weaveipam.routing.host import Host, Outcome
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.rounds import Rounds
+from weaveipam.routing.server import serve
 from weaveipam.routing.sources import Sources
 from weaveipam.routing.state import State, StateFile
 
 CHECK_S = 10.0
 """Seconds between comparisons if nothing seems to have changed."""
 
+_ROUND_S = 3.0
+"""Seconds for which an inspection waits for each loop. After that it shows the last findings."""
 _LOCK_PAUSE_S = 0.5
 _SETTLING_S = 0.02
 """Seconds to wait after a change of the kernel's tables, because more changes usually follow at once."""
@@ -80,6 +86,8 @@ class Follower:
         """Without the Services, which the announcer knows."""
         self._ruled: Needs | None = None
         """For which the rules of iptables were last set, or attempted."""
+        self._comparisons = Rounds(self.wake)
+        self._rule_rounds = Rounds(self._rules_due.set)
         self._ended = False
 
     def wake(self) -> None:
@@ -102,6 +110,9 @@ class Follower:
             OSError: the kernel does not let this process read routes, or the state file cannot be written.
         """
         self._wait_alone()
+        if self._ended:
+            return  # the socket belongs to the other process
+        self._serve()
         with Netlink() as netlink, Events(self._config.protocol, netlink.port) as events:
             host = Host(self._config, netlink, self._log)
             self._sources.start(host.sources())
@@ -111,14 +122,40 @@ class Follower:
             seen: View | None = None
             why = ""
             while not self._ended:
-                view = self._answers.view
-                if view is not None and view.known:
-                    self._compare(host, view, why if view == seen else "the daemon reported a change")
-                    seen = view
-                else:
-                    why = "the daemon has not answered yet" if view is None else self._why_unknown(view)
-                    self._state.say(State(ready=False, detail=self._answers.trouble or why))
+                with self._comparisons.one():
+                    view = self._answers.view
+                    if view is not None and view.known:
+                        self._compare(host, view, why if view == seen else "the daemon reported a change")
+                        seen = view
+                    else:
+                        why = "the daemon has not answered yet" if view is None else self._why_unknown(view)
+                        self._state.say(State(ready=False, detail=self._answers.trouble or why))
                 why = self._wait(events, host.devices)
+
+    def _serve(self) -> None:
+        """Lets the daemon ask for findings. Routes work without that."""
+        try:
+            serve(self._config.socket, self._answer)
+        except OSError as error:
+            why = f"cannot create a socket beside {self._config.socket}: {error.strerror or error}"
+            self._log(Report.warning("findings-not-served", why=why))
+
+    def _answer(self, request: Any) -> Mapping[str, object]:
+        """Answers the daemon, in another thread."""
+        if request["depth"] != "last":
+            self._comparisons.await_next(_ROUND_S)
+            self._rule_rounds.await_next(_ROUND_S)
+        findings = findings_of(filter(self._matters, self._log.standing()))
+        return {"findings": findings, "settings": [], "addresses": [], "probes": []}
+
+    def _matters(self, report: Report) -> bool:
+        """False if a report is about a pool that was deleted, or that `*` would route if it existed."""
+        pool, view = dict(report.fields).get("pool"), self._answers.view
+        if pool is None or view is None or any(pool == routed.name for routed in view.pools):
+            return True
+        why = view.unrouted.get(str(pool))
+        is_optional = "*" in self._config.pools and bool(view.pools)
+        return why is not None and not (is_optional and why.startswith("there is no pool"))
 
     def _wait_alone(self) -> None:
         """Waits until no other such process runs on this host, as when one replaces another."""
@@ -190,8 +227,9 @@ class Follower:
         )
         while True:
             self._rules_due.clear()
-            needs, services = self._needs, self._announcer.ports
-            firewall.keep(needs._replace(services=services))
+            with self._rule_rounds.one():
+                needs, services = self._needs, self._announcer.ports
+                firewall.keep(needs._replace(services=services))
             self._announcer.ruled = services or {}
             if needs != self._ruled:
                 self._ruled = needs

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TextIO
 
@@ -57,6 +57,17 @@ class Log:
             return
         self._standing[topic] = report
         self(report)
+
+    def update_all(self, group: str, reports: Mapping[str, Report]) -> None:
+        """As `update`, for several subjects of a group. The problems of all its other subjects are over."""
+        topics = {f"{group}: {subject}": report for subject, report in reports.items()}
+        over = [topic for topic in self._standing.copy() if topic.startswith(f"{group}: ")]
+        for topic, report in {**dict.fromkeys(over), **topics}.items():
+            self.update(topic, report)
+
+    def standing(self) -> list[Report]:
+        """The last report on each topic. Warnings and errors among them are findings: see `findings`."""
+        return list(self._standing.copy().values())
 
     def _json(self, report: Report) -> str:
         line = {"ts": self._now(), "level": report.level.name.lower(), "event": report.event}

@@ -40,6 +40,7 @@ from weaveipam.state.cordons import Cordons
 from weaveipam.state.extent import merge_spans
 from weaveipam.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.state.grants import Grants
+from weaveipam.state.inspections import Inspections
 from weaveipam.state.leases import Leases, ranges_held
 from weaveipam.state.name_store import NameStore
 from weaveipam.state.neighbours import Advise, no_advice
@@ -70,6 +71,7 @@ class LocalState:
         self.departing: dict[Peer, int] = {}
         """Members that are leaving, and the number of the attempt; stored."""
         self.cordons = Cordons(settings)
+        self.inspections = Inspections()
         self.vanished = ReportVanished(())
         """The last comparison with the pods of this node. Its keys may have been released since."""
         self.node_labels: Mapping[str, str] = {}

@@ -143,7 +143,7 @@ const feeds = {
       feeds.used.now();
     }
   }),
-  check: feed("cluster/check?wait=1", 5, answer => {
+  check: feed("cluster/check?wait=1&cached=true", 5, answer => {
     model.check = answer;
   }),
   ring: feed(

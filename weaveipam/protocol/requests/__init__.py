@@ -16,6 +16,7 @@ from weaveipam.protocol.requests import (
     allocation,
     conflicts,
     membership,
+    network,
     pools,
     remote,
     routing,
@@ -53,6 +54,7 @@ Request: TypeAlias = (
     | pools.Change
     | conflicts.ResolveConflict
     | conflicts.ReportVanished
+    | network.ReportNetwork
     | membership.Leave
     | membership.Stay
     | remote.AskMembers

@@ -9,6 +9,7 @@ from ring.address import Family
 from ring.ring import Peer
 from weaveipam.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.protocol.requests.conflicts import Problem
+from weaveipam.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.protocol.values import MemberState
 
 
@@ -20,6 +21,8 @@ class GetReport:
     """Whether to look for problems as well, as `GetCheck` does."""
     all_pools: bool = False
     """Whether to count pools as well of which it owns nothing."""
+    inspection: Inspection | None = None
+    """Asks for the state of the network as well. Repeat the request while the answer says `inspecting`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +63,10 @@ class MemberReport:
     options: tuple[tuple[str, str], ...] = ()
     """Options that all members should have in common."""
     problems: tuple[Problem, ...] = ()
+    network: NodeNetwork | None = None
+    """None: it was not asked for, or the member runs an earlier release."""
+    inspecting: bool = False
+    """Whether the inspection is under way. Findings are then those from before it."""
 
 
 MemberRequest: TypeAlias = GetAllocations | Release | GetReport

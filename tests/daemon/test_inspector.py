@@ -1,0 +1,62 @@
+"""The daemon asks the routes process for its findings."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from pathlib import Path
+from typing import Any
+
+from support.patience import PATIENCE_S
+from weaveipam.config.options import ROUTES_SOCKET_NAME
+from weaveipam.daemon.inspector import Inspector
+from weaveipam.protocol.effects import Report
+from weaveipam.protocol.requests import Answer, Request
+from weaveipam.protocol.requests.conflicts import Check, Problem
+from weaveipam.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
+from weaveipam.routing.server import remove_socket, serve
+from weaveipam.state.inspections import Inspections
+
+
+async def inspected(api: Path) -> NodeNetwork:
+    """The state after an inspection by a daemon that has just started."""
+    inspector, inspections, done = Inspector(api), Inspections(), asyncio.Event()
+    inspection = Inspection(Depth.HOST, 7)
+
+    async def ask(request: Request) -> Answer:
+        assert isinstance(request, ReportNetwork)
+        if inspection in request.done:
+            inspections.take(request)
+            done.set()
+        return Check(())
+
+    (wanted,) = inspections.want(inspection)
+    assert isinstance(wanted, Report)
+    inspector.hear(wanted)
+    async with asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(inspector.run(ask))
+        await asyncio.wait_for(done.wait(), PATIENCE_S)
+        running.cancel()
+    return inspections.network
+
+
+async def test_the_findings_of_the_process_reach_the_node(tmp_path: Path) -> None:
+    """The process is told how much to do."""
+
+    def answer(request: Any) -> dict[str, object]:
+        return {"findings": [["a-kind", request["depth"]]], "settings": [], "addresses": [], "probes": []}
+
+    serve(str(tmp_path / "api.sock"), answer)
+
+    assert NodeNetwork(True, (Problem("a-kind", "host"),)) == await inspected(tmp_path / "api.sock")
+
+
+async def test_a_process_that_has_ended_is_a_finding_until_it_is_removed(tmp_path: Path) -> None:
+    """A host that needs no routes has none."""
+    with socket.socket(socket.AF_UNIX) as ended:
+        ended.bind(str(tmp_path / ROUTES_SOCKET_NAME))
+
+    (finding,) = (await inspected(tmp_path / "api.sock")).findings
+    assert (finding.kind, "has ended" in finding.detail) == ("routes-stopped", True)
+    remove_socket(str(tmp_path / "api.sock"))
+    assert NodeNetwork() == await inspected(tmp_path / "api.sock")

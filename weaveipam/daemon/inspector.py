@@ -1,0 +1,163 @@
+"""
+Asks the routes process for the state of this node's network, and tells the node.
+
+The daemon has no capabilities, so it cannot look itself. It asks at a unix socket beside its own: one line of
+JSON in each direction. The socket stays when the process ends, and so shows that routes were kept here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+from ring.address import Family
+from weaveipam.config.options import ROUTES_SOCKET_NAME
+from weaveipam.protocol.effects import Report
+from weaveipam.protocol.requests import Ask, Refusal
+from weaveipam.protocol.requests.conflicts import Problem
+from weaveipam.protocol.requests.network import (
+    WANTED_EVENT,
+    Depth,
+    Inspection,
+    NodeNetwork,
+    Probe,
+    ReportNetwork,
+)
+from weaveipam.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
+
+INTERVAL_S = 10.0
+"""Seconds between two requests for the last findings, which cost the routes process nothing."""
+ANSWER_S = 12.0
+"""Seconds for the routes process to answer."""
+PATIENCE_S = 15.0
+"""Seconds for which a client waits for an inspection. After that it gets the last findings."""
+_PAUSES_S = (0.02, 1.0)
+"""The first and the longest pause before a request is repeated."""
+_ANSWER_BYTES_MAX = 1 << 20
+
+_STOPPED = (
+    "weaveipam routes {what}, so this node's routes do not follow changes. See its log, and start it again: "
+    "systemctl restart weaveipam-routes. On Kubernetes it is the container routes of the daemon's pod. If "
+    "this node needs no routes: weaveipam routes --remove"
+)
+
+
+def new_inspection(depth: Depth) -> Inspection:
+    """An inspection that no node has done yet."""
+    return Inspection(depth, secrets.randbits(63))
+
+
+async def inspect_here(ask: Ask) -> None:
+    """Returns when this node has looked at its host again, or `PATIENCE_S` is over."""
+    request = GetReport(inspection=new_inspection(Depth.HOST))
+    with suppress(TimeoutError):
+        async with asyncio.timeout(PATIENCE_S):
+            while isinstance(answer := await ask(request), MemberReport) and answer.inspecting:  # noqa: ASYNC110 - the node has no signal
+                await asyncio.sleep(_PAUSES_S[0])
+
+
+async def inspect_members(
+    ask: Ask, asked: AskMembers, patience_s: float = PATIENCE_S
+) -> MemberAnswers | Refusal:
+    """
+    Asks members for their reports, and asks those again whose inspection is not done.
+
+    A member that is silent at first is not asked again. One that falls silent later, or is not done after
+    `patience_s`, has its last answer in the result.
+    """
+    loop = asyncio.get_running_loop()
+    until, pause_s = loop.time() + patience_s, _PAUSES_S[0]
+    first = await ask(asked)
+    if not isinstance(first, MemberAnswers):
+        assert isinstance(first, Refusal), first
+        return first
+    answers, latest = {answer.peer: answer for answer in first.answers}, first
+    while (names := _inspecting(latest)) and loop.time() < until:
+        pause_s = min(2 * pause_s, _PAUSES_S[1])
+        await asyncio.sleep(pause_s)
+        again = await ask(AskMembers(asked.request, names, asked.wait_s))
+        if not isinstance(again, MemberAnswers):
+            break
+        latest = again
+        answers.update((answer.peer, answer) for answer in again.answers if answer.peer in answers)
+    return MemberAnswers(tuple(answers.values()), first.silent)
+
+
+def _inspecting(answers: MemberAnswers) -> tuple[str, ...]:
+    return tuple(
+        answer.peer.name
+        for answer in answers.answers
+        if isinstance(answer.answer, MemberReport) and answer.answer.inspecting
+    )
+
+
+class Inspector:
+    """Does the inspections that the node wants, and keeps its findings up to date."""
+
+    def __init__(self, socket: Path) -> None:
+        """`socket` is the daemon's own."""
+        self._path = socket.with_name(ROUTES_SOCKET_NAME)
+        self._wanted: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
+        self._due = {depth: asyncio.Event() for depth in Depth}
+
+    def hear(self, report: Report) -> None:
+        """Takes each event of the node."""
+        if report.event == WANTED_EVENT:
+            fields = dict(report.fields)
+            depth = Depth(int(fields["depth"]))
+            self._wanted[depth].append(Inspection(depth, int(fields["number"])))
+            self._due[depth].set()
+
+    async def run(self, ask: Ask) -> None:
+        """Runs until it is cancelled."""
+        # Each depth has its own task, because two nodes that send probes wait for each other's addresses.
+        await asyncio.gather(*(self._serve(ask, depth) for depth in Depth))
+
+    async def _serve(self, ask: Ask, depth: Depth) -> None:
+        """Does one inspection for all that are wanted when it begins."""
+        due = self._due[depth]
+        while True:
+            if depth is not Depth.LAST:
+                await due.wait()
+            due.clear()
+            done, self._wanted[depth] = tuple(self._wanted[depth]), []
+            await ask(ReportNetwork(await self._ask_routes({"depth": depth.name.lower()}), done))
+            if depth is Depth.LAST:
+                await asyncio.sleep(INTERVAL_S)
+
+    async def _ask_routes(self, request: Mapping[str, object]) -> NodeNetwork:
+        """The answer of the routes process. Without one, the finding says so, if the process has run here."""
+        if not self._path.is_socket():
+            return NodeNetwork()
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                reader, writer = await asyncio.open_unix_connection(str(self._path), limit=_ANSWER_BYTES_MAX)
+                with closing(writer):
+                    writer.write(json.dumps(request).encode() + b"\n")
+                    return _network(json.loads(await reader.readline()))
+        except TimeoutError:
+            what = f"does not answer within {ANSWER_S:g} s"
+        except (ConnectionError, FileNotFoundError):
+            what = "has ended"
+        except (OSError, ValueError, KeyError, TypeError) as error:
+            what = f"gives no usable answer at {self._path} ({error})"
+        return NodeNetwork(findings=(Problem("routes-stopped", _STOPPED.format(what=what)),))
+
+
+def _network(document: Any) -> NodeNetwork:
+    return NodeNetwork(
+        routes=True,
+        findings=tuple(Problem(str(kind), str(detail)) for kind, detail in document["findings"]),
+        settings=tuple((str(name), str(value)) for name, value in document["settings"]),
+        addresses=tuple(map(str, document["addresses"])),
+        probes=_probes(document["probes"]),
+    )
+
+
+def _probes(documents: Sequence[Any]) -> tuple[Probe, ...]:
+    return tuple(Probe(**{**probe, "family": Family(probe["family"])}) for probe in documents)

@@ -162,6 +162,8 @@ class Engine:
             service, plan = await self._obtain(service)
         except BusyError:
             return None
+        # News can arrive while the status is written.
+        self.waiting.add(service.key, [*plan.topics, CATALOG] if plan.wait else plan.topics)
         verdict = self._contests.judge(service, time.monotonic())
         if verdict.message:
             plan.conditions.append(Condition(CONTESTED, True, contests.REASON, verdict.message))

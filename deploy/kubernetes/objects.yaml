@@ -76,7 +76,7 @@ spec:
                   items:
                     type: string
                     maxLength: 79
-                    pattern: '^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$'
+                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                 subnets:
                   type: array
                   description: More ranges, each with settings of its own. They override the settings
@@ -88,7 +88,7 @@ spec:
                       range:
                         type: string
                         maxLength: 79
-                        pattern: '^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$'
+                        pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                         description: A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.
                       gateway:
                         type: string
@@ -112,7 +112,7 @@ spec:
                         items:
                           type: string
                           maxLength: 79
-                          pattern: '^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$'
+                          pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                       reserve:
                         type: array
                         description: Addresses and ranges that only a request for exactly that address
@@ -120,7 +120,7 @@ spec:
                         items:
                           type: string
                           maxLength: 79
-                          pattern: '^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$'
+                          pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                       dns:
                         type: object
                         description: Name servers that pods get with their address.
@@ -189,7 +189,7 @@ spec:
                   items:
                     type: string
                     maxLength: 79
-                    pattern: '^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$'
+                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                 reserve:
                   type: array
                   description: Addresses and ranges that only a request for exactly that address gets.
@@ -197,7 +197,7 @@ spec:
                   items:
                     type: string
                     maxLength: 79
-                    pattern: '^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$'
+                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                 preallocate:
                   type: object
                   description: 'Addresses by the name of a pod, NAMESPACE/NAME. Only this pod gets them:
@@ -510,7 +510,7 @@ spec:
                   items:
                     type: string
                     maxLength: 79
-                    pattern: '^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$'
+                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                 network:
                   type: string
                   description: 'The network of the addresses. Default: the network "default".'

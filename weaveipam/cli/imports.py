@@ -196,19 +196,49 @@ def whereabouts(*, files: tuple[Any, ...], node: str | None, cni_network: str | 
     _adopt("whereabouts", read, node=node, cni_network=cni_network or "", **options)
 
 
+@common(
+    "weaveipam import metallb metallb.yaml --dry-run",
+    "kubectl get ipaddresspools,l2advertisements -A -o yaml | weaveipam import metallb -",
+    remote=False,
+)
+@imports.command("metallb")
+@_objects
+@click.option("--dry-run", is_flag=True, help="Only show the result for each pool.")
+def metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
+    """
+    Take over the pools of MetalLB, as pools for Services.
+
+    Run it on one node. Services keep their addresses. Each FILE, or - for standard input, has IPAddressPool,
+    L2Advertisement and BGPAdvertisement objects. Without a file, the command reads them from the API server
+    that $KUBECONFIG names, or from that of the pod. It lists all objects and settings that have no
+    equivalent here, and changes no pool that exists.
+    """
+    from weaveipam.cli.objects import from_files, from_server  # noqa: PLC0415 - help is quick
+    from weaveipam.cli.servicepools import create_pools  # noqa: PLC0415 - as above
+    from weaveipam.migration.metallb import KINDS, VERSIONS, read_metallb  # noqa: PLC0415 - as above
+
+    found = from_files(files, _whole) if files else from_server(dict.fromkeys(KINDS, VERSIONS))
+    create_pools(_read("metallb", functools.partial(read_metallb, found)), dry_run=dry_run)
+
+
 def _adopt(what: str, read: Callable[[], Any], *, node: str | None, **options: Any) -> None:
     """Takes over the pools, and the addresses of a node."""
     from weaveipam.cli.adopting import adopt  # noqa: PLC0415 - help is quick
     from weaveipam.cli.claiming import ImportOptions  # noqa: PLC0415 - as above
-    from weaveipam.migration.entries import FormatError  # noqa: PLC0415 - as above
+
+    adopt(_read(what, read), ImportOptions(**options), node, what)
+
+
+def _read(what: str, read: Callable[[], Any]) -> Any:
+    """The result of a reader of objects. Raises Failure."""
+    from weaveipam.migration.entries import FormatError  # noqa: PLC0415 - help is quick
 
     try:
-        found = read()
+        return read()
     except FormatError as error:
         raise Failure(
             str(error), f"For the objects that are needed: weaveipam import {what} --help"
         ) from None
-    adopt(found, ImportOptions(**options), node, what)
 
 
 def _take(found: Any, cni_network: str, ifname: str, **options: Any) -> None:

@@ -95,4 +95,4 @@ def _plural(kind: str) -> str:
     """The name of a kind in URLs, for example `network-attachment-definitions`."""
     if kind == "NetworkAttachmentDefinition":
         return "network-attachment-definitions"
-    return f"{kind.lower()}s"
+    return "communities" if kind == "Community" else f"{kind.lower()}s"

@@ -46,6 +46,7 @@ async def test_the_first_example(any_kubeconfig: Path, daemon: Daemon) -> None:
         )
         cluster.watch(process.wait())
         try:
+            pool["spec"]["ranges"].append("192.0.2.230 - 192.0.2.239")  # as users of MetalLB write it
             await cluster.client.create(POOLS, pool)
             await cluster.client.create(SERVICES, service, "manual")
             await cluster.served("web", "192.0.2.200")

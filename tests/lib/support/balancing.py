@@ -66,9 +66,9 @@ class ServiceCluster(ClaimCluster):
         """Notes the controller that runs now."""
         self._running = asyncio.ensure_future(controller)
 
-    async def give(self, name: str, address: str) -> Object:
-        """Gives a Service an address, as another controller does."""
-        status = {"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}
+    async def give(self, name: str, *addresses: str) -> Object:
+        """Gives a Service addresses, as another controller does."""
+        status = {"status": {"loadBalancer": {"ingress": [{"ip": address} for address in addresses]}}}
         return await self.client.patch(SERVICES, name, status, self.namespace, part="status")
 
     async def service(

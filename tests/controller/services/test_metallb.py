@@ -1,0 +1,86 @@
+"""The switch from MetalLB, with its objects and Services on a real API server."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+from simulations.hosts.processes import Daemon
+from support.balancing import ServiceCluster, offered, serving_services
+from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.objects import DEFINITIONS
+
+pytestmark = pytest.mark.slow
+
+POOLS = Kind("ipaddresspools", "metallb.io", "v1beta1", "IPAddressPool")
+LAYER_2 = Kind("l2advertisements", "metallb.io", "v1beta1", "L2Advertisement")
+COMMUNITIES = Kind("communities", "metallb.io", "v1beta1", "Community")
+OBJECTS: list[tuple[Kind, str, Object]] = [
+    (POOLS, "default", {"addresses": ["192.0.2.254 - 192.0.3.9", "2001:db8::/120"], "avoidBuggyIPs": True}),
+    (POOLS, "costly", {"addresses": ["198.51.100.0/30"], "autoAssign": False}),
+    (POOLS, "other", {"addresses": ["10.9.0.0/30"], "serviceAllocation": {"namespaces": ["other"]}}),
+    (LAYER_2, "all", {}),
+    (COMMUNITIES, "names", {}),
+]
+SERVICES: dict[str, tuple[dict[str, str], list[str]]] = {
+    "plain": ({"metallb.io/ip-allocated-from-pool": "default"}, ["192.0.2.254"]),
+    "dual": ({"metallb.io/loadBalancerIPs": "192.0.3.7, 2001:db8::7"}, ["192.0.3.7", "2001:db8::7"]),
+    "named": ({"metallb.universe.tf/address-pool": "costly"}, ["198.51.100.2"]),
+    "tcp": ({"metallb.io/allow-shared-ip": "dns"}, ["192.0.3.5"]),
+    "udp": ({"metallb.universe.tf/allow-shared-ip": "dns"}, ["192.0.3.5"]),
+}
+"""Their annotations, and the addresses that MetalLB has given them."""
+
+
+async def install_metallb(cluster: ServiceCluster) -> None:
+    """Creates what a cluster with MetalLB has."""
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    for kind in (POOLS, LAYER_2, COMMUNITIES):
+        spec = {
+            "group": kind.group,
+            "scope": "Namespaced",
+            "names": {"plural": kind.plural, "kind": kind.name},
+            "versions": [{"name": kind.version, "served": True, "storage": True, "schema": schema}],
+        }
+        await cluster.client.create(
+            DEFINITIONS, {"metadata": {"name": f"{kind.plural}.{kind.group}"}, "spec": spec}
+        )
+        await offered(cluster.client, kind)
+    for kind, name, settings in OBJECTS:
+        await cluster.make(kind, name, settings)
+    for port, (name, (notes, addresses)) in enumerate(SERVICES.items(), 1):
+        policy = "RequireDualStack" if addresses[1:] else "SingleStack"
+        await cluster.service(name, notes, port=port, ipFamilyPolicy=policy)
+        await cluster.give(name, *addresses)
+
+
+async def test_services_keep_their_addresses(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """After the import from the cluster, old Services stay as they are, and new ones get what they did."""
+    async with serving_services(any_kubeconfig, daemon, "metallb") as cluster:
+        await cluster.stop()
+        await install_metallb(cluster)
+        arguments = ("--socket", str(daemon.socket), "-o", "json", "import", "metallb")
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "weaveipam", *arguments),
+            env={"KUBECONFIG": str(any_kubeconfig)},
+            stdout=asyncio.subprocess.PIPE,
+        )
+        answer = json.loads((await process.communicate())[0])
+        assert [pool["outcome"] for pool in answer["pools"]] == ["created"] * 3
+        assert [gap["object"] for gap in answer["no_equivalent"]] == [
+            "Community names",
+            "IPAddressPool other",
+        ]
+
+        cluster.start()
+        await cluster.service("new")
+        await cluster.served("new", "192.0.3.1")
+        await cluster.service("asks", {"metallb.io/address-pool": "costly"})
+        await cluster.served("asks", "198.51.100.0")
+        for name, (_, addresses) in SERVICES.items():
+            await cluster.served(name, *addresses)
+        await cluster.eventually(lambda: len(cluster.keys()) == 7)

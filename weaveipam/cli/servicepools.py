@@ -1,0 +1,104 @@
+"""Creates the pools for Services that another load balancer has, and lists what has no equivalent."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from ring.address import Family, Range, union
+from weaveipam.cli.claiming import POOL_COLUMNS, Outcome
+from weaveipam.cli.common import Failure, Refused, ask, ask_members
+from weaveipam.cli.output import Table, emit
+from weaveipam.cli.sourcepools import AGREED_S, CREATED, EXISTS
+from weaveipam.config.pools import parse_pool
+from weaveipam.decisions.pool_change import clashes
+from weaveipam.migration.metallb import Setup
+from weaveipam.protocol.values import Pool
+
+GAP_COLUMNS = "object setting detail"
+_SETTINGS = {
+    "services": "services",
+    "namespace_selector": "namespace_selector",
+    "service_selector": "pod_selector",
+    "announcer_selector": "announcer_selector",
+    "announcer_interfaces": "announcer_interfaces",
+}
+"""Keys that an import sets, with their attributes in `Pool`."""
+
+
+def create_pools(setup: Setup, *, dry_run: bool) -> None:
+    """
+    Creates the pools that are missing, and prints the results. It changes no existing pool.
+
+    Raises:
+        Failure: a pool could not be created, or the daemon is not ready.
+    """
+    present: dict[str, Pool] = {}
+    for found in ask("GET", "/v1/pools"):
+        with suppress(ValueError):  # the daemon still refuses a pool that overlaps this one
+            present[found["name"]] = parse_pool(found["definition"])
+    rows = []
+    for table in setup.pools:
+        outcome, detail = _create(table, present, dry_run=dry_run)
+        row = {"name": table["name"], "ranges": table["ranges"], "outcome": str(outcome)}
+        rows.append({**row, "detail": detail or None, "definition": table})
+    gaps = [gap._asdict() for gap in setup.gaps]
+    created = sum(row["outcome"] == CREATED for row in rows)
+    emit(
+        {"dry_run": dry_run, "facts": dict(setup.facts), "pools": rows, "no_equivalent": gaps},
+        Table(POOL_COLUMNS, rows),
+        *([Table(GAP_COLUMNS, gaps)] if gaps else []),
+        facts={
+            **setup.facts,
+            "would be created" if dry_run else "created": created,
+            "no equivalent": len(gaps),
+        },
+    )
+    if failed := [row["name"] for row in rows if row["outcome"] == Outcome.FAILED]:
+        raise Failure(f"these pools {'would not be' if dry_run else 'were not'} created: {', '.join(failed)}")
+
+
+def _create(table: Mapping[str, Any], present: dict[str, Pool], *, dry_run: bool) -> tuple[str, str]:
+    """Creates one pool, and adds it to `present`. Returns the outcome and a sentence."""
+    try:
+        wanted = parse_pool(table)
+    except ValueError as error:
+        return Outcome.FAILED, ". ".join(str(error).splitlines())
+    if pool := present.get(wanted.name):
+        return _compare(pool, wanted)
+    if problems := clashes([*present.values(), wanted]):
+        return Outcome.FAILED, problems[0]
+    if not dry_run:
+        try:
+            ask_members("POST", "/v1/pools", AGREED_S, table)
+        except Refused as refused:
+            return Outcome.FAILED, refused.message
+    present[wanted.name] = wanted
+    return CREATED, _summary(table)
+
+
+def _summary(table: Mapping[str, Any]) -> str:
+    """The settings of a new pool."""
+    shown = {key: table[key] for key in _SETTINGS if key in table}
+    parts = [f"{key}: {' '.join(text) if isinstance(text, list) else text}" for key, text in shown.items()]
+    return "; ".join([*parts, *(["without .0 and .255"] if "exclude" in table else [])])
+
+
+def _compare(pool: Pool, wanted: Pool) -> tuple[str, str]:
+    """The outcome and a sentence for a pool whose name is in use."""
+    if not pool.services:
+        return Outcome.FAILED, "a pool for pods has this name. Rename the pool in the file, and import again"
+    advice = f"To change it: weaveipam pool change {pool.name}"
+    if any(_places(pool, family) != _places(wanted, family) for family in Family):
+        return Outcome.FAILED, f"the pool of this name has other addresses. {advice} --range"
+    differing = [key for key, field in _SETTINGS.items() if getattr(pool, field) != getattr(wanted, field)]
+    if any(_places(pool, each, excluded=True) != _places(wanted, each, excluded=True) for each in Family):
+        differing.append("exclude")
+    return EXISTS, f"it keeps its own {', '.join(differing)}. {advice}" if differing else ""
+
+
+def _places(pool: Pool, family: Family, *, excluded: bool = False) -> tuple[Range, ...]:
+    """The addresses of a pool, or its excluded ones."""
+    parts = [part for part in pool.ranges if part.family is family]
+    return union(found for part in parts for found in (part.excluded if excluded else [part.range]))

@@ -73,6 +73,7 @@ async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aioht
         "name": "a",
         "state": "ready",
         "ready": True,
+        "older": [],
         "known": True,
         "pools": [{"name": "p", "network": "default", "ranges": [gateway], "masquerade": None}],
         "unrouted": {},

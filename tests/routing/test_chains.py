@@ -203,5 +203,5 @@ def test_all_chains_are_removed(network: Network) -> None:
         network.one, NEEDS._replace(services={ip_address(text): [OPEN] for text in ("192.0.2.1", "fd30::9")})
     )
 
-    assert len(within(network.one, remove_rules)) == 10
+    assert len(within(network.one, remove_rules)) == 12
     assert "WEAVEIPAM" not in within(network.one, lambda: network.iptables.save(4) + network.iptables.save(6))

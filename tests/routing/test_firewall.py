@@ -41,7 +41,7 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
         whole = saved(variant)
         firewall.keep(Needs(PODS))
         assert saved(variant) == whole
-        assert whole.count("MASQUERADE") == 3
+        assert whole.count("-A WEAVEIPAM-MASQ -s") == 3
         Iptables(variant).run(4, ["-t", "nat", "-F", "POSTROUTING"])
         Iptables(variant).run(6, ["-F", "WEAVEIPAM-FORWARD"])
         assert saved(variant) != whole
@@ -49,7 +49,7 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
         assert saved(variant) == whole
         Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, out)).keep(Needs(PODS))
         assert saved(variant) == whole
-        assert remove_rules() == ["WEAVEIPAM-MASQ", "WEAVEIPAM-FORWARD"] * 2
+        assert remove_rules() == ["WEAVEIPAM-MASQ", "WEAVEIPAM-FROM-NODE", "WEAVEIPAM-FORWARD"] * 2
         assert "WEAVEIPAM" not in saved(variant)
         assert remove_rules() == []
 
@@ -65,7 +65,7 @@ def test_rules_go_with_what_asked_for_them(host: str) -> None:
         Firewall(masquerade=True, forward_accept=True, log=log).keep(Needs(PODS))
         firewall = Firewall(masquerade=False, forward_accept=True, log=log)
         firewall.keep(Needs([]))
-        assert "MASQUERADE" in saved("nft"), "no pool is known yet"
+        assert "WEAVEIPAM-MASQ" in saved("nft"), "no pool is known yet"
         firewall.keep(Needs(PODS))
         assert "WEAVEIPAM-MASQ" not in saved("nft")
         assert "fd00:32::/64" in saved("nft")
@@ -128,7 +128,7 @@ def test_the_setting_of_a_pool_overrides_that_of_the_node(host: str) -> None:
 
     def change() -> None:
         firewall.keep(Needs(PODS, masquerade={PODS[1]: True}))
-        (rule,) = (line for line in saved("nft").splitlines() if "MASQUERADE" in line)
+        (rule,) = (line for line in saved("nft").splitlines() if "MASQUERADE" in line and " -s " in line)
         assert "-s 10.40.0.0/24" in rule
         firewall.keep(Needs(PODS))
         assert "WEAVEIPAM-MASQ" not in saved("nft")

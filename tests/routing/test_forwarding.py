@@ -40,7 +40,7 @@ def keep(host: str, versions: set[int], uplink: str | None = None) -> list[str]:
     """Keeps forwarding on, and returns the events of the log."""
     stream = io.StringIO()
     log = Log("json", Level.INFO, stream)
-    within(host, lambda: keep_forwarding(versions, socket.if_nametoindex(uplink) if uplink else None, log))
+    within(host, lambda: keep_forwarding(versions, [socket.if_nametoindex(uplink)] if uplink else [], log))
     return [json.loads(line)["event"] for line in stream.getvalue().splitlines()]
 
 

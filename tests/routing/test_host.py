@@ -230,3 +230,19 @@ def test_no_node_counts_as_a_pod(host: str) -> None:
             assert not follow(VIEW, {}, "a test").pods.by_device
 
     within(host, job)
+
+
+@pytest.mark.parametrize("nodes", [NODES, {"one": ip_address("fd30::1"), "far": ip_address("fd30:1::1")}])
+def test_ipv4_outlives_the_loss_of_ipv6(kernel: Kernel, nodes: Mapping[str, Address | None]) -> None:
+    """While the tunnel is too narrow for IPv6, only IPv4 is routed, also to nodes with unknown addresses."""
+    pool = Pool("pods", (*VIEW.pools[0].prefixes, ip_network("fd00:32::/64")))
+    view, narrow = replace(VIEW, pools=(pool,), nodes={"near": None, **nodes}), RoutesConfig(mtu=1200)
+    whole = kernel.follow(view)
+
+    routes = kernel.follow(view, narrow)
+    assert routes[FAR].endswith("tunnel")
+    assert not any(":" in prefix + hop for prefix, hop in routes.items())
+    assert "the MTU of pods is 1200" in kernel.unrouted["pods"]
+    assert kernel.follow(replace(view, nodes={**view.nodes, "far": None}), narrow) == routes
+    assert kernel.follow(view) == whole
+    assert not kernel.unrouted

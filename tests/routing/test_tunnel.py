@@ -10,6 +10,7 @@ import pytest
 
 from simulations.hosts.place import within
 from weaveipam.routing.kernel import MAIN_TABLE, Installed, Mark, read_routes, set_route
+from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.remotes import Remotes, hop_through, mac_of
 from weaveipam.routing.tunnel import (
@@ -90,5 +91,26 @@ def test_a_route_through_the_tunnel_is_read_as_it_was_set(host: str, text: str, 
             assert delete_device(netlink)
             assert find_device(netlink) == 0
             assert read_routes(netlink, MARK, device) == []
+
+    within(host, change)
+
+
+def test_no_two_nodes_share_a_gateway(host: str) -> None:
+    """In a tunnel without IPv6, nodes whose stand-ins would be the same get two, and keep them."""
+    by_bits: dict[int, Address] = {}
+    second = next(
+        node
+        for node in ip_network("fd30:7::/96")
+        if by_bits.setdefault(int.from_bytes(mac_of(node)) % 2**27, node) != node
+    )
+    nodes = [by_bits[int.from_bytes(mac_of(second)) % 2**27], second]
+
+    def change() -> None:
+        with Netlink() as netlink:
+            device, _ = keep_device(netlink, replace(PLANS[1], mtu=1200))
+            Remotes(netlink, device, 6, has_ipv6=False).keep(nodes, others=False)
+            remotes = Remotes(netlink, device, 6, has_ipv6=False)
+            assert remotes.keep(reversed(nodes), others=False) == 0
+            assert [remotes.node_behind(remotes.ipv4_gateway(node)) for node in nodes] == nodes
 
     within(host, change)

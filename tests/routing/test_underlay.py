@@ -8,7 +8,7 @@ import pytest
 
 from simulations.hosts.place import within
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.underlay import Underlay, read_mtu, read_underlay, why_unroutable
+from weaveipam.routing.underlay import Underlay, read_underlay, why_unroutable
 
 OWN = ip_address("172.30.0.1")
 
@@ -32,20 +32,6 @@ def test_neighbours_are_on_the_segment(underlay: Underlay) -> None:
     assert neighbours == {text: underlay.is_neighbour(ip_address(text)) for text in neighbours}
     assert not underlay.is_neighbour(OWN)
     assert {str(gateway) for gateway in underlay.gateways} == {"172.30.0.254", "fd30::254"}
-
-
-@pytest.mark.root
-def test_the_mtu_is_that_of_the_node_address(host: str, underlay: Underlay) -> None:
-    """The MTU is that of the device with the node's address. An address of another host has none."""
-    device = underlay.device_of(OWN)
-    assert device is not None
-
-    def look() -> int | None:
-        with Netlink() as netlink:
-            return read_mtu(netlink, device)
-
-    assert within(host, look) == 1500
-    assert underlay.device_of(ip_address("172.30.0.2")) is None
 
 
 @pytest.mark.root

@@ -7,7 +7,7 @@ from ipaddress import ip_address, ip_interface, ip_network
 import pytest
 
 from weaveipam.routing.kernel import Hop
-from weaveipam.routing.model import Route
+from weaveipam.routing.model import Address, Route
 from weaveipam.routing.underlay import Assigned, Underlay
 from weaveipam.routing.ways import Ways
 
@@ -40,3 +40,13 @@ def test_what_no_way_leads_to_is_unreachable() -> None:
     assert ways.hop(Route(ip_network("10.32.0.0/24"), FAR)) == Hop(None)
     assert ways.far([NEAR, FAR], [4]) == {FAR}
     assert ways.far([NEAR, FAR], [4, 6]) == {NEAR, FAR}, "IPv6 has no way by an IPv4 address"
+
+
+@pytest.mark.parametrize(
+    ("mode", "older", "is_direct"), [("auto", [], False), ("auto", [NEAR], True), ("direct", [], True)]
+)
+def test_a_vpn_needs_the_tunnel(mode: str, older: list[Address], is_direct: bool) -> None:
+    """Direct routes are only used if they are configured, or the other node is too old for a tunnel."""
+    vpn = Underlay(UNDERLAY.assigned, (), without_segment=frozenset({2}))
+
+    assert Ways(mode, vpn, OWN, SOURCES, TUNNEL, older).is_direct(NEAR, 4) is is_direct

@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 
-from weaveipam.routing.model import Address, Prefix
+from weaveipam.routing.model import TUNNEL_DEVICE, Address, Prefix
 
 MASQUERADE, FORWARD = "WEAVEIPAM-MASQ", "WEAVEIPAM-FORWARD"
+FROM_NODE = "WEAVEIPAM-FROM-NODE"
 THIS_NODE, OTHER_NODES, SERVICES = "WEAVEIPAM-THIS-NODE", "WEAVEIPAM-OTHER-NODES", "WEAVEIPAM-SERVICES"
 PARENTS: Mapping[str, tuple[str, str]] = {
     MASQUERADE: ("nat", "POSTROUTING"),
+    FROM_NODE: ("nat", "POSTROUTING"),
     FORWARD: ("filter", "FORWARD"),
     THIS_NODE: ("mangle", "INPUT"),
     OTHER_NODES: ("mangle", "FORWARD"),
@@ -81,6 +83,20 @@ def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) 
     targets = {True: "MASQUERADE --random-fully", False: "RETURN"}
     rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in inner_first]
     return Chain(version, MASQUERADE, tuple(rules))
+
+
+def from_node_chain(prefixes: Sequence[Prefix]) -> Chain:
+    """
+    Gives this host's own packets to pods on other nodes the address of the device through which they leave.
+
+    The host chooses its source address before kube-proxy replaces the address of a Service with a pod's. The
+    reply to that source would take another way, on which reverse path filters and clouds drop it.
+    """
+    of_other_device = "-m addrtype --src-type LOCAL -m addrtype ! --src-type LOCAL --limit-iface-out"
+    ways = [f"-o {TUNNEL_DEVICE}"]
+    ways += [f"-d {prefix} ! -o {POD_DEVICES}+ -m conntrack --ctstate DNAT" for prefix in prefixes]
+    rules = [f"{way} {of_other_device} -j MASQUERADE --random-fully" for way in ways]
+    return Chain(prefixes[0].version, FROM_NODE, (f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *rules))
 
 
 def forward_chain(prefixes: Sequence[Prefix]) -> Chain:

@@ -20,6 +20,7 @@ from weaveipam.routing.chains import (
     Port,
     ServicePorts,
     forward_chain,
+    from_node_chain,
     masquerade_chain,
     node_chains,
     services_chain,
@@ -85,6 +86,9 @@ class Firewall:
         own = [prefix for prefix in needs.prefixes if prefix.version == version]
         masqueraded = {prefix: needs.masquerade.get(prefix, self._masquerade) for prefix in own}
         chains = [masquerade_chain(masqueraded, self._masquerade_except)]
+        # A host that wants none of the other rules may have no iptables.
+        if own and (any(chains) or self._forward_accept or needs.closed):
+            chains.append(from_node_chain(own))
         if own and self._forward_accept:
             chains.append(forward_chain(own))
         # Pods without IPv6 addresses from a pool still have link-local ones.

@@ -24,13 +24,13 @@ _RTF_ADDRCONF = 0x40000
 """The flag of a route that came from an advertisement."""
 
 
-def keep_forwarding(versions: Collection[int], uplink: int | None, log: Log) -> None:
+def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: Log) -> None:
     """
     Turns forwarding on where it is off, and never off. If the kernel refuses, the log says what to do.
 
     Args:
         versions: Of IP, 4 and 6.
-        uplink: The index of the device with the node's address. Its first advertisement may still come.
+        uplinks: The indexes of the devices that lead to nodes. Their first advertisement may still come.
         log: Gets each change.
     """
     settings = _MOUNTED if _MOUNTED.is_dir() else _SETTINGS
@@ -38,7 +38,7 @@ def keep_forwarding(versions: Collection[int], uplink: int | None, log: Log) -> 
         name, report = f"net.{switch.replace('/', '.')}", None
         try:
             if version in versions and _read(settings / switch) == "0":
-                kept = _keep_advertisements(settings, uplink) if switch.startswith("ipv6") else []
+                kept = _keep_advertisements(settings, uplinks) if switch.startswith("ipv6") else []
                 (settings / switch).write_text("1")
                 log(Report.info("forwarding-changed", setting=name, accept_ra=" ".join(kept)))
         except OSError as error:
@@ -47,12 +47,11 @@ def keep_forwarding(versions: Collection[int], uplink: int | None, log: Log) -> 
         log.update(name, report)
 
 
-def _keep_advertisements(settings: Path, uplink: int | None) -> list[str]:
+def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:
     """Lets the devices that use advertisements go on with that. Returns the names of those that changed."""
     routes = [line.split() for line in _read(Path("/proc/thread-self/net/ipv6_route")).splitlines()]
     devices = {route[-1] for route in routes if int(route[8], 16) & _RTF_ADDRCONF}
-    if uplink is not None:
-        devices.add(socket.if_indextoname(uplink))
+    devices.update(name for index, name in socket.if_nameindex() if index in uplinks)
     changed = []
     for device in sorted(devices):
         folder = settings / "ipv6" / "conf" / device

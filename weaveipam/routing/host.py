@@ -7,13 +7,15 @@ import gc
 import socket
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import Literal, NamedTuple
+from ipaddress import IPv4Network
+from typing import NamedTuple
 
-from ring.address import blocks
+from ring.address import Family, blocks
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES, Pods
 from weaveipam.routing.forwarding import keep_forwarding
+from weaveipam.routing.ipv6 import why_no_ipv6
 from weaveipam.routing.kernel import MAIN_TABLE, Hop, Installed, Mark, Table, marked_tables
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Prefix, Route, View
@@ -30,7 +32,8 @@ from weaveipam.routing.tunnel import (
     keep_device,
     tunnel_addresses,
 )
-from weaveipam.routing.underlay import Underlay, contains, read_mtu, read_underlay, why_unroutable
+from weaveipam.routing.underlay import Underlay, contains, read_underlay, why_unroutable
+from weaveipam.routing.uplinks import read_uplinks
 from weaveipam.routing.ways import Ways
 
 _MTU = 1500
@@ -95,38 +98,60 @@ class Host:
         own = self._config.node_address or view.nodes.get(view.name)
         tunnel = find_device(self._netlink)
         underlay = read_underlay(self._netlink, own, tunnel)
-        view = self._routable(view, underlay)
-        prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
-        ways = Ways(self._config.mode, underlay, own, sources)
+        view, overlaps = self._routable(view, underlay)
+        older = {node for name in view.older if (node := view.nodes.get(name)) is not None}
+        ways = Ways(self._config.mode, underlay, own, sources, older=older)
         others = {node for name, node in view.nodes.items() if node is not None and name != view.name}
-        versions = {prefix.version for prefix in prefixes}
-        keep_forwarding(versions, None if own is None else underlay.device_of(own), self._log)
-        far = ways.far(others, versions)
-        mtu = self._mtu(underlay, own)
+        uplinks = self._uplinks(underlay, own, others, tunnel)
+        far = ways.far(others, {prefix.version for pool in view.pools for prefix in pool.prefixes})
+        mtu = self._mtu(own)
         # Routes to members without a known address stay, and may need the tunnel.
         needed = bool(far) or (tunnel > 0 and None in view.nodes.values())
-        remotes, trouble = None, ""
+        trouble = ""
         if needed and own is not None and self._config.mode != "direct":
             try:
-                ways.tunnel, remotes = self._keep_tunnel(view, own, mtu, sources, far)
+                ways.tunnel = self._keep_device(view, own, mtu)
             except OSError as error:
                 if tunnel or error.errno == errno.EPERM:
                     raise  # the present routes stay
                 trouble = f"the kernel cannot create a vxlan device: {error.strerror}"
+        if no_ipv6 := why_no_ipv6(mtu, has_tunnel=ways.tunnel > 0):
+            view = _without_ipv6(view, no_ipv6)
+            ways.sources = {version: source for version, source in sources.items() if version == Family.V4}
+        self._tell_pools(view.unrouted, overlaps)
+        prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
+        keep_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
+        if ways.tunnel and own is not None:
+            ways.remotes = Remotes(self._netlink, ways.tunnel, own.version, has_ipv6=not no_ipv6)
+        refused = self._keep_routes(view, ways, far, why)
+        if tunnel and not ways.tunnel and delete_device(self._netlink):
+            self._log(Report.info("tunnel-deleted", why="no node needs it any more"))
+        self._tell_unreached(far, ways, trouble)
+        self._export(view, why)
+        self.devices = frozenset(
+            {ways.tunnel, *uplinks, *(assigned.device for assigned in underlay.assigned)}
+        )
+        pods = _pods(prefixes, {own, *others}, uplinks)
+        return Outcome(prefixes, view.unrouted, self._needed_sources(view, far, ways), mtu, refused, pods)
+
+    def _keep_routes(self, view: View, ways: Ways, far: frozenset[Address], why: str) -> int:
+        """Sets the routes, and the entries and addresses of the tunnel. Returns how many were refused."""
+        remotes, sources = ways.remotes, ways.sources.values()
+        if remotes is not None:
+            # The kernel deletes an address together with all routes that use it as their source. So it is
+            # removed after them.
+            keep_addresses(
+                self._netlink, ways.tunnel, {*sources, *tunnel_addresses(self._netlink, ways.tunnel)}
+            )
+            remotes.keep(far, others=True)
         present = self._table.read(ways.tunnel)
         routes = self._wanted(view, present, remotes)
         refused = self._table.settle(present, routes, ways.hop, why)
         if remotes is not None:
             through = {route.node for route in routes if route.node is not None and ways.hop(route).device}
             remotes.keep(far | through, others=False)
-            keep_addresses(self._netlink, ways.tunnel, sources.values())
-        elif tunnel and delete_device(self._netlink):
-            self._log(Report.info("tunnel-deleted", why="no node needs it any more"))
-        self._tell_unreached(far, ways, trouble)
-        self._export(view, why)
-        self.devices = frozenset({ways.tunnel, *(assigned.device for assigned in underlay.assigned)})
-        pods = _pods(prefixes, {own, *others}, underlay.device_of(own) if own is not None else None)
-        return Outcome(prefixes, view.unrouted, self._needed_sources(view, far, ways), mtu, refused, pods)
+            keep_addresses(self._netlink, ways.tunnel, sources)
+        return refused
 
     def _wanted(self, view: View, present: Sequence[Installed], remotes: Remotes | None) -> Collection[Route]:
         """
@@ -168,35 +193,48 @@ class Host:
                 left = Table(self._netlink, mark, self._log)
                 left.settle(left.read(), (), lambda _: Hop(None), why)
 
-    def _routable(self, view: View, underlay: Underlay) -> View:
+    def _routable(self, view: View, underlay: Underlay) -> tuple[View, dict[str, str]]:
         """
         Leaves out pools whose routes would cut off hosts.
 
         A pool that has routes keeps them, because pods need them, and a host may get a new network at any
-        time.
+        time. The second result has the threat of each such pool.
         """
         nodes = [node for node in view.nodes.values() if node is not None]
         threats = {pool.name: why_unroutable(pool.prefixes, underlay, nodes) for pool in view.pools}
         routed = {installed.prefix for installed in self._table.read()} if any(threats.values()) else set()
-        pools, unrouted = [], dict(view.unrouted)
+        pools, unrouted, overlaps = [], dict(view.unrouted), {}
         for pool in view.pools:
             why = threats[pool.name]
-            has_routes = any(contains(outer, inner) for outer in pool.prefixes for inner in routed)
-            if why is None or has_routes:
+            if why is None:
                 pools.append(pool)
+            elif any(contains(outer, inner) for outer in pool.prefixes for inner in routed):
+                pools.append(pool)
+                overlaps[pool.name] = why
             else:
                 unrouted[pool.name] = why
-            self._tell_threat("pool-overlaps" if has_routes else "pool-not-routed", pool.name, why)
-        for name, why in view.unrouted.items():
-            self._tell_threat("pool-not-routed", name, why)
-        return replace(view, pools=tuple(pools), unrouted=unrouted)
+        return replace(view, pools=tuple(pools), unrouted=unrouted), overlaps
 
-    def _tell_threat(
-        self, event: Literal["pool-overlaps", "pool-not-routed"], pool: str, why: str | None
-    ) -> None:
-        self._log.update(f"pool {pool}", Report.error(event, pool=pool, why=why or "") if why else None)
+    def _tell_pools(self, unrouted: Mapping[str, str], overlaps: Mapping[str, str]) -> None:
+        reports = {pool: Report.error("pool-overlaps", pool=pool, why=why) for pool, why in overlaps.items()}
+        reports |= {
+            pool: Report.error("pool-not-routed", pool=pool, why=why) for pool, why in unrouted.items()
+        }
+        self._log.update_all("pool", reports)
 
-    def _mtu(self, underlay: Underlay, own: Address | None) -> int:
+    def _uplinks(
+        self, underlay: Underlay, own: Address | None, others: Collection[Address], tunnel: int
+    ) -> set[int]:
+        """The devices that lead to nodes, and the one with this node's address. Notes the MTU of the ways."""
+        device = None if own is None else underlay.device_of(own)
+        if own is None or device is None:
+            return set()
+        mtus = read_uplinks(self._netlink, own, device, others, tunnel)
+        # The node's own link comes first, so that one node behind a narrow VPN does not cost all pods IPv6.
+        self._whole_mtu = mtus.get(device) or min(mtus.values(), default=self._whole_mtu)
+        return {device, *mtus}
+
+    def _mtu(self, own: Address | None) -> int:
         """
         The MTU of pods and the tunnel.
 
@@ -204,27 +242,17 @@ class Host:
         """
         if self._config.mtu is not None:
             return self._config.mtu
-        device = underlay.device_of(own) if own is not None else None
-        found = read_mtu(self._netlink, device) if device is not None else None
-        self._whole_mtu = found or self._whole_mtu
         overhead = 0 if self._config.mode == "direct" or own is None else OVERHEAD_BYTES[own.version]
         return self._whole_mtu - overhead
 
-    def _keep_tunnel(
-        self, view: View, own: Address, mtu: int, sources: Mapping[int, Address], nodes: Collection[Address]
-    ) -> tuple[int, Remotes]:
-        """Sets up the tunnel to these nodes, besides those that it already leads to. Returns its index."""
+    def _keep_device(self, view: View, own: Address, mtu: int) -> int:
+        """Sets up the device of the tunnel, and returns its index."""
         known_as = view.nodes.get(view.name)
         plan = TunnelPlan(node=own, known_as=known_as, mtu=mtu, vni=self._config.vni, port=self._config.port)
         device, done = keep_device(self._netlink, plan)
         if done:
             self._log(Report.info("tunnel-changed", what=done, node=str(own), port=plan.port, mtu=mtu))
-        # The kernel deletes an address together with all routes that use it as their source. So it is removed
-        # after them.
-        keep_addresses(self._netlink, device, {*sources.values(), *tunnel_addresses(self._netlink, device)})
-        remotes = Remotes(self._netlink, device, own.version)
-        remotes.keep(nodes, others=True)
-        return device, remotes
+        return device
 
     def _needed_sources(self, view: View, far: Collection[Address], ways: Ways) -> dict[int, str]:
         """
@@ -258,10 +286,24 @@ class Host:
         self._log.update("unreachable", report)
 
 
-def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplink: int | None) -> Pods:
-    """Leaves out what would also match the packets of nodes. `uplink` has this node's address."""
+def _without_ipv6(view: View, why: str) -> View:
+    """Leaves out the IPv6 ranges of all pools, so that IPv4 works on a host without IPv6."""
+    pools, unrouted = [], dict(view.unrouted)
+    for pool in view.pools:
+        prefixes = tuple(prefix for prefix in pool.prefixes if isinstance(prefix, IPv4Network))
+        if prefixes != pool.prefixes:
+            unrouted[pool.name] = f"its IPv6 addresses cannot be used, because {why}"
+        if prefixes:
+            pools.append(pool._replace(prefixes=prefixes))
+    return replace(view, pools=tuple(pools), unrouted=unrouted)
+
+
+def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks: Collection[int]) -> Pods:
+    """Leaves out what would also match the packets of nodes, which arrive at `uplinks`."""
     alone = [prefix for prefix in prefixes if not any(node is not None and node in prefix for node in nodes)]
-    return Pods(tuple(alone), uplink is None or not socket.if_indextoname(uplink).startswith(POD_DEVICES))
+    return Pods(
+        tuple(alone), not any(socket.if_indextoname(uplink).startswith(POD_DEVICES) for uplink in uplinks)
+    )
 
 
 def _node(hop: Hop, remotes: Remotes | None) -> Address | None:

@@ -88,7 +88,8 @@ def read_routes(netlink: Netlink, mark: Mark, tunnel: int) -> list[Installed]:
         request = Request(RTM_GETROUTE, fields, [("RTA_TABLE", mark.table)])
         for entry in netlink.read(request, lambda entry: entry[_PROTOCOL_AT] == mark.protocol):
             table, route = _read(entry, tunnel)
-            if table == mark.table:
+            # Asked for IPv6, a kernel without it sends the routes of all other families.
+            if table == mark.table and entry[0] == family:
                 found.append(route)
     return found
 

@@ -18,6 +18,8 @@ from ring.address import Family, Range
 Address: TypeAlias = IPv4Address | IPv6Address
 Prefix: TypeAlias = IPv4Network | IPv6Network
 
+TUNNEL_DEVICE = "weaveipam0"
+
 
 class Route(NamedTuple):
     """Where packets for the addresses of a prefix go, unless there is a route with a longer prefix."""
@@ -90,3 +92,5 @@ class View:
 
     Also those of other owners that pods here use, or used until a moment ago: the owners send packets here.
     """
+    older: frozenset[str] = frozenset()
+    """The members that are known to run an earlier release."""

@@ -12,7 +12,7 @@ import hashlib
 import struct
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address
 from socket import AF_BRIDGE, AF_INET, AF_INET6
 from typing import TypeAlias
 
@@ -21,7 +21,7 @@ from pyroute2.netlink.rtnl import RTM_DELNEIGH, RTM_GETNEIGH, RTM_NEWNEIGH
 
 from weaveipam.routing.kernel import Hop
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink, Request, attributes
+from weaveipam.routing.netlink import FAMILIES, Netlink, Request, attributes
 
 Entry: TypeAlias = tuple[int, bytes]
 """A family and an address of it. For `AF_BRIDGE` this is a hardware address."""
@@ -32,6 +32,8 @@ _DST, _LLADDR = 1, 2
 """`NDA_...`."""
 _PERMANENT, _NOARP = 0x80, 0x40
 _SELF = 0x02
+_STAND_INS = IPv4Network("240.0.0.0/5")
+"""Reserved addresses that no host has. They are only keys in the neighbour table, and in no packet."""
 
 
 @lru_cache(maxsize=1 << 13)
@@ -62,7 +64,7 @@ def hop_through(device: int, node: Address, version: int, source: Address | None
 class Remotes:
     """The entries of a tunnel."""
 
-    def __init__(self, netlink: Netlink, device: int, version: int) -> None:
+    def __init__(self, netlink: Netlink, device: int, version: int, *, has_ipv6: bool = True) -> None:
         """
         Reads the present entries.
 
@@ -70,6 +72,7 @@ class Remotes:
             netlink: The netlink socket.
             device: The tunnel's index.
             version: The family of the nodes' addresses, 4 or 6.
+            has_ipv6: Whether the device has IPv6. If not, the kernel refuses entries of that family.
 
         Raises:
             OSError: the kernel refuses.
@@ -77,6 +80,7 @@ class Remotes:
         self._netlink = netlink
         self._device = device
         self._version = version
+        self.has_ipv6 = has_ipv6
         self._present: dict[Entry, bytes] = {}
         """The hardware address of an IP address, or the node of a hardware address."""
         for family in (AF_INET, AF_INET6, AF_BRIDGE):
@@ -87,10 +91,22 @@ class Remotes:
                 if address is not None and mac is not None:
                     key, value = (mac, address) if family == AF_BRIDGE else (address, mac)
                     self._present[int(family), key] = value
+        self._taken = {key: mac for (family, key), mac in self._present.items() if family == AF_INET}
+        """The hardware address of each IPv4 gateway that is present or planned."""
+
+    def ipv4_gateway(self, node: Address) -> IPv4Address:
+        """The gateway of a node in a tunnel without IPv6. A node with an IPv6 address gets a stand-in."""
+        if isinstance(node, IPv4Address):
+            return node
+        mac = mac_of(node)
+        gateway = _STAND_INS[int.from_bytes(mac) % _STAND_INS.num_addresses]
+        while self._taken.setdefault(gateway.packed, mac) != mac:
+            gateway += 1
+        return gateway
 
     def node_behind(self, gateway: Address) -> Address:
         """The node that a gateway in the tunnel belongs to. Any other gateway is returned as it is."""
-        mac = self._present.get((AF_INET6, gateway.packed)) if gateway.is_link_local else None
+        mac = self._present.get((FAMILIES[gateway.version], gateway.packed))
         node = None if mac is None else self._present.get((AF_BRIDGE, mac))
         return gateway if node is None else ip_address(node)
 
@@ -106,7 +122,10 @@ class Remotes:
             OSError: the kernel refuses.
         """
         wanted = {
-            entry: value for node in nodes if node.version == self._version for entry, value in _entries(node)
+            entry: value
+            for node in nodes
+            if node.version == self._version
+            for entry, value in self._entries(node)
         }
         fresh = [entry for entry, value in wanted.items() if self._present.get(entry) != value]
         stale = [] if others else [entry for entry in self._present if entry not in wanted]
@@ -119,6 +138,12 @@ class Remotes:
         for entry in stale:
             del self._present[entry]
         return len(requests)
+
+    def _entries(self, node: Address) -> Iterable[tuple[Entry, bytes]]:
+        if self.has_ipv6:
+            return _usual_entries(node)
+        mac = mac_of(node)
+        return ((AF_BRIDGE, mac), node.packed), ((AF_INET, self.ipv4_gateway(node).packed), mac)
 
     def _is_ours(self, entry: bytes) -> bool:
         _, device, state, _, _ = _NEIGHBOUR.unpack_from(entry)
@@ -139,7 +164,7 @@ class Remotes:
 
 
 @lru_cache(maxsize=1 << 13)
-def _entries(node: Address) -> tuple[tuple[Entry, bytes], ...]:
+def _usual_entries(node: Address) -> tuple[tuple[Entry, bytes], ...]:
     mac = mac_of(node)
     entries: Mapping[Entry, bytes] = {(AF_BRIDGE, mac): node.packed, (AF_INET6, _link_local(node)): mac}
     own = (((int(AF_INET), node.packed), mac),) if isinstance(node, IPv4Address) else ()

@@ -17,12 +17,12 @@ from pyroute2.netlink.rtnl import (
     RTM_NEWLINK,
 )
 
-from weaveipam.routing.model import Address
+from weaveipam.routing.model import TUNNEL_DEVICE, Address
 from weaveipam.routing.netlink import FAMILIES, Netlink, Request
 from weaveipam.routing.remotes import mac_of
 from weaveipam.routing.underlay import IFADDR, read_addresses
 
-DEVICE = "weaveipam0"
+DEVICE = TUNNEL_DEVICE
 OVERHEAD_BYTES: Mapping[int, int] = {4: 50, 6: 70}
 """Bytes that the tunnel adds to a packet, by the family of the nodes' addresses."""
 

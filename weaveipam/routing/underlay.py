@@ -27,6 +27,30 @@ _LINK_SCOPE = 253
 _ROUTE_BYTES = 12
 _GATEWAY = 5
 _MAIN_TABLE = 254
+_LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
+"""`IFF_...`."""
+
+
+class Link(NamedTuple):
+    """A network device."""
+
+    mtu: int
+    flags: int
+
+    @property
+    def is_loopback(self) -> bool:
+        """Whether it is `lo`."""
+        return bool(self.flags & _LOOPBACK)
+
+    @property
+    def is_segment(self) -> bool:
+        """Whether a packet goes to the gateway of its route. A VPN only looks at the destination."""
+        return not self.flags & (_LOOPBACK | _POINT_TO_POINT | _NO_ARP)
+
+    @property
+    def may_lead_out(self) -> bool:
+        """False for `lo` and dummy devices, which only hold addresses."""
+        return self.is_segment or bool(self.flags & _POINT_TO_POINT)
 
 
 class Assigned(NamedTuple):
@@ -44,13 +68,16 @@ class Underlay:
     """Addresses that have neighbours, and the node's own; not those of the tunnel or of Services."""
     gateways: tuple[Address, ...]
     """The gateways of the default routes."""
+    without_segment: frozenset[int] = frozenset()
+    """The devices of `assigned` that are on no layer 2 segment, as those of WireGuard."""
 
-    def is_neighbour(self, node: Address) -> bool:
-        """Whether packets reach a node without a router."""
+    def is_neighbour(self, node: Address, *, on_segment: bool = False) -> bool:
+        """Whether packets reach a node without a router; with `on_segment`, also without a VPN."""
         return any(
             node in assigned.interface.network and node != assigned.interface.ip
             for assigned in self.assigned
             if assigned.interface.version == node.version
+            and not (on_segment and assigned.device in self.without_segment)
         )
 
     def device_of(self, node: Address) -> int | None:
@@ -103,13 +130,15 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
         for address in read_addresses(netlink, matters)
         if address.interface.network.num_addresses > 1 or address.interface.ip == own
     )
-    return Underlay(assigned, tuple(_default_gateways(netlink)))
+    links = {device: read_link(netlink, device) for device in {address.device for address in assigned}}
+    without_segment = frozenset(device for device, link in links.items() if link and not link.is_segment)
+    return Underlay(assigned, tuple(_default_gateways(netlink)), without_segment)
 
 
-def read_mtu(netlink: Netlink, device: int) -> int | None:
-    """The MTU of a device in bytes; None if there is no such device."""
+def read_link(netlink: Netlink, device: int) -> Link | None:
+    """The device with an index; None if there is none."""
     link = netlink.get(Request(RTM_GETLINK, {"index": device}))
-    return None if link is None else int(link.get_attr("IFLA_MTU"))
+    return None if link is None else Link(int(link.get_attr("IFLA_MTU")), int(link["flags"]))
 
 
 def _default_gateways(netlink: Netlink) -> Iterable[Address]:

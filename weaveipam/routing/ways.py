@@ -8,7 +8,7 @@ from ipaddress import IPv6Address
 
 from weaveipam.routing.kernel import Hop
 from weaveipam.routing.model import Address, Route
-from weaveipam.routing.remotes import hop_through
+from weaveipam.routing.remotes import Remotes, hop_through
 from weaveipam.routing.underlay import Underlay
 
 
@@ -25,6 +25,10 @@ class Ways:
     """This node's addresses in the tunnel, by family."""
     tunnel: int = 0
     """The index of the tunnel; 0 if there is none."""
+    older: Collection[Address] = ()
+    """Nodes of earlier releases. They take nodes in a VPN for neighbours, and have no tunnel for them."""
+    remotes: Remotes | None = None
+    """The entries of the tunnel."""
     _direct: dict[tuple[Address, int], bool] = field(default_factory=dict)
 
     def is_direct(self, node: Address, version: int) -> bool:
@@ -33,7 +37,9 @@ class Ways:
         if found is None:
             # Linux has IPv6 routes via IPv6 gateways only.
             can_carry = isinstance(node, IPv6Address) or version == node.version
-            found = self.mode != "vxlan" and can_carry and self.underlay.is_neighbour(node)
+            on_segment = self.mode == "auto" and node not in self.older
+            is_near = self.underlay.is_neighbour(node, on_segment=on_segment)
+            found = self.mode != "vxlan" and can_carry and is_near
             self._direct[node, version] = found
         return found
 
@@ -55,4 +61,7 @@ class Ways:
             return Hop(None)
         if self.is_direct(route.node, version):
             return Hop(route.node)
-        return hop_through(self.tunnel, route.node, version, self.sources.get(version))
+        hop = hop_through(self.tunnel, route.node, version, self.sources.get(version))
+        if self.remotes is not None and not self.remotes.has_ipv6:
+            return hop._replace(gateway=self.remotes.ipv4_gateway(route.node))
+        return hop

@@ -57,3 +57,5 @@ class RoutingView:
     """Names of requested pools that are not routed, each with a sentence that says why; sorted."""
     members: tuple[MemberAddresses, ...]
     """This daemon, and all that own or use addresses of the pools; sorted by name."""
+    older: tuple[str, ...] = ()
+    """Names of the members whose last packet showed an earlier wire version; sorted."""

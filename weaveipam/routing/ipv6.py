@@ -1,0 +1,33 @@
+"""Finds out whether the tunnel and the interfaces of pods can have IPv6, and why not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from weaveipam.routing.model import TUNNEL_DEVICE
+
+MTU_MIN_BYTES = 1280
+"""Linux takes IPv6 from a device with a smaller MTU (RFC 8200, section 5)."""
+_SETTINGS = Path("/proc/sys/net/ipv6/conf")
+
+
+def why_no_ipv6(mtu: int, *, has_tunnel: bool) -> str | None:
+    """The cause and what helps; None if IPv6 is usable. `mtu` is that of pods and the tunnel, in bytes."""
+    if not _SETTINGS.is_dir():
+        return "the kernel has no IPv6. Boot it without ipv6.disable=1"
+    if mtu < MTU_MIN_BYTES:
+        return (
+            f"the MTU of pods is {mtu}, and IPv6 needs {MTU_MIN_BYTES}. Raise the MTU of the network between "
+            f"the nodes, or set mtu = {MTU_MIN_BYTES} in [routes] if that network carries fragments"
+        )
+    # A write to `all` changes every device, but single ones may have been turned on afterwards.
+    if all(map(_is_disabled, [TUNNEL_DEVICE] if has_tunnel else ["all", "default"])):
+        return "IPv6 is turned off on this host. Turn it on: sysctl -w net.ipv6.conf.all.disable_ipv6=0"
+    return None
+
+
+def _is_disabled(device: str) -> bool:
+    try:
+        return (_SETTINGS / device / "disable_ipv6").read_text().strip() != "0"
+    except FileNotFoundError:
+        return True

@@ -237,6 +237,8 @@ class View:
     """All pools, by name; None: it was not asked, and they are those of the beginning."""
     cooling: frozenset[str] = frozenset()
     """Names of pools of which it has cooling addresses."""
+    profiles: Mapping[str, bytes] | None = None
+    """Those of the members that it considers alive, unless they are empty. None: its release has none."""
 
 
 @dataclass(frozen=True, slots=True)

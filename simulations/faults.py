@@ -20,12 +20,12 @@ from simulations.network import Quality
 from simulations.poolwork import CARVED, NETWORK_ENDS, RINGS, STOCK, drawn_block, drawn_change
 from simulations.trouble import Restorable, Trouble
 from simulations.upgrading import change_releases
-from simulations.views import is_ready, pools_of
+from simulations.views import has_profiles, is_ready, pools_of
 from simulations.world import World
 from weaveipam.protocol.keyring import Key, KeyRing
 from weaveipam.protocol.records import RollbackMark
 from weaveipam.protocol.requests.pools import ChangeNetwork
-from weaveipam.protocol.requests.settings import GetKeyring, Keyring
+from weaveipam.protocol.requests.settings import GetKeyring, Keyring, SetProfile
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
 WITNESSES_MIN = 2
@@ -328,6 +328,18 @@ def _cordon(trouble: Trouble, rng: Random) -> str:
     return f"{'of all' if everybody else 'of one'} for {long_s:g} s, every {mean_s:g} s"
 
 
+def _profiles(trouble: Trouble, rng: Random) -> str:
+    mean_s = rng.choice((0.5, 5.0))
+
+    def publish(machine: Machine) -> None:
+        if machine.running and has_profiles(machine):
+            content = rng.randbytes(rng.choice((0, 1, 300, 3000)))
+            machine.ask(trouble.world.next_request(), SetProfile(content), lambda _answered: None)
+
+    trouble.strike(mean_s, rng, publish)
+    return f"one changes every {mean_s:g} s"
+
+
 def _slow_machine(trouble: Trouble, rng: Random) -> str:
     machine = rng.choice(list(trouble.world.machines.values()))
     machine.work_s = rng.choice((0.001, 0.02))
@@ -531,6 +543,7 @@ FAULTS: dict[str, Fault] = {
     "pause": Fault(0.3, _pause),
     "leave": Fault(0.3, _leave),
     "cordon": Fault(0.3, _cordon),
+    "profiles": Fault(0.3, _profiles),
     "slow-machine": Fault(0.2, _slow_machine),
     "join": Fault(0.4, _join),
     "remove": Fault(0.35, _remove),

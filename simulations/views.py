@@ -9,6 +9,7 @@ from ring.ring import Run
 from simulations.facts import View
 from simulations.machine import Machine
 from simulations.pools import is_mixed, rings_of
+from weaveipam.protocol.codec import SINCE
 from weaveipam.protocol.name_pools import is_for_names
 from weaveipam.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.protocol.requests.pools import GetPools
@@ -98,6 +99,11 @@ def _is_hidden(pool: Pool) -> bool:
     return is_mixed(pool) or limited or pool.order is Order.SEQUENTIAL
 
 
+def has_profiles(machine: Machine) -> bool:
+    """Whether the release of a daemon publishes and spreads profiles."""
+    return machine.settings.wire.own.version >= SINCE["Profile"]
+
+
 def view_of(machine: Machine, rings: tuple[RingId, ...]) -> View:
     """Everything that a daemon shows: of these rings, and of those that it has for names."""
     status = machine.show(GetStatus())
@@ -107,6 +113,8 @@ def view_of(machine: Machine, rings: tuple[RingId, ...]) -> View:
     assert isinstance(members, MembersAnswer)
     counted = [pool for pool in status.pools if not is_for_names(pool.pool)]
     for_names = rings_of(use.pool for use in status.pools if is_for_names(use.pool))
+    alive = [member for member in members.members if member.state is MemberState.ALIVE]
+    profiles = {member.peer.name: member.profile for member in alive if member.profile}
     return View(
         life=machine.life,
         serving=status.ready or status.state == "leaving",
@@ -118,7 +126,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...]) -> View:
         keys=frozenset(allocation.key for allocation in leases.allocations if not allocation.waits)
         if isinstance(leases, Allocations)
         else frozenset(),
-        alive=frozenset(member.peer.name for member in members.members if member.state is MemberState.ALIVE),
+        alive=frozenset(member.peer.name for member in alive),
         outgoing=status.outgoing,
         conflicts=status.conflicts,
         twice=status.twice,
@@ -129,4 +137,5 @@ def view_of(machine: Machine, rings: tuple[RingId, ...]) -> View:
         reserved=sum(pool_use.reserved for pool_use in counted),
         pools=tuple(pool.pool for pool in status.pools),
         cooling=frozenset(pool.pool.name for pool in status.pools if pool.cooling),
+        profiles=profiles if has_profiles(machine) else None,
     )

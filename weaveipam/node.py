@@ -60,6 +60,7 @@ from weaveipam.protocol.messages.forming import FormingMessage
 from weaveipam.protocol.messages.identity import PresenceMessage, PresenceQuery, PresenceReply, WitnessMessage
 from weaveipam.protocol.messages.membership import ProbeMessage, Rumour
 from weaveipam.protocol.messages.names import NameMessage
+from weaveipam.protocol.messages.profiles import ProfileMessage
 from weaveipam.protocol.messages.remote import RemoteMessage
 from weaveipam.protocol.messages.transfer import Grant, TransferMessage
 from weaveipam.protocol.records import Born, Identity, Leased, Record
@@ -83,6 +84,7 @@ from weaveipam.protocol.requests.settings import (
     SetKeyring,
     SetNodeLabels,
     SetPodCidrs,
+    SetProfile,
     Setting,
 )
 from weaveipam.protocol.requests.status import GetStatus
@@ -294,6 +296,8 @@ class Node:
             return self._anti_entropy.follow(self._gossip.receive(header, message, self._digest(), now))
         if isinstance(message, Rumour):
             return self._anti_entropy.follow(self._gossip.receive_rumour(header, message, now))
+        if isinstance(message, ProfileMessage):
+            return self._gossip.profiles.receive(header, message, now)
         if isinstance(message, PresenceMessage):
             return self._gossip.duplicates.receive(header, message, now)
         if isinstance(message, Ownership | RingShare | Grant) and not self._decisions.learns_from(
@@ -353,6 +357,8 @@ class Node:
             steps += self._allocator.follow_pod_cidrs(request.ranges, now)
         elif isinstance(request, SetNodeLabels):
             steps += self._allocator.follow_labels(request.labels, now)
+        elif isinstance(request, SetProfile):
+            steps += self._gossip.profiles.publish(request.content)
         elif isinstance(request, SetCordoned):
             steps += self._allocator.follow_cordon(now, cordoned=request.cordoned)
         else:

@@ -33,9 +33,11 @@ from weaveipam.protocol.requests.status import (
     GetForming,
     GetMembers,
     GetRing,
+    GetServicePools,
     GetStatus,
     Members,
     MemberView,
+    ServicePools,
     Status,
 )
 from weaveipam.protocol.suggesting import did_you_mean
@@ -107,6 +109,9 @@ class Queries:
                 return self._departure(now)
             case GetPools():
                 return Pools(views.pool_uses(self._local, self._reachable()))
+            case GetServicePools():
+                labels = tuple(sorted(self._local.node_labels.items()))
+                return ServicePools(tuple(pool for pool in self._local.pools if pool.services), labels)
             case GetNetworks():
                 config = self._decisions.acceptor.state.config
                 return Networks(
@@ -384,6 +389,7 @@ class Queries:
                     row.peer == self._me,
                     self._local.trust.is_removed(row.peer),
                     self._local.trust.is_closed(row.peer),
+                    self._gossip.profiles.of(row.peer),
                 )
                 for row in rows
             )

@@ -1,4 +1,4 @@
-"""Checks that settled daemons hold the same rings and pools, see each other, and have no open grants."""
+"""Checks that settled daemons hold the same rings, pools and profiles, see each other, and owe no grants."""
 
 from __future__ import annotations
 
@@ -41,6 +41,7 @@ def disagreements(views: Mapping[str, View], *, lost: bool = False) -> Iterator[
             its records.
     """
     first = next((name for name, view in views.items() if view.serving), "")
+    profiled = next((name for name, view in views.items() if view.profiles is not None), "")
     for name, view in views.items():
         if not view.serving:
             yield f"{name} runs, and does not serve"
@@ -48,6 +49,8 @@ def disagreements(views: Mapping[str, View], *, lost: bool = False) -> Iterator[
             yield f"{name} holds another ring than {first}"
         elif view.pools != views[first].pools:
             yield f"{name} knows other pools than {first}"
+        elif view.profiles is not None and view.profiles != views[profiled].profiles:
+            yield f"{name} knows other profiles than {profiled}"
         if view.alive != views.keys():
             missing = sorted(views.keys() - view.alive)
             beyond = sorted(view.alive - views.keys())

@@ -27,6 +27,7 @@ from weaveipam.protocol.messages import (
     identity,
     membership,
     names,
+    profiles,
     remote,
     transfer,
     voting,
@@ -283,6 +284,12 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
     transfer.LeaveCancelled: st.builds(transfer.LeaveCancelled, U64),
     transfer.CordonNotice: st.builds(transfer.CordonNotice, st.booleans()),
     transfer.CordonNoticeAck: st.builds(transfer.CordonNoticeAck, st.booleans()),
+    profiles.Profile: st.builds(profiles.Profile, PEER, U64, st.binary()),
+    profiles.ProfileNews: st.builds(
+        profiles.ProfileNews, st.builds(profiles.Profile, PEER, U64, st.binary())
+    ),
+    profiles.ProfileSum: st.builds(profiles.ProfileSum, U64),
+    profiles.ProfileQuery: st.builds(profiles.ProfileQuery, st.lists(U64).map(tuple)),
     transfer.PieceSurvey: FAMILY.flatmap(
         lambda f: st.builds(
             transfer.PieceSurvey,

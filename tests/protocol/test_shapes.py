@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from weaveipam.protocol.codec import SCHEMA, WIRE_VERSION
 
-SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51", 3: "4d720d947c3b4ae6"}
+SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51", 3: "3306fdfa9645584f"}
 """
 Digests of the messages' shapes, by version.
 

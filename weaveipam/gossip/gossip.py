@@ -18,6 +18,7 @@ from weaveipam.gossip.duplicates import DuplicateIdentity
 from weaveipam.gossip.member_digest import PLACES, MemberDigest
 from weaveipam.gossip.members import Member, MemberChange, Members
 from weaveipam.gossip.probe import Digest, Probe
+from weaveipam.gossip.profiles import Profiles
 from weaveipam.gossip.push import Push
 from weaveipam.gossip.rumours import Rumours
 from weaveipam.gossip.seal import OVERHEAD_BYTES
@@ -112,6 +113,7 @@ class Gossip:
         room = DATAGRAM_BYTES_MAX - OVERHEAD_BYTES - codec.HEADER_BYTES_MAX
         self._push = self._PUSH(settings, rng, size, room, now)
         self.duplicates = DuplicateIdentity(self.members, rng)
+        self.profiles = Profiles(self.members, settings, rng)
         self._rumoured_at = now - settings.rumour_interval_s
         """When the last burst of rumours was sent."""
         self._awake = False
@@ -189,7 +191,7 @@ class Gossip:
         if known is None or (later and self.duplicates.holder(header) is None):
             return [*self._apply(Rumour(sender, header.endpoint, MemberState.ALIVE, 0), now)]
         if (known.peer, known.endpoint, known.state) == (sender, header.endpoint, MemberState.ALIVE):
-            return []
+            return [*self.profiles.heard(header)]
         return self._correct(header, known.rumour(), now)
 
     def receive(
@@ -212,7 +214,8 @@ class Gossip:
             case Ping():
                 self.members.note_hints(header.sender, message.hints)
                 answer = self._probe.answer(header, message, digest)
-                return [answer, *self._compare(header, message.fingerprint, digest, now)]
+                summary = self.profiles.summary(header)
+                return [answer, *summary, *self._compare(header, message.fingerprint, digest, now)]
             case Ack():
                 subject = message.subject or header.sender
                 self.members.note_hints(subject, message.hints)
@@ -267,6 +270,7 @@ class Gossip:
         wrong = self.member_digest.audit()
         for name in wrong:
             self.members.drop(name)
+            self.profiles.members_changed()
         if self.members.me.peer.name in wrong:
             self.member_digest.note(MemberChange(None, self.members.me))
         return bool(wrong)
@@ -275,6 +279,7 @@ class Gossip:
         """Remove a member whose entry was damaged in memory."""
         self.member_digest.drop(member)
         self.members.drop(member.peer.name)
+        self.profiles.members_changed()
 
     def move(self, endpoint: Endpoint) -> list[Report | Tell]:
         """
@@ -405,6 +410,7 @@ class Gossip:
                 self._confirm(rumour, now)
             return []
         sound = self.member_digest.note(change)
+        self.profiles.members_changed()
         me = self.members.me.peer
         if not sound and change.after.peer.name != me.name:
             self._drop(change.after)  # it was damaged in memory, and must not be spread

@@ -52,6 +52,7 @@ from weaveipam.protocol.messages import (
     identity,
     membership,
     names,
+    profiles,
     remote,
     transfer,
     voting,
@@ -92,6 +93,10 @@ SINCE: Mapping[str, int] = {
     "GetReport.inspection": 3,
     "MemberReport.network": 3,
     "MemberReport.inspecting": 3,
+    "Profile": 3,
+    "ProfileNews": 3,
+    "ProfileSum": 3,
+    "ProfileQuery": 3,
 }
 """
 The version that brought a message (`Grant`) or a field of any class (`Peer.name`).
@@ -182,6 +187,10 @@ _MESSAGES: Mapping[int, type] = {
     62: names.NameReply,
     70: remote.RemoteRequest,
     71: remote.RemoteAnswer,
+    80: profiles.Profile,
+    81: profiles.ProfileNews,
+    82: profiles.ProfileSum,
+    83: profiles.ProfileQuery,
 }
 """
 Tags of messages. A tag is never used again for another message.

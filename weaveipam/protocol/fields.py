@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, Union, cast, get_args, get_origin, get_type_
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from weaveipam.protocol import decisions, records, runs, values
-from weaveipam.protocol.messages import anti_entropy, membership, transfer, voting
+from weaveipam.protocol.messages import anti_entropy, membership, profiles, transfer, voting
 
 # Limits. They are checked in both directions, so that everything that is sent or stored can be read.
 
@@ -84,6 +84,7 @@ PARTS_MAX = 1024
 _BINARIES: Mapping[str, tuple[int, int]] = {
     "Header.cluster_id": (8, 8),
     "Birth.nonce": (16, 16),
+    "Profile.content": (0, profiles.CONTENT_BYTES_MAX),
     "TableDigest.prints": (anti_entropy.PRINT_BYTES, anti_entropy.PRINT_BYTES * PARTS_MAX),
 }
 """Shortest and longest length of every bytes field."""

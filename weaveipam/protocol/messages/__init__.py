@@ -15,6 +15,7 @@ from weaveipam.protocol.messages.forming import FormingMessage
 from weaveipam.protocol.messages.identity import IdentityMessage
 from weaveipam.protocol.messages.membership import MembershipMessage
 from weaveipam.protocol.messages.names import NameMessage
+from weaveipam.protocol.messages.profiles import ProfileMessage
 from weaveipam.protocol.messages.remote import RemoteMessage
 from weaveipam.protocol.messages.transfer import TransferMessage
 from weaveipam.protocol.messages.voting import DecisionMessage
@@ -49,5 +50,6 @@ Message: TypeAlias = (
     | FormingMessage
     | DecisionMessage
     | NameMessage
+    | ProfileMessage
     | RemoteMessage
 )

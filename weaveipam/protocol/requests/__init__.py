@@ -29,6 +29,7 @@ Query: TypeAlias = (
     | status.GetStatus
     | status.GetMembers
     | status.GetRing
+    | status.GetServicePools
     | pools.GetPools
     | pools.GetNetworks
     | allocation.GetAllocations
@@ -96,6 +97,7 @@ Answer: TypeAlias = (
     | status.Status
     | status.Members
     | status.RingView
+    | status.ServicePools
     | pools.Pools
     | pools.Networks
     | allocation.Allocations

@@ -92,6 +92,14 @@ class SetCordoned:
 
 
 @dataclass(frozen=True, slots=True)
+class SetProfile:
+    """Replaces what this daemon publishes about its host. `Status` answers it."""
+
+    content: bytes
+    """As in `Profile`."""
+
+
+@dataclass(frozen=True, slots=True)
 class Join:
     """Rejoins the cluster after a leave. `Status` answers it. It has no effect on a member."""
 
@@ -105,6 +113,7 @@ Setting: TypeAlias = (
     | SetPodCidrs
     | SetNodeLabels
     | SetCordoned
+    | SetProfile
     | Join
 )
 """Requests that change a setting."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from ring.ring import Peer, Run
 from weaveipam.protocol.requests.pools import PoolUse
-from weaveipam.protocol.values import Endpoint, MemberState, RingId
+from weaveipam.protocol.values import Endpoint, MemberState, Pool, RingId
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +80,8 @@ class MemberView:
     """Whether the members have removed it."""
     closed: bool = False
     """Whether its removal is decided, and its addresses are not freed yet."""
+    profile: bytes = b""
+    """What it has published about its host; empty if that is not known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +89,20 @@ class Members:
     """Answers `GetMembers`; sorted by name and incarnation."""
 
     members: tuple[MemberView, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class GetServicePools:
+    """Lists the pools for Services, without counting their addresses."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServicePools:
+    """Answers `GetServicePools`."""
+
+    pools: tuple[Pool, ...]
+    labels: tuple[tuple[str, str], ...]
+    """Those of this node, by which the pools select it; sorted."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,46 @@
+"""What each member publishes about its host, and how members compare this."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from ring.ring import Peer
+
+CONTENT_BYTES_MAX = 1 << 15
+"""Of one profile. A usual one has some 300 bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Profile:
+    """What a member publishes about its host. The higher version counts, and then the greater content."""
+
+    peer: Peer
+    version: int
+    content: bytes
+    """Gossip does not read it. Empty: the member publishes nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileNews:
+    """A profile that has just changed. The receiver passes it on."""
+
+    profile: Profile
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileSum:
+    """Travels with each `Ack` of a daemon that knows any profiles."""
+
+    fingerprint: int
+    """Over the profiles of all members that are alive or suspect."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileQuery:
+    """Asks for each `Profile` in the parts of the table whose fingerprints differ."""
+
+    fingerprints: tuple[int, ...]
+
+
+ProfileMessage: TypeAlias = Profile | ProfileNews | ProfileSum | ProfileQuery

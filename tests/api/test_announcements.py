@@ -39,3 +39,9 @@ async def test_wrong_links(asker: Any) -> None:
     response = await asker.get(PATH, params={"links": "eth0"})
 
     assert (400, True) == (response.status, "eth0" in (await response.json())["detail"])
+
+
+@pytest.mark.parametrize(("body", "status"), [("{}", 200), ("[", 400), ('{"gateways": ["x"]}', 400)])
+async def test_reports(asker: Any, body: str, status: int) -> None:
+    """One that cannot be read is refused."""
+    assert status == (await asker.post(PATH, data=body)).status

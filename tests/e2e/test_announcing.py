@@ -16,7 +16,7 @@ from simulations.hosts.announcing import OTHER_PORT, AnnouncingCluster
 from simulations.hosts.namespaces import why_unavailable
 from simulations.hosts.place import within
 from weaveipam.kube.announced import SERVICES, Announced
-from weaveipam.kube.announcers import EXCLUDED
+from weaveipam.kube.candidates import EXCLUDED
 from weaveipam.kube.client import NODES
 from weaveipam.kube.services import FILE_NAME
 

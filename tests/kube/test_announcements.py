@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from ipaddress import ip_network
+from ipaddress import ip_interface
 from pathlib import Path
 from typing import cast
 
@@ -17,6 +17,7 @@ from weaveipam.kube.announcements import SUSPECT_S, Announcements, live_names
 from weaveipam.kube.announcers import Node, Service
 from weaveipam.kube.client import Client
 from weaveipam.kube.services import FILE_NAME, Facts, write_facts
+from weaveipam.protocol.abilities import Abilities, Link, content_of
 from weaveipam.protocol.requests import Answer, Request
 from weaveipam.protocol.requests.status import Forming, GetForming, Members, MemberView
 from weaveipam.protocol.values import Endpoint, MemberState
@@ -53,22 +54,25 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
     service = Service("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
     write_facts(tmp_path / FILE_NAME, Facts([service], {"a": Node(["192.0.2.1"]), "b": Node(["192.0.2.2"])}))
     states = {"a": MemberState.ALIVE, "b": MemberState.ALIVE}
+    node = Abilities((Link("eth0", (ip_interface("192.0.2.1/24"),)),))
     place, logged = Endpoint("192.0.2.1", 6783), []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: logged.append(context["exception"]))
 
     async def ask(request: Request) -> Answer:
         if isinstance(request, GetForming):
             return Forming(0, Peer("a", 1), place, "cluster", 1, ())
-        views = [MemberView(Peer(name, 1), place, states[name], 0, 0, is_self=False) for name in states]
+        views = [
+            MemberView(Peer(name, 1), place, states[name], 0, 0, is_self=False, profile=content_of(node, 999))
+            for name in states
+        ]
         return Members(tuple(views))
 
     announcements = Announcements(cast("Client", BrokenClient()), "a", tmp_path, ask)
-    links = [(ip_network("192.0.2.0/24"),)]
     async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
         following = group.create_task(announcements.follow())
-        before = await announcements.answer(links, None, 0)
+        before = await announcements.answer(node, None, 0)
         states["b"] = MemberState.DEAD
-        after = await announcements.answer(links, before.version, PATIENCE_S)
+        after = await announcements.answer(node, before.version, PATIENCE_S)
         following.cancel()
 
     assert ["b", "a"] == [json.loads(answer.body)["addresses"][0]["node"] for answer in (before, after)]

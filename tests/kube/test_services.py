@@ -126,12 +126,13 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
 def test_facts_on_the_disk(tmp_path: Path) -> None:
     """They are read as they were written. Without Services there is no file, and a damaged one is ignored."""
     file = tmp_path / "facts"
-    facts = Facts([Service("a/b", [GOOD], is_local=True, endpoints=["a"])], {"a": Node(["192.0.2.1"])})
+    service = Service("a/b", [GOOD], is_local=True, endpoints=["a"])
+    facts = Facts([service], {"a": Node(["192.0.2.1"])}, ["192.0.2.9"])
 
     write_facts(file, facts)
     assert facts == read_facts(file)
-    file.write_text(json.dumps([[facts.services[0][:4]], facts.nodes]))  # earlier releases stored no ports
-    assert facts == read_facts(file)
+    file.write_text(json.dumps([[facts.services[0][:4]], facts.nodes]))  # as earlier releases stored them
+    assert facts._replace(servers=()) == read_facts(file)
     write_facts(file, Facts((), {}))
     assert not file.exists()
     for text in ("", "{}", "[[7], {}]", "[[], []]"):

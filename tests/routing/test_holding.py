@@ -19,8 +19,10 @@ from simulations.hosts.place import within
 from simulations.hosts.segments import Segments, set_sysctl
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.errors import ConfigError
+from weaveipam.protocol.abilities import Abilities
 from weaveipam.protocol.reports import Level
 from weaveipam.routing.holding import LOCAL_S, OVERLAP_S, Choice, Holder
+from weaveipam.routing.interfaces import RECOVERY_S
 from weaveipam.routing.log import Log
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.service_addresses import remove_all
@@ -31,9 +33,11 @@ pytestmark = [pytest.mark.root, pytest.mark.slow]
 V4, V6 = "172.30.0.200", "fd30::200"
 
 
-def local(address: str, *, skips_dad: bool = True) -> Choice:
+def local(address: str, *, probes: bool = False) -> Choice:
     """A local address for this node."""
-    return Choice(ip_address(address), "default/web", is_remote=False, here=True, skips_dad=skips_dad)
+    return Choice(
+        ip_address(address), "a/web", is_remote=False, here=True, skips_dad=not probes, device="eth0"
+    )
 
 
 def remote(address: str, length: int) -> Choice:
@@ -57,8 +61,19 @@ class Node:
         self._holder = Holder(RoutesConfig(**options), self.netlink, Log("json", Level.INFO, self.log))
 
     def keep(self, *choices: Choice, now: float = 0.0) -> None:
-        """One turn of the loop."""
-        within(self.namespace, self._holder.look)
+        """One turn of the loop. Like the daemon, it holds back the addresses that another host has."""
+        conflicts = self.look(now).conflicts
+        answer = [
+            choice._replace(here=False) if choice.address in conflicts else choice for choice in choices
+        ]
+        self.take(*answer, now=now)
+
+    def look(self, now: float = 0.0) -> Abilities:
+        """The report for the daemon."""
+        return within(self.namespace, lambda: self._holder.look(now))
+
+    def take(self, *choices: Choice, now: float = 0.0) -> None:
+        """Acts on an answer to the last report."""
         within(self.namespace, lambda: self._holder.keep(choices, now))
 
     def until(self, holds: Callable[[], object], *choices: Choice) -> None:
@@ -136,21 +151,73 @@ def test_neighbours_are_told(segments: Segments, node: Node, address: str) -> No
     assert "neighbours-not-told" not in node.log.getvalue()
 
 
-def test_a_duplicate_waits(segments: Segments, node: Node) -> None:
-    """An IPv6 address that another host has is reported once, and used when that host gives it up."""
+@pytest.mark.parametrize("address", [V4, V6])
+def test_a_duplicate_waits(segments: Segments, node: Node, address: str) -> None:
+    """An address that another host has is reported with that host, and used when the host gives it up."""
     other = segments.add("other", 0, 200)
-    choice = local(V6, skips_dad=False)
-    node.until(lambda: "another host answers" in node.log.getvalue(), choice)
+    assert ping(node.namespace, address, 30) is not None
+    choice = local(address, probes=True)
+    node.until(lambda: node.look().conflicts, choice)
+    assert ip(other, "link show eth0")[0]["address"] == node.look().conflicts[choice.address].hardware
+    assert "address-announced" not in node.log.getvalue()
 
-    ip(other, f"address del {V6}/64 dev eth0")
+    ip(other, f"address del {address}/{64 if address == V6 else 24} dev eth0")
 
-    node.until(lambda: "address-announced" in node.log.getvalue(), choice)
-    assert 1 == node.log.getvalue().count("address-not-announced")
+    node.until(node.held, choice)
+
+
+def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> None:
+    """The report names that node's own address, and the address is taken if the daemon says so."""
+    ip(segments.add("other", 0, 2), f"address add {V4}/24 dev eth0")
+    assert ping(node.namespace, "172.30.0.2", 30) is not None
+    choice = local(V4, probes=True)
+    node.until(lambda: node.look().conflicts, choice)
+    assert ip_address("172.30.0.2") in node.look().conflicts[choice.address].addresses
+
+    node.take(choice)
+
+    assert node.held()
+
+
+def test_an_address_of_another_network(node: Node) -> None:
+    """It gets no network, and stays behind the host's own address, which a kubelet would otherwise miss."""
+    set_sysctl(node.namespace, "net.ipv4.conf.all.promote_secondaries", "1")
+    choice = local("198.51.100.9")._replace(length=24)
+    node.keep(choice)
+    ip(node.namespace, "address del 172.30.0.1/24 dev eth0")
+    ip(node.namespace, "address add 172.30.0.1/24 dev eth0")
+
+    node.keep(choice)
+
+    entries = ip(node.namespace, "-4 address show eth0")[0]["addr_info"]
+    assert [("172.30.0.1", 24), ("198.51.100.9", 32)] == [(e["local"], e["prefixlen"]) for e in entries]
+
+
+def test_the_states_of_a_link(node: Node) -> None:
+    """A link that is down keeps its networks, and comes last for a while afterwards."""
+    (before,) = node.look().links
+    ip(node.namespace, "link set eth0 down")
+    assert (before._replace(state="down"),) == node.look().links
+
+    ip(node.namespace, "link set eth0 up")
+
+    node.until(lambda: node.look(time.monotonic()).links[0].state != "down")
+    assert "up" == node.look(time.monotonic() + RECOVERY_S).links[0].state
+
+
+def test_all_gateways_are_reported(node: Node) -> None:
+    """Also those of a default route with several paths."""
+    ip(node.namespace, "route replace default nexthop via 172.30.0.252 nexthop via 172.30.0.253")
+
+    report = node.look()
+
+    assert {"172.30.0.252", "172.30.0.253"} <= set(map(str, report.gateways))
+    assert report.links[0].is_default
 
 
 def test_an_address_that_moves_stays_a_moment(node: Node) -> None:
     """The next node has time to take it."""
-    moved = local(V4)._replace(here=False, node="other")
+    moved = local(V4)._replace(here=False, node="other", device=None)
     node.keep(local(V4))
 
     node.keep(moved, now=1)
@@ -161,14 +228,13 @@ def test_an_address_that_moves_stays_a_moment(node: Node) -> None:
 
 
 def test_addresses_without_a_place(host: str, node: Node) -> None:
-    """The node's own address, and networks of other interfaces than the configured ones, stay untouched."""
+    """The daemon hears of the node's own address, and of interfaces other than the configured ones."""
     with closing(Node(host, interfaces=("eth", "bond.*"))) as limited:
-        limited.keep(local(V4))
+        assert ["unused"] == [link.state for link in limited.look().links]
     node.keep(local("172.30.0.1"))
 
     assert {} == node.held()
-    assert "Check routes.interfaces" in limited.log.getvalue()
-    assert "another program has put it" in node.log.getvalue()
+    assert "another program has put it" in node.look().failures[ip_address("172.30.0.1")]
 
 
 def test_remote_addresses(node: Node) -> None:
@@ -205,6 +271,6 @@ def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
     ip(host, f"address add {V4}/32 dev kube-ipvs0")
     with within(host, Netlink) as netlink:
         holder = Holder(RoutesConfig(), netlink, Log("json", Level.INFO, io.StringIO()))
-        within(host, holder.look)
+        within(host, lambda: holder.look(0))
 
     assert holder.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from ipaddress import IPv4Network, IPv6Network, ip_network
+from ipaddress import ip_interface, ip_network
 from typing import NamedTuple, TypeAlias
 
 from aiohttp import web
@@ -14,9 +14,7 @@ from aiohttp import web
 from weaveipam.api.replies import parameters, seconds
 from weaveipam.api.routes import WAIT_S_MAX
 from weaveipam.api.schema import InvalidError
-
-Links: TypeAlias = Sequence[tuple[IPv4Network | IPv6Network, ...]]
-"""The networks of each interface on which a node can announce."""
+from weaveipam.protocol.abilities import Abilities, Link, abilities_of
 
 
 class Written(NamedTuple):
@@ -26,9 +24,9 @@ class Written(NamedTuple):
     body: bytes
 
 
-Answer: TypeAlias = Callable[[Links | None, str | None, float], Awaitable[Written]]
+Answer: TypeAlias = Callable[[Abilities | None, str | None, float], Awaitable[Written]]
 """
-Takes the node's links (None: as last time), a version and seconds.
+Takes a report of `weaveipam routes` (None: the last one counts), a version and seconds.
 
 Returns when the answer has another version, or the time is over.
 """
@@ -38,7 +36,7 @@ ANNOUNCEMENTS: web.AppKey[Answer] = web.AppKey("announcements")
 
 def routes() -> list[web.RouteDef]:
     """The route `/v1/announcements`."""
-    return [web.get("/v1/announcements", _announcements)]
+    return [web.get("/v1/announcements", _announcements), web.post("/v1/announcements", _report)]
 
 
 def written(
@@ -55,12 +53,27 @@ def written(
 async def _announcements(request: web.Request) -> web.Response:
     query = parameters(request, "after", "wait", "links")
     wait_s = seconds(query.get("wait"), most_s=WAIT_S_MAX)
-    links = _links(query["links"]) if "links" in query else None
-    answer = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(links, query.get("after"), wait_s)
+    report = Abilities(_links(query["links"])) if "links" in query else None
+    return await _reply(request, report, query.get("after"), wait_s)
+
+
+async def _report(request: web.Request) -> web.Response:
+    parameters(request)
+    try:
+        report = abilities_of(json.loads(await request.read()))
+    except (ValueError, RecursionError) as error:
+        raise InvalidError(f"the body is no report of `weaveipam routes`: {error}") from None
+    return await _reply(request, report, None, 0)
+
+
+async def _reply(
+    request: web.Request, report: Abilities | None, after: str | None, wait_s: float
+) -> web.Response:
+    answer = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(report, after, wait_s)
     return web.Response(body=answer.body, content_type="application/json")
 
 
-async def without_kubernetes(_links: Links | None, after: str | None, wait_s: float) -> Written:
+async def without_kubernetes(_report: Abilities | None, after: str | None, wait_s: float) -> Written:
     """The `Answer` of a daemon that knows no Services."""
     answer = written("", [], why="this daemon runs without --kubernetes, so it knows no Services")
     if after == answer.version:
@@ -68,11 +81,15 @@ async def without_kubernetes(_links: Links | None, after: str | None, wait_s: fl
     return answer
 
 
-def _links(text: str) -> Links:
+def _links(text: str) -> tuple[Link, ...]:
+    """The report of earlier releases, which has only the networks of each interface."""
     if text == "none":
-        return []
+        return ()
     try:
-        return [tuple(map(ip_network, link.split(","))) for link in text.split(";")]
+        return tuple(
+            Link("", tuple(ip_interface(str(ip_network(cidr))) for cidr in link.split(",")))
+            for link in text.split(";")
+        )
     except ValueError as error:
         raise InvalidError(
             f"links: expected `none`, or CIDRs with `,` and `;` between them: {error}"

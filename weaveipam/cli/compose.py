@@ -137,9 +137,8 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reloader = Reloader(config, read, driver.ask, keeper, reporter)
         reloader.on_change = partial(_follow, reporter, place)
         pods = await follow_pods(stack, config, reporter)
-        polls = LongPolls(
-            driver.turned, await follow_services(stack, config, driver.ask, place), driver.changes
-        )
+        announcements, note_addresses = await follow_services(stack, config, driver.ask, place)
+        polls = LongPolls(driver.turned, announcements, driver.changes)
         cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
         # container runtimes start after this unit.
@@ -152,7 +151,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "reload": _reload_on_signal(reloader, reload_signal),
             "watchdog": notifier.feed_watchdog(),
             "kubernetes": accompany(config, driver.ask, reporter, lambda: reloader.running.join, shared),
-            "node": follow_node(config, driver.ask, reporter),
+            "node": follow_node(config, driver.ask, reporter, note_addresses),
             "addresses": follow(place, transport, driver.ask, reporter),
             "inspector": inspector.run(driver.ask),
         }

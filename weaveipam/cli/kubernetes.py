@@ -32,7 +32,7 @@ from weaveipam.kube.formation import (
     Step,
     WriteEntry,
 )
-from weaveipam.kube.labels import follow_labels, with_labels
+from weaveipam.kube.labels import NoteAddresses, follow_labels, with_labels
 from weaveipam.kube.node import FILE_NAME, learn_pod_cidrs, notice_new_node, with_pod_cidrs
 from weaveipam.kube.node_events import tell_why_waiting
 from weaveipam.kube.pods import Directory
@@ -173,11 +173,13 @@ async def accompany(
             await Companion(client, config, ask, report, join).follow()
 
 
-async def follow_node(config: Config, ask: Ask, report: Callable[[Report], None]) -> None:
+async def follow_node(
+    config: Config, ask: Ask, report: Callable[[Report], None], addresses: NoteAddresses
+) -> None:
     """Tells the daemon what its Node object says, until cancelled. Returns at once without `--kubernetes`."""
     if config.kubernetes:
         access, folder = from_pod(os.environ), config.data_dir
-        labels = asyncio.ensure_future(follow_labels(config.name, folder, access, ask, report))
+        labels = asyncio.ensure_future(follow_labels(config.name, folder, access, ask, report, addresses))
         waiting = asyncio.ensure_future(tell_why_waiting(config.name, access, ask))
         try:
             await notice_new_node(config.name, folder / FILE_NAME, access, ask, report)
@@ -206,15 +208,19 @@ async def follow_pods(
 
 async def follow_services(
     stack: contextlib.AsyncExitStack, config: Config, ask: Ask, place: AdvertisedEndpoint
-) -> Answer:
-    """Chooses the nodes for Services until the stack ends, and keeps `place` off their addresses."""
+) -> tuple[Answer, NoteAddresses]:
+    """
+    Chooses the nodes for Services until the stack ends, and keeps `place` off their addresses.
+
+    The second result is for `follow_node`.
+    """
     if not config.kubernetes:
-        return without_kubernetes
+        return without_kubernetes, lambda _: None
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
     announcements = Announcements(client, config.name, config.data_dir, ask)
     place.is_of_service = announcements.has
     _run_beside(stack, announcements.follow(), "services of kubernetes")
-    return announcements.answer
+    return announcements.answer, announcements.note_node_addresses
 
 
 def _run_beside(stack: contextlib.AsyncExitStack, work: Coroutine[Any, Any, None], name: str) -> None:

@@ -63,6 +63,17 @@ if TYPE_CHECKING:
 @click.option(
     "--gratuitous/--no-gratuitous", default=None, help="Tell neighbours when an address moves here."
 )
+@click.option("--probe/--no-probe", default=None, help="First ask whether another host has that address.")
+@click.option(
+    "--ignore-exclude-label/--no-ignore-exclude-label",
+    default=None,
+    help="Announce in spite of the label exclude-from-external-load-balancers.",
+)
+@click.option(
+    "--remote-needs-endpoints/--no-remote-needs-endpoints",
+    default=None,
+    help="Withdraw a remote address while no endpoint is ready.",
+)
 @click.option(
     "--remove", is_flag=True, help="Remove all routes, rules and devices of this command, and exit."
 )

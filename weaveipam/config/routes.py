@@ -50,6 +50,12 @@ class RoutesConfig:
     """The device for remote addresses of Services."""
     gratuitous: bool = True
     """Whether the node tells its neighbours when it takes an address of a Service."""
+    probe: bool = True
+    """Whether the node first asks if another host has that address."""
+    ignore_exclude_label: bool = False
+    """Whether the node announces although it has the label `exclude-from-external-load-balancers`."""
+    remote_needs_endpoints: bool = False
+    """Whether the node has a remote address only while one of its Services has a ready endpoint."""
     socket: str = DEFAULT_SOCKET
     log_format: str | None = None
     """`json` or `console`. None: depends on whether the log goes to a terminal."""
@@ -148,6 +154,9 @@ _PARSERS: Mapping[str, Callable[[object], Any]] = {
     "interfaces": _patterns,
     "service_device": _device,
     "gratuitous": partial(normal, "switch"),
+    "probe": partial(normal, "switch"),
+    "ignore_exclude_label": partial(normal, "switch"),
+    "remote_needs_endpoints": partial(normal, "switch"),
     "socket": partial(normal, "text"),
     "log_format": one_of("json", "console"),
     "log_level": one_of("debug", "info", "warning", "error"),

@@ -9,14 +9,28 @@ import json
 import math
 import time
 from collections.abc import Collection, Iterable, Sequence
+from functools import lru_cache
+from ipaddress import ip_address
 from pathlib import Path
 
 from weaveipam.api.announcements import Written, written
-from weaveipam.kube.announcers import Election, Link
+from weaveipam.kube.announcers import Cluster, Election, without_own_conflicts
+from weaveipam.kube.candidates import Rules
 from weaveipam.kube.client import Client
 from weaveipam.kube.services import FILE_NAME, Facts, Services, read_facts, write_facts
+from weaveipam.protocol.abilities import Abilities, Address, abilities_of, content_of
+from weaveipam.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.protocol.requests import Ask
-from weaveipam.protocol.requests.status import Forming, GetForming, GetMembers, Members, MemberView
+from weaveipam.protocol.requests.settings import SetProfile
+from weaveipam.protocol.requests.status import (
+    Forming,
+    GetForming,
+    GetMembers,
+    GetServicePools,
+    Members,
+    MemberView,
+    ServicePools,
+)
 from weaveipam.protocol.values import MemberState
 
 LOOK_S = 0.2
@@ -26,6 +40,10 @@ SUSPECT_S = 2.0
 """Seconds after which a suspect loses its addresses. A member that runs refutes much sooner."""
 MEETING_S = 5.0
 """Seconds for which a daemon that has just started counts nodes as alive that it has not heard of."""
+STARTING_S = 3.0
+"""Seconds after its start until a daemon publishes that `weaveipam routes` has not reported."""
+ABSENT_S = 7.0
+"""The same after the last report. The process reports every 2 seconds; its addresses end soon after this."""
 AGAIN_S = 10.0
 """Seconds until the Services are read again after a mistake in the program."""
 STORE_S = 5.0
@@ -64,11 +82,18 @@ class Announcements:
         self._unstored = asyncio.Event()
         self._services = Services(client, self._due.set)
         self._facts = read_facts(self._file)
-        self._links: Sequence[Link] | None = None
+        self._report: Abilities | None = None
+        """The last one of `weaveipam routes`."""
+        self._started_at = time.monotonic()
+        self._absent_at = self._started_at + STARTING_S
+        self._pools = ServicePools((), ())
+        self._node_addresses: tuple[Address, ...] = ()
         self._joined_at = math.inf
         self._input: tuple[object, ...] = ()
+        self._profile = b""
+        """What this daemon wants to publish."""
         self._written = written(name, why=self._services.trouble)
-        self._written_for: Sequence[Link] | None = None
+        self._written_for: Abilities | None = None
         self._news = asyncio.Condition()
 
     def has(self, address: str) -> bool:
@@ -76,13 +101,19 @@ class Announcements:
         services = self._facts.services if self._facts else ()
         return any(entry.address == address for service in services for entry in service.addresses)
 
-    async def answer(self, links: Sequence[Link] | None, after: str | None, wait_s: float) -> Written:
+    def note_node_addresses(self, texts: Iterable[str]) -> None:
+        """Takes the addresses in the status of this Node."""
+        self._node_addresses = tuple(filter(None, map(_address, texts)))
+
+    async def answer(self, report: Abilities | None, after: str | None, wait_s: float) -> Written:
         """See `weaveipam.api.announcements.Answer`."""
-        if links is not None and links != self._links:
-            self._links = links
+        if report is not None:
+            was_absent = time.monotonic() >= self._absent_at
+            self._report, self._absent_at = report, time.monotonic() + ABSENT_S
+            self._written_for = None if was_absent else self._written_for
             self._due.set()
         async with self._news:
-            await self._news.wait_for(lambda: self._written_for == self._links)
+            await self._news.wait_for(lambda: self._written_for == self._report)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
                     await self._news.wait_for(lambda: self._written.version != after)
@@ -96,13 +127,17 @@ class Announcements:
             while True:
                 if self._due.is_set():
                     self._due.clear()
-                    self._take_facts()
+                    await self._take_facts()
                 await self._look()
                 await asyncio.sleep(
                     LOOK_S + LOOK_S_PER_MEMBER * len(self._facts.nodes if self._facts else ())
                 )
-                if self._facts is None or not self._facts.services:
+                if not self._has_services and time.monotonic() > self._started_at + 2 * STARTING_S:
                     await self._due.wait()
+
+    @property
+    def _has_services(self) -> bool:
+        return self._facts is not None and bool(self._facts.services)
 
     async def _read(self) -> None:
         """Follows the Services. After a mistake in the program, failover goes on with the last facts."""
@@ -114,7 +149,11 @@ class Announcements:
                 asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
             await asyncio.sleep(AGAIN_S)
 
-    def _take_facts(self) -> None:
+    async def _take_facts(self) -> None:
+        if not self._has_services and self._report is not None:  # the process had no reason to report often
+            self._absent_at = time.monotonic() + ABSENT_S
+        if isinstance(pools := await self._ask(GetServicePools()), ServicePools):
+            self._pools = pools
         facts = self._services.facts()
         if facts is not None and facts != self._facts:
             self._facts = facts
@@ -128,37 +167,94 @@ class Announcements:
             await asyncio.sleep(STORE_S)
 
     async def _look(self) -> None:
-        """Chooses again if the input has changed."""
-        facts, links, why = self._facts, self._links, self._services.trouble
-        live = await self._live(facts.nodes) if facts and facts.services else frozenset()
-        if (facts, links, live, why) == self._input:
-            return
-        self._input = facts, links, live, why
-        if facts is None:
-            answer = written(self._name, why=why or "the daemon is reading the Services")
-        elif live is None:
-            answer = written(self._name, why="this daemon is not part of a cluster")
-        else:
-            if links is None and facts.services:
-                why = "weaveipam routes has not run on this node since the daemon started"
-            answer = await asyncio.to_thread(self._choose, facts, links or (), live, why)
+        """Chooses again if the input has changed, and keeps this daemon's profile up to date."""
+        facts, report, why = self._facts, self._report, self._services.trouble
+        is_on = self._has_services or not self._services.is_refused
+        members = await self._members() if is_on or self._profile else ()
+        own = self._own(report) if is_on else None
+        live = self._live(members or (), facts.nodes if facts else ())
+        views = [(member.peer.name, member.endpoint.host, member.profile) for member in members or ()]
+        given = (facts, own, why, members is None, live, views, self._pools, self._node_addresses)
+        answer = self._written
+        if given != self._input:
+            self._input = given
+            answer, self._profile = await asyncio.to_thread(self._choose, facts, own, members, live, why)
+        published = next((member.profile for member in members or () if member.is_self), self._profile)
+        if published != self._profile and (own is not None or not is_on):
+            await self._ask(SetProfile(self._profile))
         async with self._news:
-            self._written, self._written_for = answer, links
+            self._written, self._written_for = answer, report
             self._news.notify_all()
 
-    def _choose(self, facts: Facts, links: Sequence[Link], live: Collection[str], why: str) -> Written:
-        choices = Election(self._name, links, facts.nodes, live).choices(facts.services)
-        members = hashlib.sha256(json.dumps(sorted(live)).encode()).hexdigest()[:16]
-        return written(self._name, [choice._asdict() for choice in choices], members, why)
+    def _own(self, report: Abilities | None) -> Abilities | None:
+        """What this node can do. None just after a start, while the profile of the last process counts."""
+        now = time.monotonic()
+        if report is not None and self._facts is not None:
+            return report._replace(is_running=now < self._absent_at)
+        if now < self._started_at + STARTING_S:
+            return None
+        return (report or Abilities())._replace(is_running=False)
 
-    async def _live(self, nodes: Collection[str]) -> frozenset[str] | None:
-        """The names of live members; None if this daemon is in no cluster."""
+    def _choose(
+        self,
+        facts: Facts | None,
+        own: Abilities | None,
+        members: Sequence[MemberView] | None,
+        live: Collection[str],
+        why: str,
+    ) -> tuple[Written, bytes]:
+        """The answer, and this daemon's profile."""
+        known = facts or Facts((), {})
+        profiles = {view.peer.name: found for view in members or () if (found := _abilities(view.profile))}
+        hosts = {view.peer.name: host for view in members or () if (host := _address(view.endpoint.host))}
+        servers = [ip_address(text) for text in known.servers]
+        cluster = Cluster(known.nodes, live, profiles, hosts, servers, self._node_addresses)
+        rules, profile = Rules(self._pools.pools), b""
+        if own is not None:
+            own = rules.applied(without_own_conflicts(own, cluster), dict(self._pools.labels))
+            profile = content_of(own, CONTENT_BYTES_MAX)
+            # As the others see it, so that all choose alike. But no conflict may be left out here.
+            shown = (_abilities(profile) or own)._replace(conflicts=own.conflicts, failures=own.failures)
+            cluster = cluster._replace(profiles={**profiles, self._name: shown})
+        if facts is None:
+            return written(self._name, why=why or "the daemon is reading the Services"), profile
+        if members is None and facts.services:
+            return written(self._name, why="this daemon is not part of a cluster"), profile
+        if facts.services and not (own and own.is_running):
+            why = "weaveipam routes does not run on this node"
+        choices = Election(self._name, cluster, rules).choices(facts.services) if facts.services else ()
+        digest = hashlib.sha256(json.dumps(sorted(live) if choices else []).encode()).hexdigest()[:16]
+        return written(self._name, [choice._asdict() for choice in choices], digest, why), profile
+
+    async def _members(self) -> list[MemberView] | None:
+        """The members that have not left, and were not removed; None if this daemon is in no cluster."""
         node, answer = await self._ask(GetForming()), await self._ask(GetMembers())
         if not isinstance(node, Forming) or not node.cluster_id or not isinstance(answer, Members):
             self._joined_at = math.inf
             return None
         self._joined_at = min(self._joined_at, time.monotonic())
-        live = live_names(answer.members)
+        return [view for view in answer.members if not view.removed and view.state is not MemberState.LEFT]
+
+    def _live(self, members: Sequence[MemberView], nodes: Collection[str]) -> frozenset[str]:
+        live = live_names(members)
         if time.monotonic() < self._joined_at + MEETING_S:  # otherwise it would take all addresses
-            live |= {*nodes} - {member.peer.name for member in answer.members}
+            live |= {*nodes} - {member.peer.name for member in members}
         return live
+
+
+@lru_cache(maxsize=1 << 13)
+def _abilities(profile: bytes) -> Abilities | None:
+    """None for an empty profile. The node of a damaged one is never chosen."""
+    try:
+        return abilities_of(json.loads(profile)) if profile else None
+    except (ValueError, RecursionError):
+        return Abilities(is_running=False)
+
+
+@lru_cache(maxsize=1 << 13)
+def _address(text: str) -> Address | None:
+    """None for a name."""
+    try:
+        return ip_address(text)
+    except ValueError:
+        return None

@@ -1,26 +1,22 @@
 """
 Chooses the nodes that announce the addresses of Services. It has no I/O and no state.
 
-Daemons with the same input choose the same node, so they need no messages for it.
+Daemons with the same input choose the same node, so they need no messages about single addresses.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
-from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
-from typing import NamedTuple, TypeAlias
+from ipaddress import ip_address, ip_network
+from typing import Literal, NamedTuple
 
 from weaveipam.kube.announced import Announced
+from weaveipam.kube.candidates import EXCLUDED, Candidates, Rule, Rules
+from weaveipam.protocol.abilities import Abilities, Address, Network
 
-EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
-"""The label of nodes that announce nothing."""
-
-Network: TypeAlias = IPv4Network | IPv6Network
-Link: TypeAlias = tuple[Network, ...]
-"""The networks of one interface."""
+_TAKE_OUT = "Take it out of the pool, and give the Service another address"
 
 
 class Service(NamedTuple):
@@ -48,51 +44,60 @@ class Node(NamedTuple):
     is_excluded: bool = False
 
 
+class Cluster(NamedTuple):
+    """What a daemon knows about the nodes, by their names."""
+
+    nodes: Mapping[str, Node]
+    live: Collection[str]
+    """The members that are alive."""
+    profiles: Mapping[str, Abilities]
+    """Also of dead members. Daemons of earlier releases have none."""
+    hosts: Mapping[str, Address] = {}
+    """The address that each member advertises."""
+    servers: Collection[Address] = ()
+    """The addresses of the API server."""
+    reported: Collection[Address] = ()
+    """The addresses that the kubelet reports for this node."""
+
+
 class Choice(NamedTuple):
     """Who announces one address. docs/reference/http.md describes the fields."""
 
     address: str
     services: Sequence[str]
     mode: str
-    node: str | None
-    here: bool
-    why: str
     length: int | None
     skips_dad: bool
     ports: Sequence[str] | None
-
-
-@dataclass(frozen=True, slots=True)
-class _Segment:
-    """The nodes that can answer for the addresses of a network."""
-
-    nodes: frozenset[str]
-    live: frozenset[str]
-    """Those that are alive and not excluded."""
-    ready: frozenset[str]
-    """Those of `live` with a ready pod."""
+    node: str | None = None
+    here: bool = False
+    why: str = ""
+    announced: bool = False
+    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode"] = ""
+    chosen: str | None = None
+    device: str | None = None
+    owner: str | None = None
 
 
 class Election:
-    """
-    The choices of one daemon at one moment.
+    """The choices of the daemon `me` at one moment."""
 
-    Args:
-        me: The name of this node.
-        links: The interfaces on which this node can announce.
-        nodes: By name. Members of the cluster that are missing here are never chosen.
-        live: Names of the members that are alive.
-    """
-
-    def __init__(
-        self, me: str, links: Sequence[Link], nodes: Mapping[str, Node], live: Collection[str]
-    ) -> None:
+    def __init__(self, me: str, cluster: Cluster, rules: Rules) -> None:
         self._me = me
-        self._links = links
-        self._nodes = nodes
-        self._live = frozenset(name for name in live if name in nodes and not nodes[name].is_excluded)
-        self._owners = {ip_address(text): name for name, node in nodes.items() for text in node.addresses}
-        self._segments: dict[tuple[Link, bool], _Segment] = {}
+        self._profiles = profiles = cluster.profiles
+        self._rules = rules
+        ready = {name for name, node in cluster.nodes.items() if node.is_ready}
+        self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts)
+        self._earlier = _EarlierRelease(me, cluster)
+        self._owners = _owners(me, cluster)
+        self._roles = {
+            **{gateway: "the gateway of a node" for node in profiles.values() for gateway in node.gateways},
+            **dict.fromkeys(cluster.servers, "an address of the API server"),
+        }
+        self._failures: dict[Address, dict[str, str]] = {}
+        for name, node in profiles.items():
+            for address, why in node.failures.items():
+                self._failures.setdefault(address, {})[name] = why
 
     def choices(self, services: Iterable[Service]) -> list[Choice]:
         """One choice for each address, in the order of the Services' names."""
@@ -103,61 +108,138 @@ class Election:
         return [self._choice(announced, users) for announced, users in sharers.values()]
 
     def _choice(self, announced: Announced, services: Sequence[Service]) -> Choice:
-        segment = self._segment_of(announced)
-        is_remote = announced.mode == "remote" or (announced.mode == "auto" and not segment.nodes)
-        node, here = None, False
-        if owner := self._owners.get(ip_address(announced.address)):
-            why = f"it is the address of the node {owner}. Take it out of the pool"
-        elif is_remote:
-            here, why = self._remote(services)
-        else:
-            node, why = _local(announced.address, services, segment)
-            here = node == self._me
+        address = ip_address(announced.address)
+        mode = announced.mode
+        if mode == "auto":
+            is_local = self._candidates.networks_of(address) or self._earlier.segment_of(announced)
+            mode = "local" if is_local else "remote"
         names = [service.name for service in services]
-        mode = "remote" if is_remote else "local"
-        return Choice(
-            announced.address,
-            names,
-            mode,
-            node,
-            here,
-            why,
-            announced.length,
-            announced.skips_dad,
-            _ports(services),
+        choice = Choice(
+            announced.address, names, mode, announced.length, announced.skips_dad, _ports(services)
         )
+        owner = self._owners.get(address)
+        if role := f"the address of the node {owner}" if owner else self._roles.get(address):
+            return choice._replace(why=f"it is {role}. {_TAKE_OUT}", reason="AddressInUse", owner=owner)
+        if mode == "remote":
+            return self._remote(choice, self._rules.of(address), services)
+        if not any(service.endpoints for service in services):
+            return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
+        if node := self._earlier.announcer(announced, services):
+            return choice._replace(node=node, chosen=node, announced=True, why=_why(node, services))
+        return self._local(choice, address, services)
 
-    def _remote(self, services: Sequence[Service]) -> tuple[bool, str]:
-        """Whether this node has a remote address, and why."""
-        if self._me in self._nodes and self._nodes[self._me].is_excluded:
-            return False, f"this node has the label {EXCLUDED}"
-        if not any(service.is_local for service in services):
-            return True, "all nodes have it"
-        required = _required(services)
-        here = any(service.endpoints for service in services) and (required is None or self._me in required)
-        return here, "nodes with a ready endpoint have it"
+    def _local(self, choice: Choice, address: Address, services: Sequence[Service]) -> Choice:
+        segment = self._candidates.local(self._rules.of(address), address)
+        failures = self._failures.get(address, {})
+        nodes = segment.nodes.difference(failures) if failures else segment.nodes
+        steady = segment.steady.difference(failures) if failures else segment.steady
+        node = _best(choice.address, services, _required(services), (steady, nodes))
+        if node is None:
+            return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
+        choice = choice._replace(chosen=node, device=segment.devices[node])
+        if conflict := self._profiles[node].conflicts.get(address):
+            host = f"the host {conflict.hardware}" if conflict.hardware else "another host"
+            why = f"{host} answers for it on {choice.device} of {node}. {_TAKE_OUT}"
+            return choice._replace(why=why, reason="AddressInUse")
+        return choice._replace(node=node, here=node == self._me, announced=True, why=_why(node, services))
 
-    def _segment_of(self, announced: Announced) -> _Segment:
-        """
-        The nodes on the segment of an address.
+    def _remote(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
+        segment = self._candidates.remote(rule)
+        failures = self._failures.get(ip_address(choice.address), {})
+        nodes = (segment.nodes | self._earlier.nodes).difference(failures)
+        is_local = any(service.is_local for service in services)
+        if not any(service.endpoints for service in services):
+            strict = {name for name in segment.nodes if self._profiles[name].needs_endpoints}
+            nodes = frozenset() if is_local else nodes - strict
+            if not nodes:
+                return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
+        elif (required := _required(services)) is not None:
+            nodes &= required
+        if not nodes:
+            return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
+        which = "nodes with a ready endpoint" if is_local else "all nodes"
+        why = f"{which} have it" + (f", if they have the labels {rule.selector}" if rule.selector else "")
+        if self._me in self._profiles and self._profiles[self._me].is_excluded:
+            why = f"this node has the label {EXCLUDED}"
+        return choice._replace(here=self._me in nodes, announced=True, why=why)
 
-        All networks of the interface count, because nodes may know each other by one family only.
-        """
+
+class _EarlierRelease:
+    """
+    The choice of daemons without a profile, which know only the addresses of nodes.
+
+    If they choose one of themselves, it announces whatever the others think, so these agree. In all other
+    cases none of them announces, and the others choose among themselves.
+    """
+
+    def __init__(self, me: str, cluster: Cluster) -> None:
+        self._nodes = nodes = cluster.nodes
+        self._live = frozenset(name for name in cluster.live if name in nodes and not nodes[name].is_excluded)
+        self._ready = frozenset(name for name in self._live if nodes[name].is_ready)
+        self.nodes = self._live.difference(cluster.profiles, [me])
+        """The live nodes without a profile, except excluded ones."""
+        links = cluster.profiles.get(me, Abilities()).links
+        self._links = [link.networks for link in links if link.state != "unused"]
+        self._segments: dict[tuple[Network, ...], frozenset[str]] = {}
+
+    def segment_of(self, announced: Announced) -> frozenset[str]:
+        """The nodes on the segment of an address, by all networks of this node's interface there."""
         address = ip_address(announced.address)
         found = [(net.prefixlen, link) for link in self._links for net in link if address in net]
-        if found:
-            return self._segment(max(found, key=lambda entry: entry[0])[1], is_here=True)
-        return self._segment((ip_network(announced.subnet),) if announced.subnet else (), is_here=False)
+        if found:  # on a second interface they count all nodes
+            return self._inside(max(found, key=lambda entry: entry[0])[1]) or frozenset(self._nodes)
+        return self._inside((ip_network(announced.subnet),)) if announced.subnet else frozenset()
 
-    def _segment(self, link: Link, *, is_here: bool) -> _Segment:
-        if (link, is_here) not in self._segments:
-            names = {name for address, name in self._owners.items() if any(address in net for net in link)}
-            if is_here and not names:  # a second interface, on which the others' addresses are not known
-                names = set(self._nodes)
-            live = self._live & names
-            ready = frozenset(name for name in live if self._nodes[name].is_ready)
-            self._segments[link, is_here] = _Segment(frozenset(names), live, ready)
-        return self._segments[link, is_here]
+    def _inside(self, networks: tuple[Network, ...]) -> frozenset[str]:
+        if networks not in self._segments:
+            self._segments[networks] = frozenset(
+                name
+                for name, node in self._nodes.items()
+                if any(ip_address(text) in network for text in node.addresses for network in networks)
+            )
+        return self._segments[networks]
+
+    def announcer(self, announced: Announced, services: Sequence[Service]) -> str | None:
+        """The node without a profile that announces a local address, if there is one."""
+        if not self.nodes:
+            return None
+        sets = [
+            frozenset(service.endpoints) for service in services if service.is_local and service.endpoints
+        ]
+        required = frozenset.intersection(*sets) if sets else None
+        segment = self.segment_of(announced)
+        node = _best(announced.address, services, required, (segment & self._ready, segment & self._live))
+        return node if node in self.nodes else None
+
+
+def _owners(me: str, cluster: Cluster) -> dict[Address, str]:
+    """The node of each address that a node has as its own."""
+    links = ((name, link) for name, node in cluster.profiles.items() for link in node.links)
+    return {
+        **{own.ip: name for name, link in links for own in link.addresses},
+        **{address: name for name, address in cluster.hosts.items()},
+        **{ip_address(text): name for name, node in cluster.nodes.items() for text in node.addresses},
+        **dict.fromkeys(cluster.reported, me),
+    }
+
+
+def without_own_conflicts(node: Abilities, cluster: Cluster) -> Abilities:
+    """The abilities of a node without conflicts with other nodes, which keep an address while it moves."""
+    if not node.conflicts:
+        return node
+    hardware = {link.hardware for other in (node, *cluster.profiles.values()) for link in other.links} - {""}
+    addresses = {
+        ip_address(text)
+        for name, other in cluster.nodes.items()
+        if name not in cluster.profiles
+        for text in other.addresses
+    }
+    foreign = {
+        address: conflict
+        for address, conflict in node.conflicts.items()
+        if conflict.hardware not in hardware and addresses.isdisjoint(conflict.addresses)
+    }
+    return node._replace(conflicts=foreign)
 
 
 def _ports(services: Sequence[Service]) -> list[str] | None:
@@ -167,22 +249,32 @@ def _ports(services: Sequence[Service]) -> list[str] | None:
     return sorted({port for service in services for port in service.ports or ()})
 
 
-def _local(address: str, services: Sequence[Service], segment: _Segment) -> tuple[str | None, str]:
-    """The node that answers for an address, and why."""
+def _best(
+    address: str,
+    services: Sequence[Service],
+    required: frozenset[str] | None,
+    ranks: Iterable[frozenset[str]],
+) -> str | None:
+    """The node for an address, from the first set that has one. Nodes with an endpoint come first."""
     endpoints = frozenset(node for service in services for node in service.endpoints)
-    if not endpoints:
-        return None, "no endpoint is ready"
-    if not segment.nodes:
-        return None, "this node is not in its network, and knows no node that is"
-    if not segment.live:
-        return None, f"all nodes in its network are down, or have the label {EXCLUDED}"
-    required = _required(services)
-    for nodes in (segment.ready, segment.live):
+    for nodes in ranks:
         if preferred := nodes & (endpoints if required is None else required):
-            return _first(address, preferred), "it has a ready endpoint"
+            return _first(address, preferred)
         if nodes and required is None:
-            return _first(address, nodes), "it forwards to endpoints elsewhere"
-    return None, "externalTrafficPolicy is Local, and no live node in its network has the endpoints"
+            return _first(address, nodes)
+    return None
+
+
+def _why(node: str, services: Sequence[Service]) -> str:
+    has_endpoint = any(node in service.endpoints for service in services)
+    return "it has a ready endpoint" if has_endpoint else "it forwards to endpoints elsewhere"
+
+
+def _why_none(failures: Mapping[str, str]) -> str:
+    """Why none of the nodes that can announce other addresses has this one."""
+    if failures:
+        return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
+    return "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
 
 
 def _required(services: Sequence[Service]) -> frozenset[str] | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,10 +22,17 @@ LABELS_NAME = "node-labels"
 
 Labels = tuple[tuple[str, str], ...]
 """Sorted by name."""
+NoteAddresses = Callable[[Sequence[str]], None]
+"""Takes the addresses and host names in the status of a Node."""
 
 
 async def follow_labels(
-    name: str, data_dir: Path, access: Access, ask: Ask, report: Callable[[Report], None]
+    name: str,
+    data_dir: Path,
+    access: Access,
+    ask: Ask,
+    report: Callable[[Report], None],
+    addresses: NoteAddresses = lambda _: None,
 ) -> None:
     """
     Tells a daemon the labels of its Node, and stores them for `with_labels`. Runs until it is cancelled.
@@ -39,6 +46,7 @@ async def follow_labels(
         access: To the API server. Needs the rights to list and watch nodes.
         ask: Sends requests to the daemon.
         report: Gets a warning if a right is missing.
+        addresses: Is called at each change of the Node.
     """
     is_reported = False
 
@@ -53,6 +61,7 @@ async def follow_labels(
         fields = f"metadata.name={name}"
         async for nodes in watch(client, NODES, fields=fields, keep=_reduced, failed=fail):
             for node in nodes.values():
+                addresses(node["addresses"])
                 labels: Labels = tuple(sorted(node["metadata"]["labels"].items()))
                 if labels != known:
                     known = labels
@@ -72,8 +81,9 @@ def with_labels(settings: NodeSettings, data_dir: Path) -> NodeSettings:
 
 
 def _reduced(node: Object) -> Object:
-    """A Node with only its labels, and what `is_cordoned` reads."""
+    """A Node with only its labels and addresses, and what `is_cordoned` reads."""
     about = node["metadata"]
     kept = {key: about.get(key) for key in ("uid", "resourceVersion", "deletionTimestamp")}
     spec = {key: (node.get("spec") or {}).get(key) for key in ("unschedulable", "taints")}
-    return {"metadata": {**kept, "labels": about.get("labels") or {}}, "spec": spec}
+    addresses = [entry["address"] for entry in (node.get("status") or {}).get("addresses") or ()]
+    return {"metadata": {**kept, "labels": about.get("labels") or {}}, "spec": spec, "addresses": addresses}

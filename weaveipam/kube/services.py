@@ -16,11 +16,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Any, NamedTuple
+from urllib.parse import urlsplit
 
 from weaveipam.daemon import durable
 from weaveipam.errors import ConfigError
 from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by, ports_of
-from weaveipam.kube.announcers import EXCLUDED, Node, Service
+from weaveipam.kube.announcers import Node, Service
+from weaveipam.kube.candidates import EXCLUDED
 from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.kube.discovery import SERVICE, SLICES, node_of
 from weaveipam.kube.watch import LONGEST_S, follow
@@ -34,6 +36,7 @@ LENGTH_MIN = 8
 
 _SERVICE_NAME = "kubernetes.io/service-name"
 _ANNOUNCED = f"{LABEL}=true"
+_API_SERVER = f"{_SERVICE_NAME}=kubernetes"
 
 
 class Facts(NamedTuple):
@@ -41,6 +44,8 @@ class Facts(NamedTuple):
 
     services: Sequence[Service]
     nodes: Mapping[str, Node]
+    servers: Sequence[str] = ()
+    """The addresses of the API server."""
 
 
 class _RefusedError(Exception):
@@ -71,16 +76,22 @@ class Services:
         self._is_off = False
         self.trouble = "the API server has not answered yet"
         """Why Services cannot be read; empty if they can."""
+        self.is_refused = False
+        """Whether `trouble` is about missing rights."""
 
     def facts(self) -> Facts | None:
         """The present facts; None while they are incomplete."""
         objects = self._objects
         if self._is_off or objects.get("services") == {}:
             return Facts((), {})
-        if not objects.keys() >= {"services", "slices", "daemons", "excluded"}:
+        if not objects.keys() >= {"services", "slices", "daemons", "excluded", "servers"}:
             return None
         services = _services(objects["services"].values(), objects["slices"].values())
-        return Facts(services, _nodes(objects["daemons"].values(), objects["excluded"].values()))
+        nodes = _nodes(objects["daemons"].values(), objects["excluded"].values())
+        servers = {text for part in objects["servers"].values() for text in part["addresses"]}
+        return Facts(
+            services, nodes, sorted({*servers, *_addresses([urlsplit(self._client.access.server).hostname])})
+        )
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -93,6 +104,7 @@ class Services:
                     group.create_task(self._watch("slices", SLICES, _ANNOUNCED, _slice))
                     group.create_task(self._watch("daemons", SLICES, daemons, _daemons, namespace))
                     group.create_task(self._watch("excluded", (NODES,), EXCLUDED, _named))
+                    group.create_task(self._watch("servers", SLICES, _API_SERVER, _servers, "default"))
             except* _RefusedError:
                 self._objects, self._is_off = {}, True
                 self._needed.clear()
@@ -116,7 +128,7 @@ class Services:
             is_refusal, now = isinstance(error, ForbiddenError), time.monotonic()
             if name not in self._objects:
                 advice = "apply deploy/services to announce the addresses of Services: " if is_refusal else ""
-                self.trouble = f"{advice}{error}"
+                self.trouble, self.is_refused = f"{advice}{error}", is_refusal
                 self._changed()
             if is_refusal and not self._is_off:
                 first_at, last_at = first_at if now - last_at <= LONGEST_S else now, now
@@ -140,7 +152,7 @@ class Services:
         objects.update((item["metadata"]["uid"], item) for item in items)
         if objects:
             self._needed.set()
-        self.trouble, self._is_off = "", False
+        self.trouble, self.is_refused, self._is_off = "", False, False
         self._changed()
 
 
@@ -195,6 +207,20 @@ def _daemons(item: Object) -> Object:
     return {**_named(item), "nodes": found}
 
 
+def _servers(item: Object) -> Object:
+    texts = (text for entry in item.get("endpoints") or () for text in entry["addresses"])
+    return {**_named(item), "addresses": _addresses(texts)}
+
+
+def _addresses(texts: Iterable[str | None]) -> list[str]:
+    """Those that are addresses and not names, in canonical form."""
+    found = []
+    for text in texts:
+        with contextlib.suppress(ValueError):
+            found.append(str(ip_address(text or "")))
+    return found
+
+
 def _services(services: Iterable[Object], slices: Iterable[Object]) -> list[Service]:
     ready: dict[str, set[str]] = {}
     serving: dict[str, set[str]] = {}
@@ -237,6 +263,7 @@ def read_facts(file: Path) -> Facts | None:
             Service(name, [Announced(*entry) for entry in addresses], *more)
             for name, addresses, *more in stored[0]
         ]
-        return Facts(services, {name: Node(*node) for name, node in stored[1].items()})
+        nodes = {name: Node(*node) for name, node in stored[1].items()}
+        return Facts(services, nodes, *map(_addresses, stored[2:3]))  # earlier releases stored no servers
     except (OSError, ValueError, TypeError, LookupError, AttributeError):
         return None

@@ -1,5 +1,5 @@
 """
-The loop that announces the addresses of Services, as `GET /v1/announcements` says.
+The loop that announces the addresses of Services, as the daemon says in answer to this host's report.
 
 It renews addresses only after an answer of the daemon. Without its daemon, a node counts as lost and others
 take its addresses, so they must end here.
@@ -8,17 +8,22 @@ take its addresses, so they must end here.
 from __future__ import annotations
 
 import math
+import select
+import socket
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any
 
 from weaveipam.api.client import Client, RefusedError, UnreachableError, query_of
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.protocol.abilities import Abilities, document_of
 from weaveipam.protocol.reports import Report
 from weaveipam.routing.chains import Port, ServicePorts
 from weaveipam.routing.holding import Choice, Holder
+from weaveipam.routing.interfaces import Changes
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Prefix
 from weaveipam.routing.netlink import Netlink
@@ -53,6 +58,9 @@ class Announcer:
         self._answer: Any = {"version": None, "members": "", "addresses": []}
         self._choices: list[Choice] = []
         self._due_at = 0.0
+        self._bell, self._wires = socket.socketpair()
+        """The second is written to when the daemon's answer has changed."""
+        self._wires.setblocking(False)
         self.exported: frozenset[Prefix] = frozenset()
         """The networks of this node's remote addresses, if there is an `export_table`."""
         self.ports: ServicePorts | None = None
@@ -62,18 +70,35 @@ class Announcer:
 
     def start(self) -> None:
         """
-        Starts the thread, which runs until the process ends.
+        Starts the threads, which run until the process ends.
 
         Raises:
             OSError: the kernel does not let this process read addresses.
         """
         holder = Holder(self._config, Netlink(), self._log)
         self._look(holder)  # before the first comparison of routes, so that exported ones stay
-        threading.Thread(target=self._keep_on, args=(holder,), name="announcer", daemon=True).start()
+        arguments = (holder, Changes())
+        threading.Thread(target=self._keep_on, args=arguments, name="announcer", daemon=True).start()
+        threading.Thread(target=self._listen, name="announcements", daemon=True).start()
 
-    def _keep_on(self, holder: Holder) -> None:
+    def _listen(self) -> None:
+        """Waits for other answers of the daemon, so that the loop can wait for the kernel too."""
+        version = None
         while True:
             try:
+                query = query_of(after=version, wait=f"{IDLE_S:g}")
+                version = self._client.ask("GET", f"/v1/announcements{query}", waits_s=IDLE_S)["version"]
+            except (UnreachableError, RefusedError):
+                version = None
+                time.sleep(_PAUSE_S)
+            else:
+                with suppress(BlockingIOError):  # the loop has enough to read
+                    self._wires.send(b"!")
+
+    def _keep_on(self, holder: Holder, changes: Changes) -> None:
+        while True:
+            try:
+                self._wait(holder, changes)
                 self._turn(holder)
             except UnreachableError:  # the thread for routes reports it
                 time.sleep(_PAUSE_S)
@@ -88,17 +113,28 @@ class Announcer:
                 continue
             self._due_at = 0.0
 
+    def _wait(self, holder: Holder, changes: Changes) -> None:
+        """Waits until the answer or an interface has changed, or for the next deadline."""
+        until = min(self._due_at, time.monotonic() + (WAIT_S if self._choices else IDLE_S))
+        while ready := select.select([self._bell, changes], [], [], max(0.0, until - time.monotonic()))[0]:
+            is_relevant = changes.take(holder.interfaces.links)
+            if self._bell in ready:
+                self._bell.recv(4096)
+            if is_relevant or self._bell in ready:
+                holder.interfaces.forget_routes()
+                return
+            if time.monotonic() >= until:
+                return
+
     def _turn(self, holder: Holder) -> None:
-        """Waits for a change or for the next deadline, and acts."""
-        links = self._look(holder)
-        wait_s = min(max(0.0, self._due_at - time.monotonic()), WAIT_S if self._choices else IDLE_S)
-        query = query_of(links=links, after=self._answer["version"], wait=f"{wait_s:.3f}")
-        answer = self._client.ask("GET", f"/v1/announcements{query}", waits_s=wait_s)
-        if self._look(holder) != links:  # the answer is for other networks
+        """Reports to the daemon, and acts on its answer."""
+        report = self._look(holder)
+        answer = self._client.ask("POST", "/v1/announcements", document_of(report))
+        if self._look(holder) != report:  # the answer is for other interfaces
             self._due_at = 0.0
             return
         if answer["version"] != self._answer["version"]:
-            self._choices = [_choice(entry) for entry in answer["addresses"]]
+            self._choices = [_choice(entry, answer["name"]) for entry in answer["addresses"]]
         if answer["members"] != self._answer["members"]:
             holder.tell_again(time.monotonic())
         self._answer = answer
@@ -109,7 +145,10 @@ class Announcer:
         ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
         early = self._publish(ports, holder).keys() - self.ruled.keys() - holder.held()
         now = time.monotonic()
-        due_at = holder.keep([choice for choice in self._choices if choice.address not in early], now)
+        choices = [
+            choice._replace(here=False) if choice.address in early else choice for choice in self._choices
+        ]
+        due_at = holder.keep(choices, now)
         return min(due_at, now + _RULES_S) if early else due_at
 
     def _publish(self, ports: ServicePorts, holder: Holder) -> ServicePorts:
@@ -120,15 +159,15 @@ class Announcer:
             self._rule()
         return ports
 
-    def _look(self, holder: Holder) -> str:
-        """Reads the kernel's addresses. Returns the value of the parameter `links`."""
-        links = holder.look()
+    def _look(self, holder: Holder) -> Abilities:
+        """Reads the kernel's addresses. Returns the report for the daemon."""
+        report = holder.look(time.monotonic())
         if self.ports:  # the host can get such an address while the daemon is down
             self._publish(self.ports, holder)
         if self._config.export_table is not None and self.exported != holder.remote_prefixes():
             self.exported = holder.remote_prefixes()
             self._wake()
-        return ";".join(",".join(map(str, link)) for link in links) or "none"
+        return report
 
 
 def _port(text: str) -> Port:
@@ -136,12 +175,14 @@ def _port(text: str) -> Port:
     return Port(protocol.lower(), int(number))
 
 
-def _choice(entry: Any) -> Choice:
-    ports = entry.get("ports")  # an older daemon names none
+def _choice(entry: Any, me: str) -> Choice:
+    ports = entry["ports"]
     return Choice(
         ports=None if ports is None else frozenset(map(_port, ports)),
         address=ip_address(entry["address"]),
         services=" ".join(entry["services"]),
         is_remote=entry["mode"] == "remote",
-        **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad")},
+        device=entry["device"] if entry["chosen"] == me else None,
+        is_own=entry["owner"] == me,
+        **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad", "reason")},
     )

@@ -11,18 +11,19 @@ import errno
 import socket
 import struct
 from collections.abc import Iterator
-from ipaddress import ip_interface
+from ipaddress import IPv4Interface, ip_interface
 from typing import NamedTuple
 
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE
 from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_GETADDR, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK
 
+from weaveipam.routing.model import Prefix
 from weaveipam.routing.netlink import FAMILIES, Netlink, Request, attributes
 from weaveipam.routing.underlay import IFADDR, SERVICE_METRIC, Assigned, is_of_service
 
 _PEER, _LOCAL, _CACHEINFO = 1, 2, 6
 """`IFA_...`."""
-_NO_DAD, _DAD_FAILED, _TENTATIVE, _NO_PREFIX_ROUTE = 0x02, 0x08, 0x40, 0x200
+_NO_DAD, _TENTATIVE, _NO_PREFIX_ROUTE = 0x02, 0x40, 0x200
 _LIFETIMES = struct.Struct("=II8x")
 """`ifa_cacheinfo`: preferred and valid seconds."""
 _UP, _NO_ARP = 0x1, 0x80
@@ -37,10 +38,13 @@ class Held(NamedTuple):
 
     left_s: int
     is_usable: bool
-    """False while the kernel looks for duplicates, and if it has found one."""
-    is_duplicate: bool
+    """False if an earlier release has left it to the kernel's search for duplicates, and that is not over."""
     is_first: bool
-    """Whether it is an IPv4 address before the host's own in its network. Linux then sends from it."""
+    """
+    Whether it is an IPv4 address before the host's own, in its network or on its device.
+
+    Linux then sends from it, or a kubelet takes it for the address of the node.
+    """
 
 
 class Addresses(NamedTuple):
@@ -59,24 +63,33 @@ def read_all(netlink: Netlink) -> Addresses:
         OSError: the kernel refuses.
     """
     found = Addresses([], {})
+    states: dict[Assigned, tuple[int, bool, int]] = {}
     for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
-        family, length, flags, _, device = IFADDR.unpack_from(entry)
+        _, length, flags, _, device = IFADDR.unpack_from(entry)
         values = attributes(entry, IFADDR.size)
         assigned = Assigned(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
         if is_of_service(entry):
-            left_s = _LIFETIMES.unpack(values[_CACHEINFO])[1]
-            ip = assigned.interface.ip
-            follows = any(own.device == device and ip in own.interface.network for own in found.own)
-            is_first = family == socket.AF_INET and not follows
-            found.held[assigned] = Held(left_s, not flags & _TENTATIVE, bool(flags & _DAD_FAILED), is_first)
+            states[assigned] = (
+                _LIFETIMES.unpack(values[_CACHEINFO])[1],
+                not flags & _TENTATIVE,
+                len(found.own),
+            )
         else:
             found.own.append(assigned)
+    by_device: dict[int, list[tuple[int, Prefix]]] = {}
+    for position, own in enumerate(found.own):
+        if isinstance(own.interface, IPv4Interface):
+            by_device.setdefault(own.device, []).append((position, own.interface.network))
+    for assigned, (left_s, is_usable, position) in states.items():
+        beside = by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
+        rivals = [entry for entry in beside if assigned.interface.ip in entry[1]] or beside
+        found.held[assigned] = Held(left_s, is_usable, bool(rivals) and rivals[0][0] >= position)
     return found
 
 
-def hold(assigned: Assigned, lifetime_s: int, *, has_route: bool, skips_dad: bool) -> Request:
+def hold(assigned: Assigned, lifetime_s: int, *, has_route: bool) -> Request:
     """The change that adds an address, or renews it. `has_route`: with a route to its network."""
-    flags = (0 if has_route else _NO_PREFIX_ROUTE) | (_NO_DAD if skips_dad else 0)
+    flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)  # `duplicates` needs a fraction of the time
     lifetimes = {"ifa_preferred": 0, "ifa_valid": lifetime_s, "cstamp": 0, "tstamp": 0}
     change = drop(assigned)
     more = [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes), ("IFA_RT_PRIORITY", SERVICE_METRIC)]

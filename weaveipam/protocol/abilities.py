@@ -1,0 +1,160 @@
+"""
+What a node can do for the addresses of Services.
+
+`weaveipam routes` reports it to its daemon. The daemon adds what the labels of the node mean, and publishes
+it as its profile. Both use JSON, and a reader ignores the keys that it does not know.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from ipaddress import (
+    IPv4Address,
+    IPv4Interface,
+    IPv4Network,
+    IPv6Address,
+    IPv6Interface,
+    IPv6Network,
+    ip_address,
+    ip_interface,
+)
+from itertools import islice
+from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar, get_args
+
+T = TypeVar("T")
+Address: TypeAlias = IPv4Address | IPv6Address
+Network: TypeAlias = IPv4Network | IPv6Network
+LinkState: TypeAlias = Literal["up", "recovering", "down", "unused"]
+"""`recovering`: it was down a moment ago. `unused`: it never gets addresses of Services."""
+
+TROUBLES_MAX = 64
+"""Conflicts in a profile, and as many failures."""
+
+
+class Link(NamedTuple):
+    """An interface of a node."""
+
+    name: str
+    addresses: tuple[IPv4Interface | IPv6Interface, ...] = ()
+    """The node's own. While the link is down, the last ones that it had."""
+    hardware: str = ""
+    """Its Ethernet address. Empty if it does not use ARP."""
+    state: LinkState = "up"
+    is_default: bool = False
+    """Whether it has the default route."""
+
+    @property
+    def networks(self) -> tuple[Network, ...]:
+        """Those in which it has neighbours."""
+        return tuple(own.network for own in self.addresses if own.network.prefixlen < own.max_prefixlen)
+
+
+class Conflict(NamedTuple):
+    """A host that has answered the probe for an address."""
+
+    hardware: str
+    """Its Ethernet address. Empty if the answer had none."""
+    addresses: tuple[Address, ...] = ()
+    """Its other addresses in the node's table of neighbours."""
+
+
+class Abilities(NamedTuple):
+    """The profile of a node."""
+
+    links: tuple[Link, ...] = ()
+    gateways: tuple[Address, ...] = ()
+    conflicts: Mapping[Address, Conflict] = {}
+    """Addresses that another host has. No node announces them."""
+    failures: Mapping[Address, str] = {}
+    """Why this node cannot hold some addresses. Other nodes announce them."""
+    ignores_label: bool = False
+    """As `ignore_exclude_label` in `[routes]`."""
+    needs_endpoints: bool = False
+    """As `remote_needs_endpoints` there."""
+    is_running: bool = True
+    """False if `weaveipam routes` does not run, or the daemon does not know the Services."""
+    is_excluded: bool = False
+    """Whether the node has the label that excludes it, and does not ignore it."""
+    selectors: tuple[int, ...] = ()
+    """The CRC-32 of each selector for announcers that the node matches."""
+
+
+def document_of(abilities: Abilities) -> dict[str, Any]:
+    """The JSON form, without the keys that have their defaults."""
+    document = abilities._asdict() | {
+        "links": [[link.name, list(map(str, link.addresses)), *link[2:]] for link in abilities.links],
+        "gateways": list(map(str, abilities.gateways)),
+        "conflicts": {
+            str(address): [conflict.hardware, list(map(str, conflict.addresses))]
+            for address, conflict in abilities.conflicts.items()
+        },
+        "failures": {str(address): why for address, why in abilities.failures.items()},
+    }
+    defaults = Abilities._field_defaults
+    return {key: value for key, value in document.items() if getattr(abilities, key) != defaults[key]}
+
+
+def abilities_of(document: Any) -> Abilities:
+    """
+    The reverse of `document_of`.
+
+    Raises:
+        ValueError: the document has another form.
+    """
+    try:
+        values = Abilities._field_defaults | document
+        switches = ("ignores_label", "needs_endpoints", "is_running", "is_excluded")
+        return Abilities(
+            links=tuple(_link(*entry[: len(Link._fields)]) for entry in values["links"]),
+            gateways=tuple(map(_address, values["gateways"])),
+            conflicts={
+                _address(address): Conflict(_typed(str, entry[0]), tuple(map(_address, entry[1])))
+                for address, entry in values["conflicts"].items()
+            },
+            failures={_address(address): _typed(str, why) for address, why in values["failures"].items()},
+            selectors=tuple(_typed(int, number) for number in values["selectors"]),
+            **{key: _typed(bool, values[key]) for key in switches},
+        )
+    except (TypeError, LookupError, AttributeError) as error:
+        raise ValueError(f"{type(error).__name__}: {error}") from None
+
+
+def _link(name: Any, addresses: Any, hardware: Any, state: Any, is_default: Any) -> Link:
+    own = tuple(ip_interface(_typed(str, text)) for text in addresses)
+    known: LinkState = state if state in get_args(LinkState) else "unused"
+    return Link(_typed(str, name), own, _typed(str, hardware), known, _typed(bool, is_default))
+
+
+def _address(text: Any) -> Address:
+    return ip_address(_typed(str, text))
+
+
+def _typed(kind: type[T], value: Any) -> T:
+    if not isinstance(value, kind):
+        raise TypeError(f"expected {kind.__name__}, not {value!r}")
+    return value
+
+
+def content_of(abilities: Abilities, bytes_max: int) -> bytes:
+    """A profile of at most this size. It loses further addresses of each network first, and then links."""
+    conflicts = islice(abilities.conflicts.items(), TROUBLES_MAX)
+    short = abilities._replace(
+        conflicts={address: Conflict(conflict.hardware) for address, conflict in conflicts},
+        failures=dict(islice(abilities.failures.items(), TROUBLES_MAX)),
+    )
+    if len(_encoded(short)) > bytes_max:
+        links = sorted(map(_shortened, short.links), key=lambda link: not link.is_default)
+        short = short._replace(links=tuple(links))
+    while len(content := _encoded(short)) > bytes_max:
+        short = short._replace(links=short.links[: len(short.links) // 2]) if short.links else Abilities()
+    return content
+
+
+def _shortened(link: Link) -> Link:
+    kept = {own.network if own.network.num_addresses > 1 else None: own for own in reversed(link.addresses)}
+    return link._replace(addresses=tuple(kept.values()))
+
+
+def _encoded(abilities: Abilities) -> bytes:
+    return json.dumps(document_of(abilities), separators=(",", ":")).encode()

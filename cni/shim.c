@@ -38,6 +38,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "advertised.h"
 #include "json.h"
 #include "settle.h"
 #include "spool.h"
@@ -508,6 +509,9 @@ static int call(enum verb verb, const char *command)
     for (;;) {
         size_t size = 0;
         int status = exchange(&size);
+        if (status == EXIT_SUCCESS && verb == ADD)
+            keep_advertised_routes((struct json){request + HEAD_BYTES + environ_bytes, input_bytes},
+                                   (struct json){reply, size});
         if (status >= 0)
             return write_all(STDOUT_FILENO, reply, size) ? status : EXIT_FAILURE;
         int error = errno;

@@ -5,16 +5,13 @@ from __future__ import annotations
 import io
 import json
 import socket
-import struct
-import subprocess
-import time
 from pathlib import Path
 
 import pytest
 
 from simulations.hosts.place import within
 from simulations.hosts.segments import UPLINK, Segments, set_sysctl
-from support.patience import PATIENCE_S
+from support.advertisements import advertise, advertised
 from weaveipam.protocol.reports import Level
 from weaveipam.routing.forwarding import keep_forwarding
 from weaveipam.routing.log import Log
@@ -44,20 +41,6 @@ def keep(host: str, versions: set[int], uplink: str | None = None) -> list[str]:
     return [json.loads(line)["event"] for line in stream.getvalue().splitlines()]
 
 
-def advertise() -> None:
-    """Tells the segment that this host is its default router for ten minutes (RFC 4861, section 4.2)."""
-    with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as sender:
-        sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
-        message = struct.pack("!BBHBBHII", 134, 0, 0, 64, 0, 600, 0, 0)
-        sender.sendto(message, ("ff02::1", 0, 0, socket.if_nametoindex(UPLINK)))
-
-
-def advertised(host: str) -> str:
-    """The routes of a host that came from advertisements."""
-    command = ["ip", "-6", "route", "show", "proto", "ra"]
-    return within(host, lambda: subprocess.run(command, check=True, capture_output=True, text=True).stdout)
-
-
 def test_only_the_families_of_pools_are_forwarded(host: str) -> None:
     """Each is turned on once, and stays on without a pool."""
     assert ["forwarding-changed"] == keep(host, {4}, UPLINK)
@@ -81,14 +64,7 @@ def test_the_uplink_listens_as_before(host: str, before: str, after: str) -> Non
 @pytest.mark.slow
 def test_an_advertised_route_stays(host: str, segments: Segments) -> None:
     """This holds also on another device than the one with the node's address."""
-    router = segments.add("router", 0, 2)
-    command = ["ip", "address", "add", "fe80::2/64", "dev", UPLINK, "nodad"]
-    within(router, lambda: subprocess.run(command, check=True))
-    ends = time.monotonic() + PATIENCE_S
-    while not advertised(host):
-        assert time.monotonic() < ends, "no advertisement has arrived"
-        within(router, advertise)
-        time.sleep(0.05)
+    advertise(segments.add("router", 0, 2), UPLINK, host)
 
     keep(host, {6})
 

@@ -23,7 +23,7 @@ class Place(NamedTuple):
     bind: str
     """Where it listens, `HOST:PORT`."""
     advertise: str
-    """Where its peers find it, `HOST:PORT`."""
+    """Where its peers find it, `HOST:PORT`. Empty: the daemon chooses."""
     namespace: str | None
     """The name of its network namespace; None: that of this process."""
 

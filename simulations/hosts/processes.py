@@ -111,10 +111,11 @@ class DaemonPlan:
             "--data-dir": str(self.directory / "data"),
             "--socket": str(self.directory / "api.sock"),
             "--bind": self.place.bind,
-            "--advertise": self.place.advertise,
             "--preset": self.preset,
             "--log-format": "json",
         }
+        if self.place.advertise:
+            options["--advertise"] = self.place.advertise
         if self.seeds:
             options["--init"] = "seeds=" + ",".join(self.seeds)
         if self.consensus:

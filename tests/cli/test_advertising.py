@@ -57,4 +57,4 @@ def test_it_is_never_the_address_of_a_service() -> None:
     place.endpoint = NOWHERE
     place.look()
 
-    assert NOWHERE == place.endpoint
+    assert place.endpoint.host != "127.0.0.1"

@@ -161,6 +161,25 @@ def test_peers_follow_a_changed_address(hosts: tuple[Host, Host], bind: str, pla
     assert {"next-life", "clone", "name-in-use"}.isdisjoint(first.events() + second.events())
 
 
+@pytest.mark.parametrize(("bind", "length"), [("0.0.0.0:6783", 24), ("[::]:6783", 64)])
+def test_no_address_of_the_pod_network_is_advertised(
+    hosts: tuple[Host, Host], bind: str, length: int
+) -> None:
+    """The daemon waits for an address of the host, although the kernel would send from one of these."""
+    host, _ = hosts
+    place = "fd09:{}::1" if "[" in bind else "10.9.{}.1"
+    for number, name in enumerate(("weaveipam0", "veth0123abcd", "kube-ipvs0", "pods0"), 1):
+        ip("-n", host.space, "link", "add", name, "up", "type", "bridge" if name == "pods0" else "veth")
+        ip("-n", host.space, "addr", "add", place.format(number), "dev", name, *["nodad"] * ("[" in bind))
+    ip("-n", host.space, "link", "add", "veth4567cdef", "master", "pods0", "type", "veth")
+    ip("-n", host.space, "-6" if "[" in bind else "-4", "route", "add", "default", "dev", "eth0")
+    host.start("--bind", bind, "--pool", "p=10.32.0.0/24")
+    host.wait(lambda: "no-address" in host.events())
+
+    host.address("add", f"{place.format(9)}/{length}")
+    host.wait(lambda: place.format(9) in host.sees(host)[1])
+
+
 def test_an_address_that_was_said_comes_later(hosts: tuple[Host, Host]) -> None:
     """A daemon that binds to one address can start before its host has that address."""
     first, second = hosts

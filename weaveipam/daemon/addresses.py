@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import ipaddress
+import re
 import socket
 import struct
 from collections.abc import Iterator
@@ -16,6 +17,10 @@ _REQUEST_BYTES = 40
 _DISCARD_PORT = 9
 _UNUSABLE = 0x08 | 0x20 | 0x40
 """Flags of an IPv6 address that is a duplicate, deprecated or not yet checked (linux/if_addr.h)."""
+_OF_CLUSTER = frozenset({"weaveipam0", "kube-lb0", "kube-ipvs0"})
+"""The tunnel, and the devices on which weaveipam and kube-proxy keep addresses of Services."""
+_TO_POD = re.compile(r"veth[0-9a-f]{8}")
+"""The names that the standard CNI plugins give to the host's end of a pod's link."""
 
 
 def is_here(host: str) -> bool:
@@ -40,33 +45,57 @@ def of_interfaces(family: socket.AddressFamily) -> list[str]:
 
     Those of bridges come last: container networks often use the same ones on every host.
     """
-    try:
-        found = [*(_v4() if family == socket.AF_INET else _v6())]
-    except OSError:  # for example a host without IPv6
-        return []
+    found = [(name, host) for name, host, is_usable in _addresses(family) if is_usable]
     return [host for name, host in sorted(found, key=lambda entry: _is_bridge(entry[0]))]
 
 
-def _v4() -> Iterator[tuple[str, str]]:
-    """Interfaces, and the first address of each."""
+def is_of_pod_network(host: str) -> bool:
+    """
+    Whether this host has a numeric address only in the tunnel, as a gateway of pods, or for a Service.
+
+    Peers cannot reach the host there. But the kernel sends from such an address while it has no better one.
+    """
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    names = [name for name, address, _ in _addresses(family) if address == host]
+    return bool(names) and all(name in _OF_CLUSTER or _leads_to_pods(name) for name in names)
+
+
+def _leads_to_pods(name: str) -> bool:
+    """Whether an interface is the link to a pod, or a bridge with only such links."""
+    if not _is_bridge(name):
+        return bool(_TO_POD.fullmatch(name))
+    ports = [port.name for port in Path("/sys/class/net", name, "brif").glob("*")]
+    return all(map(_TO_POD.fullmatch, ports)) if ports else name == "cni0"
+
+
+def _addresses(family: socket.AddressFamily) -> list[tuple[str, str, bool]]:
+    """Interface, address, and whether neighbours may reach it."""
+    try:
+        return [*(_v4() if family == socket.AF_INET else _v6())]
+    except OSError:  # for example a host without IPv6
+        return []
+
+
+def _v4() -> Iterator[tuple[str, str, bool]]:
+    """Only the first address of each interface, which is the one that the kernel sends from."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
         for _, name in socket.if_nameindex():
             request = name.encode().ljust(_REQUEST_BYTES, b"\0")
             try:
                 answer = fcntl.ioctl(asking, _SIOCGIFFLAGS, request)
                 (flags,) = struct.unpack_from("=H", answer, 16)
-                if flags & (_UP | _LOOPBACK | _NO_ARP) == _UP:
-                    yield name, socket.inet_ntoa(fcntl.ioctl(asking, _SIOCGIFADDR, request)[20:24])
+                host = socket.inet_ntoa(fcntl.ioctl(asking, _SIOCGIFADDR, request)[20:24])
+                yield name, host, flags & (_UP | _LOOPBACK | _NO_ARP) == _UP
             except OSError:
                 continue  # the interface has no address, or was deleted
 
 
-def _v6() -> Iterator[tuple[str, str]]:
-    """Interfaces and their addresses of global scope.  Source: proc(5), /proc/net/if_inet6."""
+def _v6() -> Iterator[tuple[str, str, bool]]:
+    """The addresses of global scope.  Source: proc(5), /proc/net/if_inet6."""
     for line in Path("/proc/self/net/if_inet6").read_text(encoding="ascii").splitlines():
         digits, _, _, scope, flags, name = line.split()
-        if scope == "00" and not int(flags, 16) & _UNUSABLE:
-            yield name, str(ipaddress.IPv6Address(int(digits, 16)))
+        if scope == "00":
+            yield name, str(ipaddress.IPv6Address(int(digits, 16))), not int(flags, 16) & _UNUSABLE
 
 
 def _is_bridge(name: str) -> bool:

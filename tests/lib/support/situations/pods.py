@@ -14,6 +14,8 @@ from simulations.hosts.pinger import ping_once
 from simulations.hosts.place import GOSSIP_PORT, Place, within
 from simulations.hosts.routed import RoutedCluster
 from simulations.hosts.segments import set_sysctl
+from support.advertisements import advertise, advertised
+from support.patience import PATIENCE_S
 from support.situations.base import (
     DUAL,
     ONE_SEGMENT,
@@ -150,6 +152,45 @@ def cluster_ip_answers(cluster: RoutedCluster) -> None:
             call(source, target)
 
 
+def leave_address_open(cluster: RoutedCluster) -> None:
+    """The daemon of `c` chooses its address itself."""
+    daemon = cluster.daemons["c"]
+    place = daemon.plan.place._replace(bind=f"0.0.0.0:{GOSSIP_PORT}", advertise="")
+    daemon.plan = replace(daemon.plan, place=place)
+
+
+@contextmanager
+def lease_ends(cluster: RoutedCluster) -> Iterator[None]:
+    """Host `c` has a pod, and for a while no address of its own. Its default route stays."""
+    cluster.add_pod("c")
+    daemon = cluster.daemons["c"]
+    ipv4_works(cluster)
+    run(cluster, "c", "ip address del 172.30.1.1/24 dev eth0", "ip route replace default dev eth0")
+    daemon.wait(lambda: '"no-address"' in daemon.log.read_text(), "without an address", PATIENCE_S)
+    run(cluster, "c", "ip address add 172.30.1.1/24 dev eth0", "ip route replace default via 172.30.1.254")
+    assert "endpoint-changed" not in daemon.log.read_text()
+    yield
+
+
+def pod_comes_first(cluster: RoutedCluster) -> None:
+    """As after a boot: a pod starts before the routes process, on a host with an advertised default route."""
+    host = cluster.namespace("a")
+    set_sysctl(host, "net.ipv6.conf.all.forwarding", "0")
+    run(cluster, "a", "ip -6 route del default")
+    advertise(cluster.lab.switch, "segment0", host)
+    cluster.cluster.start()
+    cluster.add_pod("a")
+    cluster.routes["a"].start()
+    cluster.wait_ready("a")
+
+
+def default_route_works(cluster: RoutedCluster) -> None:
+    """The host reaches an address behind its router."""
+    run(cluster, "router", "ip address add 2001:db8::1/128 dev segment0 nodad")
+    assert advertised(cluster.namespace("a"))
+    eventually(cluster, lambda: not ping_once(cluster.namespace("a"), "2001:db8::1"))
+
+
 ROWS = (
     Situation("healthy", ORDINARY, works=pods_reach_each_other),
     Situation("ipv6-disabled", routed_site(APART, prepare=disable_ipv6), works=pods_reach_each_other),
@@ -172,4 +213,15 @@ ROWS = (
     ),
     Situation("vpn", Site(on_vpn), works=have_mtu(1370)),
     Situation("address-on-loopback", routed_site(APART, prepare=use_loopback), works=have_mtu(1350)),
+    Situation(
+        "uplink-without-address",
+        routed_site(APART, prepare=leave_address_open),
+        lease_ends,
+        pods_reach_each_other,
+    ),
+    Situation(
+        "advertised-default-route",
+        routed_site({"a": (0, 1)}, DUAL, start=pod_comes_first),
+        works=default_route_works,
+    ),
 )

@@ -13,6 +13,7 @@ from weaveipam.forming.formation import Formation
 from weaveipam.gossip.gossip import Gossip
 from weaveipam.gossip.packet_security import PacketSecurity
 from weaveipam.joining import Joining
+from weaveipam.protocol.codec import WIRE_VERSION
 from weaveipam.protocol.decisions import REMOVED_MAX
 from weaveipam.protocol.requests import Answer, Query, Reason, Refusal
 from weaveipam.protocol.requests.allocation import GetAllocations, Lookup
@@ -339,7 +340,14 @@ class Queries:
         known = self._allocator.serving and not self._startup.newcomer
         state, moves = self._state(now)[0], self._gossip.members.moves
         borrowed = self._allocator.reclaimer.foreign_in_use()
-        return self._routing.answer(query, self._local, borrowed, state, moves, known=known)
+        older = tuple(
+            sorted(
+                peer.name
+                for peer in self._decisions.acceptor.speaking_before(WIRE_VERSION)
+                if (member := self._gossip.members.get(peer.name)) is not None and member.peer == peer
+            )
+        )
+        return self._routing.answer(query, self._local, borrowed, state, moves, known=known, older=older)
 
     def _host_of(self, name: str) -> str | None:
         member = self._gossip.members.get(name)

@@ -10,6 +10,7 @@ from weaveipam.protocol.codec import WIRE_VERSION, Schema, Wire
 from weaveipam.protocol.effects import HangUp, Report
 from weaveipam.protocol.messages import Header
 from weaveipam.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.protocol.values import Endpoint, MemberState
 
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
@@ -131,3 +132,15 @@ def test_packets_of_unknown_versions_change_nothing(cluster: MakeCluster) -> Non
         assert version == WIRE_VERSION + 1 or all(isinstance(effect, Report | HangUp) for effect in effects)
 
     assert made.status("a") == before
+
+
+def test_the_routes_process_learns_which_members_are_older(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A member is named until it is upgraded."""
+    made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
+    for name, older in (("a", ("b", "c")), ("b", ("c",)), ("c", ())):
+        made.crash(name)
+        start(made, name, WIRE_VERSION, PRODUCT)
+        made.run(3)
+        view = made.answer("a", GetRouting())
+        assert isinstance(view, RoutingView)
+        assert view.older == older

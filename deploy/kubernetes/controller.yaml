@@ -22,6 +22,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  # To clear the condition NetworkUnavailable, which another network plugin may have left.
+  - apiGroups: [""]
+    resources: [nodes/status]
+    verbs: [patch]
   # Only for a node whose daemon has lost its disk: to see whether pods still have addresses from before.
   - apiGroups: [""]
     resources: [pods]
@@ -84,6 +88,10 @@ rules:
     resources: [configmaps]
     resourceNames: [weaveipam-nodes, weaveipam-cluster]
     verbs: [get, update]
+  # To see on which nodes the routes are ready.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [watch]
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam]

@@ -8,6 +8,8 @@ Its rights at the API server:
 | Lease `weaveipam-controller` | get, update | elects one of several controllers |
 | Nodes | list, watch | the daemons of deleted ones are removed |
 | Pods | list | a daemon that lost its disk is removed when no pod has its addresses |
+| Pods of its namespace | watch | shows on which nodes the routes are ready |
+| status of Nodes | patch | clears the condition `NetworkUnavailable` there |
 | ConfigMap `weaveipam-nodes` | get, update | stores on which Node each daemon runs |
 | ConfigMap `weaveipam-cluster` | get, update | allows another cluster once all nodes were deleted |
 | DaemonSet `weaveipam` | get | its UID, so that `kubectl describe` shows the events |
@@ -49,6 +51,7 @@ from weaveipam.controller.election import Election
 from weaveipam.controller.health import serving
 from weaveipam.controller.ipam_claims import IpamClaims
 from weaveipam.controller.keeping import Keeper
+from weaveipam.controller.network_condition import clear_network_unavailable
 from weaveipam.controller.network_plans.engine import serve_plans
 from weaveipam.controller.own_daemon import until_useless
 from weaveipam.controller.parts import Part, run_beside, running
@@ -133,6 +136,7 @@ async def run(settings: Settings, report: Callable[[Report], None]) -> None:
             )
             others["services"] = partial(serve_services, access)
             others["policies"] = partial(warn_of_policies, client, settings.namespace, announcer, diary)
+            others["network"] = partial(clear_network_unavailable, client, settings.namespace, diary)
             if settings.only_claims:
                 others = {"machines": serve_machines}
             others["plans"] = partial(

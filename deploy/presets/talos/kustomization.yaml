@@ -1,5 +1,8 @@
 # For Talos.  Set `cluster.network.cni.name: none` in the machine configuration.
 # The range is the one that Talos uses for pods.
+#
+# Also set `machine.kubelet.nodeIP.validSubnets` and `cluster.etcd.advertisedSubnets` to the network of the
+# nodes.  Otherwise Talos can take an address of another pool, or of a Service, for the node's own.
 resources:
   - ../../kubernetes
 configMapGenerator:

@@ -51,6 +51,16 @@ def images_option(function: F) -> F:
     )(function)
 
 
+def proxy_mode_option(function: F) -> F:
+    """A decorator that adds --proxy-mode."""
+    return click.option(
+        "--proxy-mode",
+        type=click.Choice(["iptables", "nftables"]),
+        default="iptables",
+        help="The mode of kube-proxy. Default: iptables.",
+    )(function)
+
+
 def _fault_names(
     _context: click.Context, _option: click.Parameter, text: str | None
 ) -> tuple[str, ...] | None:
@@ -98,6 +108,7 @@ def _fault_names(
     help="The kustomization or file to apply. Default: deploy/kubernetes of this checkout.",
 )
 @images_option
+@proxy_mode_option
 @click.option("--keep", is_flag=True, help="If the run fails, keep the cluster until `down`.")
 @click.option("--measure", is_flag=True, help="Measure times, memory and lost packets, without faults.")
 @click.option("--clean", is_flag=True, help="Remove the leftovers of killed runs, and end.")
@@ -158,7 +169,9 @@ def _plan(*, seed: int | None, faults: tuple[str, ...] | None, manifests: Path |
     "--load", "with_image", is_flag=True, help="Also load weaveipam's image, as the command `load`."
 )
 @images_option
-def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | None) -> None:
+@proxy_mode_option
+@click.option("--dual-stack", "is_dual_stack", is_flag=True, help="Nodes and Services also have IPv6.")
+def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | None, **variant: Any) -> None:
     """
     Start a cluster without a pod network, and say how to use it.
 
@@ -166,6 +179,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
     """
     from simulations.kubernetes import scripts  # noqa: PLC0415 - help must be quick
     from simulations.kubernetes.cluster import Cluster  # noqa: PLC0415 - as above
+    from simulations.kubernetes.layout import Variant  # noqa: PLC0415 - as above
     from simulations.kubernetes.programs import CannotStartError  # noqa: PLC0415 - as above
     from simulations.kubernetes.session import progress  # noqa: PLC0415 - as above
 
@@ -176,7 +190,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
         raise Cannot(f"there is a cluster {name} already; `kubernetes down --name {name}` removes it")
     stays = False
     try:
-        cluster.start(nodes, progress(), images, with_image=with_image)
+        cluster.start(nodes, progress(), images, with_image=with_image, variant=Variant(**variant))
         print(f"The cluster {name} is up:\n{scripts.usage(cluster.layout)}", flush=True)
         if detach:
             cluster.detach()

@@ -14,11 +14,11 @@ from pathlib import Path
 from simulations.kubernetes import controlgroups, image, scripts
 from simulations.kubernetes.certificates import Authority
 from simulations.kubernetes.control import ControlPlane
-from simulations.kubernetes.layout import CLUSTERS, Layout
+from simulations.kubernetes.layout import CLUSTERS, Layout, Variant
 from simulations.kubernetes.network import Network
 from simulations.kubernetes.node import Node
 from simulations.kubernetes.processes import Process, identify
-from simulations.kubernetes.programs import BASE_IMAGES, CannotStartError, images_directory, program
+from simulations.kubernetes.programs import BASE_IMAGES, CannotStartError, find, images_directory, program
 
 _OWNER = "owner"
 """The file that names the process with which the cluster ends; there is none if it stays until `down`."""
@@ -69,6 +69,7 @@ class Cluster:
         images: Path | None = None,
         *,
         with_image: bool = False,
+        variant: Variant | None = None,
     ) -> None:
         """
         Starts the control plane and the nodes, and waits until every node is registered.
@@ -78,11 +79,15 @@ class Cluster:
             say: Called with a sentence about each step.
             images: The directory of image archives; None: the one beside the programs.
             with_image: Whether the nodes have weaveipam's image.
+            variant: None: the default one.
 
         Raises:
             CannotStartError: something did not start; the parts that did are still there.
         """
-        self._prepare()
+        variant = variant or Variant()
+        if variant.proxy_mode == "nftables" and find("nft") is None:
+            raise CannotStartError("nft is missing: apt-get install nftables")
+        self._prepare(variant)
         self.control.start()
         archives = [images_directory(images) / BASE_IMAGES]
         if with_image:
@@ -118,7 +123,7 @@ class Cluster:
         self._boot_anew(node)
         self._start_agents(node)
 
-    def _prepare(self) -> None:
+    def _prepare(self, variant: Variant) -> None:
         """Makes directories, keys and the network, so that programs can start."""
         self.layout.directory.mkdir(parents=True, exist_ok=True)
         # In memory: a disk would write everything when a node ends, only to delete it.
@@ -127,6 +132,7 @@ class Cluster:
         owner = identify(os.getpid())
         assert owner is not None
         (self.layout.directory / _OWNER).write_text(f"{owner.pid} {owner.started_ticks}\n")
+        self.layout.store_variant(variant)
         authority = Authority(self.layout)
         authority.create()
         authority.admit("admin", "/O=system:masters/CN=admin")

@@ -11,7 +11,7 @@ from simulations.apiserver import ADMISSION_PLUGINS
 from simulations.kubernetes import scripts
 from simulations.kubernetes.certificates import Authority
 from simulations.kubernetes.entering import in_network
-from simulations.kubernetes.layout import API_PORT, CONTROL_ADDRESS, SERVICE_RANGE, Layout
+from simulations.kubernetes.layout import API_PORT, CONTROL_ADDRESS, SERVICE_RANGE, SERVICE_RANGE_6, Layout
 from simulations.kubernetes.network import Network
 from simulations.kubernetes.processes import Records, spawn
 from simulations.kubernetes.programs import CannotStartError, program
@@ -44,6 +44,7 @@ class ControlPlane:
     def start_api_server(self) -> None:
         """Starts the API server alone, and returns at once."""
         keys, authority = self._layout.keys, self._authority
+        ranges = f"{SERVICE_RANGE},{SERVICE_RANGE_6}" if self._layout.variant.is_dual_stack else SERVICE_RANGE
         self._launch(
             API_SERVER,
             f"--etcd-servers={_ETCD}",
@@ -59,7 +60,7 @@ class ControlPlane:
             f"--service-account-signing-key-file={authority.accounts_key}",
             "--authorization-mode=Node,RBAC",
             f"--enable-admission-plugins={ADMISSION_PLUGINS}",
-            f"--service-cluster-ip-range={SERVICE_RANGE}",
+            f"--service-cluster-ip-range={ranges}",
             # No kube-proxy runs here, so the API server calls the pods of a webhook directly.
             "--enable-aggregator-routing=true",
             "--allow-privileged=true",

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from simulations.kubernetes import faults, installing, looking, probing, reference, workload
 from simulations.kubernetes.cluster import Cluster
 from simulations.kubernetes.findings import Pod
+from simulations.kubernetes.layout import Variant
 from simulations.kubernetes.play import Plan
 from simulations.kubernetes.processes import resources
 from simulations.kubernetes.programs import CannotStartError
@@ -54,7 +55,7 @@ def measure(cluster: Cluster, plan: Plan, say: Say) -> list[Measure]:
     Raises:
         CannotStartError: the cluster did not start, or pods were not ready in time.
     """
-    cluster.start(plan.nodes, say, plan.images, with_image=True)
+    cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
     found: list[Measure] = []
     for part in (partial(_ready, plan), _idle, _reached, _lost, _many):
         measures = part(cluster, say)

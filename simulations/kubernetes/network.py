@@ -15,7 +15,13 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from simulations.kubernetes.entering import in_network
-from simulations.kubernetes.layout import CONTROL_ADDRESS, Layout, node_address
+from simulations.kubernetes.layout import (
+    CONTROL_ADDRESS,
+    CONTROL_ADDRESS_6,
+    Layout,
+    node_address,
+    node_address_6,
+)
 from simulations.kubernetes.programs import program
 
 NAMESPACES = Path("/run/netns")
@@ -32,6 +38,7 @@ class Network:
     """The network namespaces of one cluster, made and removed with `ip`."""
 
     def __init__(self, layout: Layout) -> None:
+        self._layout = layout
         self._control = layout.network
 
     @property
@@ -56,6 +63,8 @@ class Network:
             # Packets that leave the cluster are refused at once, not lost.
             "route add unreachable default",
         )
+        if self._layout.variant.is_dual_stack:
+            self._at_switch(f"addr add {CONTROL_ADDRESS_6}/64 dev {SWITCH} nodad")
         in_network(self.control, lambda: Path("/proc/sys/net/ipv4/ip_forward").write_text("1"))
 
     def add_node(self, number: int) -> None:
@@ -75,6 +84,9 @@ class Network:
             ],
             name,
         )
+        if self._layout.variant.is_dual_stack:
+            address = f"addr add {node_address_6(number)}/64 dev {UPLINK} nodad"
+            _ip([address, f"route add ::/0 via {CONTROL_ADDRESS_6}"], name)
 
     def remove_node(self, number: int) -> None:
         """Removes the namespace of a node, with its routes and rules; may be called repeatedly."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from simulations.kubernetes import controlgroups, nodefiles
 from simulations.kubernetes.certificates import Authority
 from simulations.kubernetes.entering import CLONE_NEWPID, in_network, in_node
-from simulations.kubernetes.layout import Layout, node_address, node_name
+from simulations.kubernetes.layout import Layout, node_address, node_address_6, node_name
 from simulations.kubernetes.network import Network
 from simulations.kubernetes.processes import Records, spawn
 from simulations.kubernetes.programs import PLUGINS, CannotStartError, program
@@ -89,6 +89,7 @@ class Node:
         user = self.name
         if not self._layout.kubeconfig(user).exists():
             Authority(self._layout).admit(user, f"/O=system:nodes/CN=system:node:{user}")
+        second = f",{node_address_6(self.number)}" if self._layout.variant.is_dual_stack else ""
         self._launch(
             KUBELET,
             str(self.directory / "bin" / KUBELET),
@@ -96,7 +97,7 @@ class Node:
             f"--kubeconfig={self._layout.kubeconfig(user)}",
             "--container-runtime-endpoint=unix:///run/containerd/containerd.sock",
             f"--hostname-override={self.name}",
-            f"--node-ip={self.address}",
+            f"--node-ip={self.address}{second}",
             "--v=2",
         )
 
@@ -107,7 +108,7 @@ class Node:
             str(self.directory / "bin" / PROXY),
             f"--kubeconfig={self._layout.kubeconfig('proxy')}",
             f"--hostname-override={self.name}",
-            "--proxy-mode=iptables",
+            f"--proxy-mode={self._layout.variant.proxy_mode}",
             "--conntrack-max-per-core=0",  # this is the machine's setting, not the node's
         )
 

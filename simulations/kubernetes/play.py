@@ -11,6 +11,7 @@ from random import Random
 from simulations.kubernetes import checks, installing, workload
 from simulations.kubernetes.cluster import Cluster
 from simulations.kubernetes.faults import FAULTS
+from simulations.kubernetes.layout import Variant
 from simulations.kubernetes.outages import NODES_MIN, OUTAGES, OutageError
 
 PODS_A_NODE = 3
@@ -31,6 +32,7 @@ class Plan:
     """How many faults there are."""
     manifests: Path
     images: Path | None
+    proxy_mode: str = "iptables"
 
 
 def draw(plan: Plan) -> list[str]:
@@ -57,7 +59,7 @@ def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
     """
     chance = Random(plan.seed)
     pods_count = PODS_A_NODE * plan.nodes
-    cluster.start(plan.nodes, say, plan.images, with_image=True)
+    cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
     passed_s = installing.install(cluster, plan.manifests)
     say(f"every node is Ready, {passed_s:.1f} s after `kubectl apply`")
     workload.start(cluster, pods_count)

@@ -133,6 +133,17 @@ spec:
             description: Run `weaveipam check`. It names each owner, and says what helps.
             runbook: docs/monitoring.md#weaveipamaddressesunreachable
 
+        - alert: WeaveipamServiceNotAnnounced
+          # Each daemon counts for the whole cluster.  The median ignores one that is cut off.
+          expr: ceil(quantile by (job) (0.5, weaveipam_unannounced_addresses)) > 0
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: No node announces {{ $value }} addresses of Services.
+            description: Run `weaveipam announcements`. It names each Service, and the cause.
+            runbook: docs/monitoring.md#weaveipamservicenotannounced
+
         - alert: WeaveipamMetricsMissing
           expr: >-
             max by (job) (weaveipam_members{state="alive"})

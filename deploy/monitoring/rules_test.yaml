@@ -217,3 +217,25 @@ tests:
               summary: Prometheus does not read the metrics of all 3 daemons.
               description: So it counts too few addresses. Add the missing daemons to job w.
               runbook: docs/monitoring.md#weaveipammetricsmissing
+
+  - name: An address of a Service lacks a node for minutes, not for a failover or in the view of one daemon
+    interval: 1m
+    input_series:
+      - series: weaveipam_unannounced_addresses{job="w",instance="a"}
+        values: 0 2 2 0x16 2x9 0x9
+      - series: weaveipam_unannounced_addresses{job="w",instance="b"}
+        values: 0 2 2 0x16 2x9 0x9
+      - series: weaveipam_unannounced_addresses{job="w",instance="cut-off"}
+        values: 7x39
+    alert_rule_test:
+      - {alertname: WeaveipamServiceNotAnnounced, eval_time: 2m, exp_alerts: []}
+      - {alertname: WeaveipamServiceNotAnnounced, eval_time: 15m, exp_alerts: []}
+      - alertname: WeaveipamServiceNotAnnounced
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: {job: w, severity: critical}
+            exp_annotations:
+              summary: No node announces 2 addresses of Services.
+              description: Run `weaveipam announcements`. It names each Service, and the cause.
+              runbook: docs/monitoring.md#weaveipamservicenotannounced
+      - {alertname: WeaveipamServiceNotAnnounced, eval_time: 31m, exp_alerts: []}

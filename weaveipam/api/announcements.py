@@ -22,6 +22,8 @@ class Written(NamedTuple):
 
     version: str
     body: bytes
+    outages: int | None = None
+    """How many addresses `is_outage` counts. None: they are not known."""
 
 
 Answer: TypeAlias = Callable[[Abilities | None, str | None, float], Awaitable[Written]]
@@ -39,6 +41,11 @@ def routes() -> list[web.RouteDef]:
     return [web.get("/v1/announcements", _announcements), web.post("/v1/announcements", _report)]
 
 
+def is_outage(entry: Mapping[str, object]) -> bool:
+    """Whether no node announces an address, for another reason than that no endpoint is ready."""
+    return entry.get("reason", "") not in ("", "NoEndpoints")  # earlier releases give no reason
+
+
 def written(
     name: str, addresses: Sequence[Mapping[str, object]] | None = None, members: str = "", why: str = ""
 ) -> Written:
@@ -47,7 +54,8 @@ def written(
     document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
     text = json.dumps(document)
     version = hashlib.sha256(text.encode()).hexdigest()[:16]
-    return Written(version, f'{text[:-1]}, "version": "{version}"}}'.encode())
+    outages = None if addresses is None else sum(map(is_outage, addresses))
+    return Written(version, f'{text[:-1]}, "version": "{version}"}}'.encode(), outages)
 
 
 async def _announcements(request: web.Request) -> web.Response:

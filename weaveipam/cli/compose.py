@@ -137,7 +137,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reloader = Reloader(config, read, driver.ask, keeper, reporter)
         reloader.on_change = partial(_follow, reporter, place)
         pods = await follow_pods(stack, config, reporter)
-        announcements, note_addresses = await follow_services(stack, config, driver.ask, place)
+        announcements, note_addresses = await follow_services(stack, config, driver.ask, place, metrics)
         polls = LongPolls(driver.turned, announcements, driver.changes)
         cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and

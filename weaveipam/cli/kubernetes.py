@@ -16,6 +16,7 @@ from weaveipam.cli.advertising import AdvertisedEndpoint
 from weaveipam.cli.shared_keys import SharedKeys
 from weaveipam.config.config import Config, parse_endpoint
 from weaveipam.daemon import durable
+from weaveipam.daemon.metrics import Metrics
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.announcements import Announcements
@@ -207,7 +208,7 @@ async def follow_pods(
 
 
 async def follow_services(
-    stack: contextlib.AsyncExitStack, config: Config, ask: Ask, place: AdvertisedEndpoint
+    stack: contextlib.AsyncExitStack, config: Config, ask: Ask, place: AdvertisedEndpoint, metrics: Metrics
 ) -> tuple[Answer, NoteAddresses]:
     """
     Chooses the nodes for Services until the stack ends, and keeps `place` off their addresses.
@@ -219,6 +220,7 @@ async def follow_services(
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
     announcements = Announcements(client, config.name, config.data_dir, ask)
     place.is_of_service = announcements.has
+    metrics.count_unannounced = announcements.outages
     _run_beside(stack, announcements.follow(), "services of kubernetes")
     return announcements.answer, announcements.note_node_addresses
 

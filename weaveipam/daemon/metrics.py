@@ -67,6 +67,8 @@ class Metrics:
     """The daemon's metrics, in their own registry."""
 
     def __init__(self, ask: Ask, counts: Callable[[], Mapping[str, float]]) -> None:
+        self.count_unannounced: Callable[[], int | None] = lambda: None
+        """Counts the addresses of Services that lack a node. None: not known."""
         self._ask = ask
         self._registry = CollectorRegistry()
         self._snapshot = _Snapshot(counts)
@@ -110,6 +112,7 @@ class Metrics:
             self._snapshot.status = replace(status, pools=pools)
         self._snapshot.counts_of_pools = report.counts if isinstance(report, MemberReport) else ()
         self._snapshot.network = report.network if isinstance(report, MemberReport) else None
+        self._snapshot.unannounced = self.count_unannounced()
         return generate_latest(self._registry)
 
 
@@ -121,6 +124,7 @@ class _Snapshot(Collector):
         self.status: Status | None = None
         self.counts_of_pools: Sequence[PoolCount] = ()
         self.network: NodeNetwork | None = None
+        self.unannounced: int | None = None
 
     def describe(self) -> Iterable[Metric]:
         """Returns nothing: the names are fixed, and the node cannot answer yet when this is registered."""
@@ -133,6 +137,9 @@ class _Snapshot(Collector):
             yield from _of_families(self.status, self.counts_of_pools)
         if self.network is not None:
             yield _of_network(self.network)
+        if self.unannounced is not None:
+            documentation = "Addresses of Services with a ready endpoint that no node announces."
+            yield _gauge("unannounced_addresses", documentation, self.unannounced)
         counts = self._counts()
         yield _gauge("pending_requests", "Requests that wait for an answer.", counts["pending"])
         yield _gauge("event_loop_lag_seconds", "By how much the last timer was late.", counts["lag_s"])

@@ -101,6 +101,10 @@ class Announcements:
         services = self._facts.services if self._facts else ()
         return any(entry.address == address for service in services for entry in service.addresses)
 
+    def outages(self) -> int | None:
+        """As `Written.outages`, for the latest answer."""
+        return self._written.outages
+
     def note_node_addresses(self, texts: Iterable[str]) -> None:
         """Takes the addresses in the status of this Node."""
         self._node_addresses = tuple(filter(None, map(_address, texts)))

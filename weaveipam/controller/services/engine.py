@@ -19,6 +19,7 @@ from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.deciding import Plan, World, decide, homes, in_order
 from weaveipam.controller.services.holdings import Holdings
 from weaveipam.controller.services.links import BusyError, Link
+from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.service import CLASSES, CONTESTED, Service, reduced
 from weaveipam.controller.services.waiting import CATALOG, RETRY, Waiting
 from weaveipam.kube.announced import SERVICES
@@ -47,6 +48,8 @@ class Parts:
     """Completes `world` for a decision about a Service."""
     serves_classless: bool
     """Whether Services without `loadBalancerClass` are served."""
+    outage_s: float
+    """As `outages.OUTAGE_S`."""
 
 
 class Engine:
@@ -65,6 +68,7 @@ class Engine:
         )
         self.objects.seen = self._see
         self.waiting = Waiting(self.objects.again)
+        self.outages = Outages(self.objects.again, parts.outage_s)
         self.ready = asyncio.Event()
         """Must be set when the world is known."""
         self._parts = parts
@@ -110,6 +114,7 @@ class Engine:
                 return await self._serve(service)
             self._see(key, offers=())
             self._contests.forget(key)
+            self.outages.forget(key)
             topics = await self._leave(service) if service and self._was_served(service) else ()
             self.waiting.wait(key, topics)
         except NotFoundError:
@@ -164,6 +169,7 @@ class Engine:
             return None
         # News can arrive while the status is written.
         self.waiting.add(service.key, [*plan.topics, CATALOG] if plan.wait else plan.topics)
+        self.outages.complete(service, plan)
         verdict = self._contests.judge(service, time.monotonic())
         if verdict.message:
             plan.conditions.append(Condition(CONTESTED, True, contests.REASON, verdict.message))

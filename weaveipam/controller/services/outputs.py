@@ -12,11 +12,11 @@ from weaveipam.controller.services.service import (
     ALLOCATED_BY,
     ALLOCATED_FOR,
     ALLOCATED_FROM,
-    ANNOUNCED,
     CONTESTED,
     FINALIZER,
     MANAGED,
     MANAGED_RECORD,
+    NOT_ANNOUNCED,
     POOL_TYPE,
     RE_EVALUATE,
     SKIP_DAD,
@@ -27,7 +27,7 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
 
 CONDITION = ASSIGNED
-_CONDITIONS = (CONDITION, RECORD, MANAGED_RECORD, CONTESTED, ANNOUNCED)
+_CONDITIONS = (CONDITION, RECORD, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)
 BRAND = "PureLB"
 """PureLB only recognises addresses with this value, so users can switch back."""
 _OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)

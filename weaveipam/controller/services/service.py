@@ -40,8 +40,8 @@ MANAGED_RECORD = "weaveipam.io/Managed"
 """A condition with the same JSON, for the addresses in the status. Users cannot change or remove it."""
 CONTESTED = "weaveipam.io/Contested"
 """The condition of a Service whose status another controller writes too."""
-ANNOUNCED = "weaveipam.io/Announced"
-"""The condition that says whether a node announces its addresses."""
+NOT_ANNOUNCED = "weaveipam.io/NotAnnounced"
+"""The condition of a Service with an address that no node announces."""
 FINALIZER = "weaveipam.io/release-addresses"
 
 _PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB)

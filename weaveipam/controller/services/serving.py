@@ -26,6 +26,7 @@ from weaveipam.controller.services.groups import GROUPS, NAMESPACES_KEY, SETTING
 from weaveipam.controller.services.holdings import Holdings
 from weaveipam.controller.services.ledger import PREFIX
 from weaveipam.controller.services.links import Context, Link
+from weaveipam.controller.services.outages import OUTAGE_S
 from weaveipam.controller.services.service import MULTI_POOL, Service
 from weaveipam.controller.services.sources import Source, of_pool
 from weaveipam.controller.services.surroundings import follow_namespaces, follow_nodes
@@ -58,9 +59,11 @@ class Setup(NamedTuple):
     serves_classless: bool
 
 
-async def serve_services(access: Access) -> None:
+async def serve_services(access: Access, outage_s: float = OUTAGE_S) -> None:
     """Works until cancelled."""
-    await run_while(lambda: _setup(access), lambda setup: Serving(access, setup).run(), access.diary, LOOK_S)
+    await run_while(
+        lambda: _setup(access), lambda setup: Serving(access, setup, outage_s).run(), access.diary, LOOK_S
+    )
 
 
 async def _setup(access: Access) -> Setup | None:
@@ -81,7 +84,7 @@ async def _setup(access: Access) -> Setup | None:
 class Serving:
     """Serves the Services with one setup."""
 
-    def __init__(self, access: Access, setup: Setup) -> None:
+    def __init__(self, access: Access, setup: Setup, outage_s: float = OUTAGE_S) -> None:
         """Does not do anything yet."""
         client, daemon, namespace, announcer, diary, still_leads = access
         self._access = access
@@ -106,6 +109,7 @@ class Serving:
                 links=self._links,
                 prepare=self._prepare,
                 serves_classless=setup.serves_classless,
+                outage_s=outage_s,
             )
         )
         self._groups = Groups(
@@ -136,6 +140,8 @@ class Serving:
                 self._groups.ready.set()
                 for work in (self._holdings.run, self._cover, self._poll, self._repeat, self._compare):
                     self._tasks.create_task(work())
+                access, services = self._access, self._world.ledger.services
+                self._tasks.create_task(self._engine.outages.follow(access.daemon, access.diary, services))
         finally:
             await self._connections.close()
 

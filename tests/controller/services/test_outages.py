@@ -1,0 +1,113 @@
+"""A Service with a ready endpoint that no node announces says so, and stops when a node does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from simulations.apiserver import ApiServer
+from simulations.hosts.announcing import AnnouncingCluster
+from simulations.hosts.namespaces import why_unavailable
+from support.balancing import serving_services
+from support.machine_claims import DEPLOY
+from weaveipam.api.client import Client as HttpClient
+from weaveipam.controller.book import Place
+from weaveipam.controller.reconciling import Key
+from weaveipam.controller.services.deciding import Plan
+from weaveipam.controller.services.outages import OUTAGE_S, Outages
+from weaveipam.controller.services.outputs import CONDITION
+from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
+from weaveipam.controller.services.serving import serve_services
+from weaveipam.kube.announced import LABEL, SERVICES
+from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.objects import condition_of
+
+ADDRESS = "172.30.0.200"
+SAID = {"type": NOT_ANNOUNCED, "reason": "NoNode", "message": "as before"}
+
+
+def answer(reason: str) -> list[dict[str, Any]]:
+    """The daemon's entries."""
+    return [{"address": ADDRESS, "services": ["default/web"], "reason": reason, "why": "the link is down"}]
+
+
+def messages(outages: Outages, *conditions: dict[str, str]) -> list[str]:
+    """Those of the conditions for a Service that has these now."""
+    item = {"metadata": {"namespace": "default", "name": "web"}, "status": {"conditions": conditions}}
+    plan = Plan(addresses={Place.of(ADDRESS): None})
+    outages.complete(Service(item), plan)
+    return [condition.message for condition in plan.conditions]
+
+
+def test_only_a_lasting_outage_counts() -> None:
+    """Failovers, a daemon that knows nothing, and a Service without endpoints cause no write."""
+    called: list[Key] = []
+    outages, now = Outages(called.append), 0.0
+    for reason in ("NoNode", "", "NoNode", None, "NoNode", "NoEndpoints", "NoEndpoints", "NoNode"):
+        for _ in range(2):
+            now += OUTAGE_S * 0.6
+            outages.note(None if reason is None else answer(reason), now)
+            assert (called, messages(outages)) == ([], [])
+    outages.note(answer("NoNode"), now + OUTAGE_S)
+    assert called == [("default", "web")]
+    assert messages(outages) == [f"no node announces {ADDRESS}: the link is down"]
+
+
+def test_a_new_leader_keeps_the_condition() -> None:
+    """It neither removes nor delays it, and ends it when the daemon has a node."""
+    called: list[Key] = []
+    outages = Outages(called.append)
+    assert messages(outages, SAID) == ["as before"]
+    outages.note(answer("NoNode"), 0.0)
+    assert messages(outages, SAID) == [f"no node announces {ADDRESS}: the link is down"]
+    outages.note(answer(""), 1.0)
+    assert (len(called), messages(outages, SAID)) == (2, [])
+
+
+@pytest.fixture
+def nodes(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnnouncingCluster]:
+    """One running node."""
+    if why := why_unavailable():
+        pytest.skip(why)
+    with AnnouncingCluster(tmp_path_factory.mktemp("nodes"), own_api_server.kubeconfig, 1, "test") as made:
+        made.allow(DEPLOY / "services" / "node-rights.yaml")
+        made.start("node-1")
+        yield made
+
+
+@pytest.mark.slow
+@pytest.mark.root
+async def test_a_pool_without_announcers(own_api_server: ApiServer, nodes: AnnouncingCluster) -> None:
+    """Condition, event and metric name the outage, and end when the pool is right."""
+    daemon = nodes.daemons["node-1"]
+
+    def counted() -> list[str]:
+        lines = HttpClient(str(daemon.socket)).fetch("/metrics").decode().splitlines()
+        return [line.split()[1] for line in lines if line.startswith("weaveipam_unannounced_addresses ")]
+
+    pool = {"name": "lan", "ranges": [ADDRESS], "services": "local", "announcer_interfaces": ["eth9"]}
+    daemon.ask("POST", "/v1/pools", pool)
+    async with serving_services(own_api_server.kubeconfig, daemon, "outage") as cluster:
+        await cluster.stop()
+        cluster.watch(serve_services(cluster.access(), outage_s=0.6))
+        await cluster.service("web", selector={"app": "web"})
+        await cluster.served("web", ADDRESS)
+        about = {"name": "web", "labels": {LABEL: "true", "kubernetes.io/service-name": "web"}}
+        endpoints = {"addressType": "IPv4", "endpoints": [{"addresses": ["10.32.0.2"], "nodeName": "node-1"}]}
+        await cluster.client.create(SLICES[0], {"metadata": about, **endpoints}, "outage")
+
+        def says_why(item: dict[str, Any]) -> bool:
+            return "no node has an interface named eth9" in condition_of(item, NOT_ANNOUNCED).get(
+                "message", ""
+            )
+
+        item = await cluster.until(SERVICES, "web", says_why)
+        assert (condition_of(item, CONDITION)["reason"], counted()) == ("Assigned", ["1.0"])
+        assert f"no node announces {ADDRESS}" in await cluster.event("web", "NotAnnounced")
+
+        daemon.ask("PATCH", "/v1/pools/lan", {"announcer_interfaces": ["eth0"]})
+        await cluster.until(SERVICES, "web", lambda item: not condition_of(item, NOT_ANNOUNCED))
+        await cluster.event("web", "OutageEnded")
+        await cluster.eventually(lambda: nodes.reach(ADDRESS) and counted() == ["0.0"])

@@ -1,0 +1,101 @@
+"""
+Finds the Services whose addresses no node announces, although they have a ready endpoint.
+
+The daemon on this host knows the choice for the whole cluster, so one request covers all Services. Only
+Services with an outage get a condition: each write to a Service is sent to all nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+from weaveipam.api.announcements import is_outage
+from weaveipam.api.client import Client as Daemon
+from weaveipam.api.client import RefusedError, UnreachableError
+from weaveipam.controller.deletion import Finding
+from weaveipam.controller.diary import Diary
+from weaveipam.controller.reconciling import Key
+from weaveipam.controller.services.deciding import Plan
+from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
+from weaveipam.kube.objects import Condition, condition_of
+
+OUTAGE_S = 30.0
+"""Seconds for which an address must lack a node. A failover, or the restart of a daemon, takes less."""
+LOOKS = 6
+"""How often the daemon is asked in this time."""
+
+Entry = Mapping[str, Any]
+"""One of the `addresses` of `GET /v1/announcements`."""
+
+
+class Outages:
+    """The addresses without a node, as the daemon last reported them."""
+
+    def __init__(self, again: Callable[[Key], None], outage_s: float = OUTAGE_S) -> None:
+        """`again` has a Service handled soon."""
+        self._again = again
+        self._outage_s = outage_s
+        self._entries: dict[str, Entry] | None = None
+        """By address. None: the daemon has not answered yet."""
+        self._since: dict[str, float] = {}
+        self._lasting: set[str] = set()
+        self._marked: set[Key] = set()
+        """The Services that have the condition."""
+
+    async def follow(self, daemon: Daemon, diary: Diary, services: Collection[Key]) -> None:
+        """Asks the daemon while there are Services, until cancelled."""
+        while True:
+            await asyncio.sleep(self._outage_s / LOOKS)
+            if services:
+                try:
+                    answer = await asyncio.to_thread(daemon.ask, "GET", "/v1/announcements")
+                except (RefusedError, UnreachableError) as error:
+                    diary.daemon_failed(error)
+                    answer = {"known": False}
+                self.note(answer["addresses"] if answer["known"] else None, time.monotonic())
+
+    def note(self, entries: Sequence[Entry] | None, now: float) -> None:
+        """Takes an answer of the daemon. None: it knows nothing, so all conditions stay as they are."""
+        if entries is None:
+            self._since = {address: at for address, at in self._since.items() if address in self._lasting}
+            return
+        before = (self._entries, self._lasting)
+        self._entries = {entry["address"]: entry for entry in entries if is_outage(entry)}
+        self._since = {address: self._since.get(address, now) for address in self._entries}
+        self._lasting = {address for address, at in self._since.items() if now - at >= self._outage_s}
+        if before != (self._entries, self._lasting):
+            names = {name for address in self._lasting for name in self._entries[address]["services"]}
+            for key in {*self._marked, *(name.partition("/")[::2] for name in names)}:
+                self._again(key)
+
+    def forget(self, key: Key) -> None:
+        """Forgets a Service that is gone, or no longer served."""
+        self._marked.discard(key)
+
+    def complete(self, service: Service, plan: Plan) -> None:
+        """Adds the condition and the events of a Service to its plan."""
+        said = condition_of(service.item, NOT_ANNOUNCED)
+        finding = self._finding(plan, said)
+        if finding:
+            self._marked.add(service.key)
+            plan.conditions.append(Condition(NOT_ANNOUNCED, True, finding.reason, finding.message))
+            plan.notes.append(Finding("NotAnnounced", finding.message))
+        elif said:
+            self._marked.discard(service.key)
+            plan.notes.append(Finding("OutageEnded", f"no longer true: {said['message']}", is_warning=False))
+
+    def _finding(self, plan: Plan, said: Mapping[str, Any]) -> Finding | None:
+        if self._entries is None:  # an earlier leader may have written the condition
+            return Finding(said["reason"], said["message"]) if said and plan.addresses else None
+        entries = list(self._of(plan, self._entries))
+        if not entries or not (said or any(entry["address"] in self._lasting for entry in entries)):
+            return None
+        sentences = (f"no node announces {entry['address']}: {entry['why']}" for entry in entries)
+        return Finding(entries[0]["reason"], "; ".join(sentences))
+
+    @staticmethod
+    def _of(plan: Plan, entries: Mapping[str, Entry]) -> Iterator[Entry]:
+        return (entries[place.address] for place in plan.addresses if place.address in entries)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 from dataclasses import replace
 from pathlib import Path
 
@@ -103,7 +104,8 @@ async def test_no_service_changes_another(any_kubeconfig: Path, daemon: Daemon) 
         key = {"metallb.io/allow-shared-ip": "k"}
         first = await cluster.service("first", key, externalTrafficPolicy="Local", selector={"app": "a"})
         await cluster.served("first", "192.0.2.0")
-        other = ServiceCluster(cluster.client, cluster.client, daemon, "default")
+        other = copy.copy(cluster)
+        other.namespace = "default"
         second = await other.service("second", key, port=99, selector={"app": "b"})
         assert (await other.served("second", "192.0.2.0"))["spec"] == second["spec"]
         assert (await cluster.item(SERVICES, "first"))["spec"] == first["spec"]

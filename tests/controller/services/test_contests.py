@@ -138,5 +138,12 @@ async def test_after_another_controller(any_kubeconfig: Path, daemon: Daemon) ->
         await cluster.eventually(lambda: list(cluster.keys().values()) == ["192.0.2.3"])
 
         assert len(addresses_of(await cluster.item(SERVICES, "traefik"))) == len(NODES)
+        await cluster.service("late", {"weaveipam.io/pools": "missing"})
+        await cluster.waits("late", "NoPool")
+        await write(cluster, "late", NODES)
+        assert "has served this Service first" in await cluster.event("late", REASON)
+        item = await cluster.item(SERVICES, "late")
+        assert (len(addresses_of(item)), condition_of(item, CONDITION)) == (len(NODES), {})
+
         await write(cluster, "traefik", None)
         await cluster.until(SERVICES, "traefik", addresses_of)

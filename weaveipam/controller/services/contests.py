@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from weaveipam.controller.deletion import Finding
 from weaveipam.controller.reconciling import Key
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import CONTESTED, Service
@@ -23,6 +24,7 @@ CALM_S = 600.0
 """Seconds for which the addresses must stay, until the other controller counts as gone."""
 SHOWN_MAX = 3
 """How many of the other controller's addresses a message names. K3s writes those of all nodes."""
+_ADVICE = "start all K3s servers with --disable=servicelb, or remove MetalLB or kube-vip"
 
 
 class Verdict(NamedTuple):
@@ -92,6 +94,16 @@ class Contests:
         return Verdict()
 
 
+def overtaken(service: Service) -> Finding:
+    """The event for a Service to which another controller has given addresses while it waited for ours."""
+    other = f"another controller ({service.writer})" if service.writer else "another controller"
+    message = (
+        f"{other} has served this Service first, so weaveipam leaves it alone. To change that, {_ADVICE}. "
+        "Then remove status.loadBalancer of the Service"
+    )
+    return Finding(REASON, message)
+
+
 def _foreign(service: Service) -> list[str]:
     """The addresses and host names in the status that this controller has not given."""
     own = {place.address for place in service.addresses}
@@ -106,6 +118,6 @@ def _message(service: Service) -> str:
     return (
         f"two controllers serve this Service. weaveipam keeps {own} for it, and {other} "
         f"{f'writes {shown} into' if foreign else 'removes addresses from'} its status. "
-        "End the other one: start all K3s servers with --disable=servicelb, or remove MetalLB or kube-vip. "
+        f"End the other one: {_ADVICE}. "
         "To keep both, set `without-class: ignore` in the ConfigMap weaveipam-services"
     )

@@ -149,13 +149,17 @@ class Engine:
     def _was_served(service: Service) -> bool:
         """Whether a Service that is not served has something that this controller must take back."""
         if service.is_balancer:
-            return service.is_replaced or (service.has_finalizer and "deletionTimestamp" in service.about)
+            is_ending = service.has_finalizer and "deletionTimestamp" in service.about
+            return is_ending or service.is_replaced or _is_overtaken(service)
         return service.is_marked or service.has_finalizer or outputs.has_condition(service)
 
     async def _leave(self, service: Service) -> Sequence[Hashable]:
         """Returns what it waits for."""
         plan = Plan(addresses={})
-        await self._finish(service, plan, is_served=False, keeps_ingress=service.is_replaced)
+        if _is_overtaken(service) and service.ingress:
+            plan.notes.append(contests.overtaken(service))
+        keeps_ingress = service.is_replaced or _is_overtaken(service)
+        await self._finish(service, plan, is_served=False, keeps_ingress=keeps_ingress)
         return plan.topics
 
     async def _serve(self, service: Service) -> float | None:
@@ -349,3 +353,9 @@ class Engine:
         self.objects.wrote(item)
         self._see(service.key)
         return Service(reduced(item))
+
+
+def _is_overtaken(service: Service) -> bool:
+    """Whether a Service that is not served still says that it waits for its first address from us."""
+    waits = outputs.has_condition(service) and not outputs.was_assigned(service)
+    return service.is_balancer and waits and not (service.is_marked or service.has_finalizer)

@@ -72,6 +72,7 @@ TESTED_THROUGH = {
     "weaveipam.cli.completion": "tests/cli/test_program.py",
     "weaveipam.cli.compose": "tests/cli/test_agent.py",
     "weaveipam.cli.conflicts": "tests/cli/test_agent.py",
+    "weaveipam.cli.node_address": "tests/e2e/test_situations.py",
     "weaveipam.cli.notices": "tests/e2e/test_reload.py",
     "weaveipam.cli.demo": "tests/e2e/test_demo.py",
     "weaveipam.cli.flags": "tests/cli/test_program.py",

@@ -28,6 +28,7 @@ from weaveipam.cli.identity import (
 from weaveipam.cli.kubernetes import accompany, follow_node, follow_pods, follow_services, with_node
 from weaveipam.cli.lean import lasting
 from weaveipam.cli.listeners import LongPolls, open_listeners
+from weaveipam.cli.node_address import NodeAddresses
 from weaveipam.cli.shared_keys import SharedKeys
 from weaveipam.config.config import Config
 from weaveipam.daemon.driver import Driver, Inbox
@@ -138,6 +139,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reloader.on_change = partial(_follow, reporter, place)
         pods = await follow_pods(stack, config, reporter)
         announcements, note_addresses = await follow_services(stack, config, driver.ask, place, metrics)
+        of_node = NodeAddresses(config.socket, place, note_addresses)
         polls = LongPolls(driver.turned, announcements, driver.changes)
         cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
@@ -151,9 +153,9 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "reload": _reload_on_signal(reloader, reload_signal),
             "watchdog": notifier.feed_watchdog(),
             "kubernetes": accompany(config, driver.ask, reporter, lambda: reloader.running.join, shared),
-            "node": follow_node(config, driver.ask, reporter, note_addresses),
+            "node": follow_node(config, driver.ask, reporter, of_node.note),
             "addresses": follow(place, transport, driver.ask, reporter),
-            "inspector": inspector.run(driver.ask),
+            "inspector": inspector.run(of_node.with_findings(driver.ask)),
         }
         await _until_stopped(driving, stop_signal, beside)
         notifier.stopping()

@@ -10,12 +10,14 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from simulations.hosts.announcing import AnnouncingCluster
 from simulations.hosts.pinger import ping_once
 from simulations.hosts.place import GOSSIP_PORT, Place, within
 from simulations.hosts.routed import RoutedCluster
 from simulations.hosts.segments import set_sysctl
 from support.advertisements import advertise, advertised
 from support.patience import PATIENCE_S
+from support.situations.announcing import SITE as WITH_API_SERVER
 from support.situations.base import (
     DUAL,
     ONE_SEGMENT,
@@ -29,6 +31,7 @@ from support.situations.base import (
     run,
 )
 from support.vpn import vpn
+from weaveipam.kube.client import NODES
 
 APART = {"a": (0, 1), "c": (1, 1)}
 """Two hosts with a router between them."""
@@ -191,7 +194,26 @@ def default_route_works(cluster: RoutedCluster) -> None:
     eventually(cluster, lambda: not ping_once(cluster.namespace("a"), "2001:db8::1"))
 
 
+@contextmanager
+def kubelet_takes_gateway(cluster: AnnouncingCluster) -> Iterator[None]:
+    """Talos gives it the lowest address of the host, which can be the gateway of pods."""
+
+    def report(addresses: object) -> None:
+        change = {"status": {"addresses": addresses}}
+        cluster.administer(lambda client: client.patch(NODES, "node-2", change, part="status"))
+
+    report([{"type": "InternalIP", "address": "10.32.0.1"}, {"type": "Hostname", "address": "node-2"}])
+    yield
+    report(None)
+
+
 ROWS = (
+    Situation(
+        "kubelet-takes-gateway",
+        WITH_API_SERVER,
+        kubelet_takes_gateway,
+        finding=Finding("node-address-in-pool", ["10.32.0.1", "--node-ip 172.30.0.2"], ["node-2"]),
+    ),
     Situation("healthy", ORDINARY, works=pods_reach_each_other),
     Situation("ipv6-disabled", routed_site(APART, prepare=disable_ipv6), works=pods_reach_each_other),
     Situation(

@@ -67,9 +67,13 @@ rules:
   - apiGroups: [purelb.io]
     resources: [servicegroups/status]
     verbs: [patch]
+  # They choose the nodes and interfaces for the addresses of groups.
+  - apiGroups: [purelb.io]
+    resources: [lbnodeagents]
+    verbs: [list]
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
-    resourceNames: [servicegroups.purelb.io]
+    resourceNames: [servicegroups.purelb.io, lbnodeagents.purelb.io]
     verbs: [get]
   # The token of a NetBox group is in the namespace of the group.
   - apiGroups: [""]

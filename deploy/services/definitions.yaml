@@ -196,7 +196,7 @@ spec:
                   properties:
                     announce:
                       type: string
-                      description: With "local", addresses outside the networks of a node are not announced.
+                      description: With "local", addresses outside the networks of nodes are local too.
                       enum: [local, auto]
                       default: auto
                     pool: *pool

@@ -10,7 +10,7 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]
-  # To know which nodes have endpoints, and which have a daemon.
+  # To know which nodes have endpoints, which have a daemon, and the addresses of the API server.
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from weaveipam.config.pools import parse_pool
-from weaveipam.kube.announced import Announced
+from weaveipam.kube.announced import Announced, Announcers
 from weaveipam.kube.announcers import Choice, Cluster, Election, Node, Service, without_own_conflicts
 from weaveipam.kube.candidates import EXCLUDED, Rules
 from weaveipam.protocol.abilities import Abilities, Conflict, Link, LinkState
@@ -50,7 +50,9 @@ def choice(
 ) -> Choice:
     """The choice for the only address of these Services. `pool` has settings of its pool."""
     ranges = [services[0].addresses[0].address]
-    rules = Rules([parse_pool({"name": "p", "ranges": ranges, "services": "local", **pool})])
+    rules = Rules(
+        [parse_pool({"name": "p", "ranges": ranges, "services": "local", **pool})], services[0].announcers
+    )
     profiles = {name: rules.applied(node, (labels or {}).get(name, {})) for name, node in hosts.items()}
     cluster = Cluster(nodes, [*live], profiles, servers=[ip_address("198.18.0.1")])
     (found,) = Election(me, cluster, rules).choices(services)
@@ -208,6 +210,15 @@ def test_the_pool_chooses(pool: dict[str, Any], node: str | None, device: str | 
     found = choice(service("b", DMZ), hosts=WITH_DMZ, labels=labels, **pool)
 
     assert (node, device) == (found.node, found.device)
+
+
+def test_the_first_entry_of_a_group_counts() -> None:
+    """A later one does not add interfaces to a node. A pool with announcers replaces all entries."""
+    web = service("b", DMZ)._replace(announcers=(Announcers("edge", ("bond0",)), Announcers()))
+    labels = {"b": {"edge": ""}}
+
+    assert "c" == choice(web, hosts=WITH_DMZ, labels=labels).node
+    assert "b" == choice(web, hosts=WITH_DMZ, labels=labels, announcer_selector="edge").node
 
 
 def test_an_address_outside_all_networks() -> None:

@@ -14,7 +14,7 @@ import yaml
 from simulations.apiserver import ApiServer
 from simulations.installation import ACCOUNT, apply, install
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, text_of
+from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, Announcers, text_of
 from weaveipam.kube.announcers import Node, Service
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
@@ -133,6 +133,9 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
     assert facts == read_facts(file)
     file.write_text(json.dumps([[facts.services[0][:4]], facts.nodes]))  # as earlier releases stored them
     assert facts._replace(servers=()) == read_facts(file)
+    limited = facts._replace(services=[service._replace(announcers=(Announcers("dmz", ("eth1",)),))])
+    write_facts(file, limited)
+    assert limited == read_facts(file)
     write_facts(file, Facts((), {}))
     assert not file.exists()
     for text in ("", "{}", "[[7], {}]", "[[], []]"):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.objects import condition_of
@@ -23,6 +23,17 @@ RECORD = "weaveipam.io/AnnounceAs"
 """The condition whose message says how nodes announce the addresses."""
 ANNOTATION = "weaveipam.io/announce-as"
 """The same text, for daemons of earlier releases."""
+ANNOUNCERS = "weaveipam.io/AnnounceFrom"
+"""The condition whose message lists the `Announcers` of a group's addresses, if they are limited."""
+
+
+class Announcers(NamedTuple):
+    """Some nodes that may announce an address. Of several entries, the first that selects a node counts."""
+
+    selector: str = ""
+    """For the labels of nodes. Empty: all."""
+    interfaces: tuple[str, ...] = ()
+    """Regular expressions for the whole names of their interfaces. Empty: all."""
 
 
 class Announced(NamedTuple):
@@ -74,6 +85,19 @@ def announced_by(service: Object) -> list[Announced]:
         next((entry for entry in entries if entry.address == given.get("ip")), None) for given in ingress
     )
     return [entry for entry in found if entry is not None]
+
+
+def announcers_in(service: Object) -> tuple[Announcers, ...]:
+    """The entries of `ANNOUNCERS`."""
+    try:
+        return announcers_from(json.loads(condition_of(service, ANNOUNCERS).get("message", "[]")))
+    except (ValueError, TypeError, RecursionError):
+        return ()  # the controller writes it again
+
+
+def announcers_from(entries: Any) -> tuple[Announcers, ...]:
+    """Converts decoded JSON. Raises a TypeError or ValueError if it has another form."""
+    return tuple(Announcers(str(selector), tuple(map(str, names))) for selector, names, *_ in entries)
 
 
 def _entries(text: str) -> list[Announced]:

@@ -213,7 +213,10 @@ class Announcements:
         hosts = {view.peer.name: host for view in members or () if (host := _address(view.endpoint.host))}
         servers = [ip_address(text) for text in known.servers]
         cluster = Cluster(known.nodes, live, profiles, hosts, servers, self._node_addresses)
-        rules, profile = Rules(self._pools.pools), b""
+        rules = Rules(
+            self._pools.pools, {entry for service in known.services for entry in service.announcers}
+        )
+        profile = b""
         if own is not None:
             own = rules.applied(without_own_conflicts(own, cluster), dict(self._pools.labels))
             profile = content_of(own, CONTENT_BYTES_MAX)

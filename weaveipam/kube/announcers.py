@@ -12,7 +12,7 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Literal, NamedTuple
 
-from weaveipam.kube.announced import Announced
+from weaveipam.kube.announced import Announced, Announcers
 from weaveipam.kube.candidates import EXCLUDED, Candidates, Rule, Rules
 from weaveipam.protocol.abilities import Abilities, Address, Network
 
@@ -33,6 +33,8 @@ class Service(NamedTuple):
     """Such as `80/TCP`. None: not known, because an earlier release has stored the Service."""
     created: str = ""
     """Its `creationTimestamp`."""
+    announcers: tuple[Announcers, ...] = ()
+    """Those of its group. A pool's own settings come first."""
 
 
 class Node(NamedTuple):
@@ -120,16 +122,18 @@ class Election:
         owner = self._owners.get(address)
         if role := f"the address of the node {owner}" if owner else self._roles.get(address):
             return choice._replace(why=f"it is {role}. {_TAKE_OUT}", reason="AddressInUse", owner=owner)
+        rule = self._rules.of(address, services[0].announcers)
         if mode == "remote":
-            return self._remote(choice, self._rules.of(address), services)
+            return self._remote(choice, rule, services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         if node := self._earlier.announcer(announced, services):
             return choice._replace(node=node, chosen=node, announced=True, why=_why(node, services))
-        return self._local(choice, address, services)
+        return self._local(choice, rule, services)
 
-    def _local(self, choice: Choice, address: Address, services: Sequence[Service]) -> Choice:
-        segment = self._candidates.local(self._rules.of(address), address)
+    def _local(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
+        address = ip_address(choice.address)
+        segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
         nodes = segment.nodes.difference(failures) if failures else segment.nodes
         steady = segment.steady.difference(failures) if failures else segment.steady
@@ -158,7 +162,7 @@ class Election:
         if not nodes:
             return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
         which = "nodes with a ready endpoint" if is_local else "all nodes"
-        why = f"{which} have it" + (f", if they have the labels {rule.selector}" if rule.selector else "")
+        why = f"{which} have it" + (f", if they have the labels {rule.labels}" if rule.labels else "")
         if self._me in self._profiles and self._profiles[self._me].is_excluded:
             why = f"this node has the label {EXCLUDED}"
         return choice._replace(here=self._me in nodes, announced=True, why=why)

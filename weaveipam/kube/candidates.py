@@ -8,59 +8,79 @@ from ipaddress import ip_network
 from typing import NamedTuple
 from zlib import crc32
 
+from weaveipam.kube.announced import Announcers
 from weaveipam.protocol.abilities import Abilities, Address, Link, Network
 from weaveipam.protocol.selectors import parse_selector
 from weaveipam.protocol.values import Pool
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of nodes that announce nothing."""
+_SETTINGS = "the announcers of its pool, or the LBNodeAgents of its group"
 
 
 class Rule(NamedTuple):
-    """The announcers that a pool allows."""
+    """The announcers that a pool or group allows."""
 
-    selector: str = ""
-    interfaces: tuple[str, ...] = ()
+    entries: tuple[Announcers, ...] = (Announcers(),)
 
-    def selects(self, node: Abilities) -> bool:
-        """Whether a node has the labels."""
-        return not self.selector or crc32(self.selector.encode()) in node.selectors
+    @property
+    def labels(self) -> str:
+        """Its selectors, for people. Empty if it selects all nodes."""
+        selectors = [entry.selector for entry in self.entries]
+        return " or ".join(selectors) if all(selectors) else ""
 
-    def allows(self, link: Link) -> bool:
-        """Whether an interface may get the addresses, if it is up."""
-        is_named = not self.interfaces or any(_matches(pattern, link.name) for pattern in self.interfaces)
-        return is_named and link.state != "unused"
+    @property
+    def names(self) -> str:
+        """Its interfaces, for people."""
+        return " or ".join(dict.fromkeys(name for entry in self.entries for name in entry.interfaces))
+
+    def entry_of(self, node: Abilities) -> Announcers | None:
+        """The first entry that selects a node."""
+        matches = (entry for entry in self.entries if _is_selected(node, entry.selector))
+        return next(matches, None)
+
+
+def _is_selected(node: Abilities, selector: str) -> bool:
+    return not selector or crc32(selector.encode()) in node.selectors
+
+
+def _allows(entry: Announcers, link: Link) -> bool:
+    """Whether an interface may get the addresses, if it is up."""
+    is_named = not entry.interfaces or any(_matches(pattern, link.name) for pattern in entry.interfaces)
+    return is_named and link.state != "unused"
 
 
 def _matches(pattern: str, name: str) -> bool:
     try:
         return re.fullmatch(pattern, name) is not None
-    except re.error:  # an earlier release has accepted it as a label
+    except re.error:  # from an LBNodeAgent, or from a label that an earlier release has accepted
         return False
 
 
 class Rules:
-    """The rules of all pools for Services."""
+    """The rules of all pools for Services. `others` are the announcers in the status of Services."""
 
-    def __init__(self, pools: Iterable[Pool] = ()) -> None:
-        rules = (
-            (pool, Rule(pool.announcer_selector or pool.node_selector, pool.announcer_interfaces))
+    def __init__(self, pools: Iterable[Pool] = (), others: Iterable[Announcers] = ()) -> None:
+        entries = (
+            (pool, Announcers(pool.announcer_selector or pool.node_selector, pool.announcer_interfaces))
             for pool in pools
         )
-        self._ranges = [(part, rule) for pool, rule in rules if any(rule) for part in pool.ranges]
+        self._ranges = [(part, entry) for pool, entry in entries if any(entry) for part in pool.ranges]
+        self._selectors = {entry.selector for entry in (*others, *(entry for _, entry in self._ranges))} - {
+            ""
+        }
 
-    def of(self, address: Address) -> Rule:
-        """The rule of the pool that has an address. Without one, all nodes and interfaces are allowed."""
+    def of(self, address: Address, others: tuple[Announcers, ...]) -> Rule:
+        """The rule of the pool that has an address, or else that of `others`, or else no limit."""
         number = int(address)
-        for part, rule in self._ranges:
+        for part, entry in self._ranges:
             if part.family == address.version and part.range.start <= number < part.range.stop:
-                return rule
-        return Rule()
+                return Rule((entry,))
+        return Rule(others) if others else Rule()
 
     def applied(self, node: Abilities, labels: Mapping[str, str]) -> Abilities:
         """The abilities of this node, with what its labels mean."""
-        texts = {rule.selector for _, rule in self._ranges if rule.selector}
-        matched = sorted(crc32(text.encode()) for text in texts if _selects(text, labels))
+        matched = sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels))
         return node._replace(
             selectors=tuple(matched), is_excluded=EXCLUDED in labels and not node.ignores_label
         )
@@ -131,9 +151,13 @@ class Candidates:
     def remote(self, rule: Rule) -> Segment:
         """The nodes for a remote address."""
         if (rule, None) not in self._segments:
-            places = {name: Link("") for name, node in self._profiles.items() if rule.selects(node)}
+            places = dict.fromkeys(self._selected(rule), Link(""))
             self._segments[rule, None] = self._segment(rule, places)
         return self._segments[rule, None]
+
+    def _selected(self, rule: Rule) -> dict[str, Announcers]:
+        found = ((name, rule.entry_of(node)) for name, node in self._profiles.items())
+        return {name: entry for name, entry in found if entry is not None}
 
     def _places(self, rule: Rule, networks: Sequence[Network]) -> dict[str, Link]:
         """
@@ -141,26 +165,26 @@ class Candidates:
 
         Only if none of them is in the network of the address, any interface can be on its segment.
         """
-        inside = [entry for network in reversed(networks) for entry in self._links[network]]
-        entries = [(name, link) for name, link in inside if rule.selects(self._profiles[name])]
-        entries = [(name, link) for name, link in entries if rule.allows(link)] or [
-            (name, link)
-            for name, node in self._profiles.items()
-            if rule.selects(node)
-            for link in self._uplinks(rule, name)
+        selected = self._selected(rule)
+        inside = (entry for network in reversed(networks) for entry in self._links[network])
+        entries = [
+            (name, link) for name, link in inside if name in selected and _allows(selected[name], link)
+        ]
+        entries = entries or [
+            (name, link) for name in selected for link in self._uplinks(selected[name], name)
         ]
         places: dict[str, Link] = {}
         for name, link in sorted(entries, key=lambda entry: entry[1].state == "down"):
             places.setdefault(name, link)
         return places
 
-    def _uplinks(self, rule: Rule, name: str) -> list[Link]:
+    def _uplinks(self, entry: Announcers, name: str) -> list[Link]:
         """The interfaces of a node for an address outside its networks, the best first."""
         host = self._hosts.get(name)
-        links = [link for link in self._profiles[name].links if link.hardware and rule.allows(link)]
+        links = [link for link in self._profiles[name].links if link.hardware and _allows(entry, link)]
         main = [link for link in links if link.is_default]
         main = main or [link for link in links if any(own.ip == host for own in link.addresses)]
-        return [*main, *links] if rule.interfaces else main
+        return [*main, *links] if entry.interfaces else main
 
     def _segment(self, rule: Rule, places: Mapping[str, Link]) -> Segment:
         nodes = self._profiles
@@ -168,14 +192,11 @@ class Candidates:
         live = [name for name in included if name in self._live]
         running = [name for name in live if nodes[name].is_running]
         up = {name: places[name].name for name in running if places[name].state != "down"}
-        named = f"named {' or '.join(rule.interfaces)}" if rule.interfaces else "in its network"
+        named = f"named {rule.names}" if rule.names else "in its network"
         conditions = (
             (any(node.is_running for node in nodes.values()), "weaveipam routes runs on no node. Start it"),
-            (
-                any(map(rule.selects, nodes.values())),
-                f"no node has the labels {rule.selector} of its pool. Label one, or change the pool",
-            ),
-            (places, f"no node has an interface {named}. Check its pool, and routes.interfaces"),
+            (self._selected(rule), f"no node has the labels {rule.labels}. Label one, or change {_SETTINGS}"),
+            (places, f"no node has an interface {named}. Check routes.interfaces, and {_SETTINGS}"),
             (included, f"its nodes have the label {EXCLUDED}. Remove it, or set routes.ignore_exclude_label"),
             (live, f"its nodes are down: {_some(included)}"),
             (running, f"weaveipam routes does not run on {_some(live)}. Start it"),

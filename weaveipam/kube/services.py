@@ -20,7 +20,15 @@ from urllib.parse import urlsplit
 
 from weaveipam.daemon import durable
 from weaveipam.errors import ConfigError
-from weaveipam.kube.announced import LABEL, SERVICES, Announced, announced_by, ports_of
+from weaveipam.kube.announced import (
+    LABEL,
+    SERVICES,
+    Announced,
+    announced_by,
+    announcers_from,
+    announcers_in,
+    ports_of,
+)
 from weaveipam.kube.announcers import Node, Service
 from weaveipam.kube.candidates import EXCLUDED
 from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
@@ -169,7 +177,7 @@ def _service(item: Object) -> Object:
     is_local = spec.get("externalTrafficPolicy") == "Local"
     name = f"{about['namespace']}/{about['name']}"
     service = Service(name, addresses, is_local, endpoints, ports_of(item), about["creationTimestamp"])
-    return {**_named(item), "service": service}
+    return {**_named(item), "service": service._replace(announcers=announcers_in(item))}
 
 
 def _checked(announced: Announced) -> Announced | None:
@@ -263,6 +271,7 @@ def read_facts(file: Path) -> Facts | None:
             Service(name, [Announced(*entry) for entry in addresses], *more)
             for name, addresses, *more in stored[0]
         ]
+        services = [service._replace(announcers=announcers_from(service.announcers)) for service in services]
         nodes = {name: Node(*node) for name, node in stored[1].items()}
         return Facts(services, nodes, *map(_addresses, stored[2:3]))  # earlier releases stored no servers
     except (OSError, ValueError, TypeError, LookupError, AttributeError):

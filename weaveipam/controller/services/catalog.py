@@ -12,6 +12,7 @@ from weaveipam.controller.pool_spec import Places
 from weaveipam.controller.reconciling import Key, key_of
 from weaveipam.controller.services.service import POOLS, Service
 from weaveipam.controller.services.sources import Source, of_group
+from weaveipam.kube.announced import Announcers
 from weaveipam.kube.client import Object
 from weaveipam.protocol.selectors import parse_selector
 from weaveipam.protocol.suggesting import did_you_mean
@@ -43,13 +44,19 @@ class WaitError(Exception):
 class Catalog:
     """All sources at one moment."""
 
-    def __init__(self, groups: Iterable[Object] = (), pools: Iterable[Source] = ()) -> None:
+    def __init__(
+        self,
+        groups: Iterable[Object] = (),
+        pools: Iterable[Source] = (),
+        announcers: tuple[Announcers, ...] = (),
+    ) -> None:
         """
         Reads the groups. Of two with the same name or address, the older one counts.
 
         Args:
             groups: ServiceGroups.
             pools: Those that serve Services.
+            announcers: Of all groups.
         """
         self.groups: dict[str, Source] = {}
         self.outcomes: dict[Key, Source | str] = {}
@@ -64,6 +71,8 @@ class Catalog:
                 self.outcomes[key_of(item)] = self._add(of_group(item))
             except ValueError as error:
                 self.outcomes[key_of(item)] = str(error)
+        for group in self.groups.values():
+            group.announcers = announcers
         self._fenced = {name for name, bound in self._bound.items() if any(it.enforces for it in bound)}
         self._confined = {group.name for name in self._fenced for group in self._bound[name]}
 

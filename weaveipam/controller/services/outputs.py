@@ -22,12 +22,21 @@ from weaveipam.controller.services.service import (
     SKIP_DAD,
     Service,
 )
-from weaveipam.kube.announced import ANNOTATION, ASSIGNED, LABEL, RECORD, Announced, announced_by, text_of
+from weaveipam.kube.announced import (
+    ANNOTATION,
+    ANNOUNCERS,
+    ASSIGNED,
+    LABEL,
+    RECORD,
+    Announced,
+    announced_by,
+    text_of,
+)
 from weaveipam.kube.client import Object
 from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
 
 CONDITION = ASSIGNED
-_CONDITIONS = (CONDITION, RECORD, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)
+_CONDITIONS = (CONDITION, RECORD, ANNOUNCERS, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)
 BRAND = "PureLB"
 """PureLB only recognises addresses with this value, so users can switch back."""
 _OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
@@ -118,6 +127,8 @@ def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
     yield Condition(CONDITION, plan.wait is None, reason, message)
     if plan.addresses:
         yield Condition(RECORD, True, "Assigned", text_of(_announced(service, plan)))
+    if announcers := next((it.announcers for it in plan.addresses.values() if it and it.announcers), None):
+        yield Condition(ANNOUNCERS, True, "Assigned", json.dumps(announcers, separators=(",", ":")))
     managers = service.managers
     managed: dict[str, list[Place]] = {}
     for place, source in plan.addresses.items():

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaveipam.api.client import RefusedError, UnreachableError
@@ -26,16 +27,18 @@ from weaveipam.controller.services.groups import GROUPS, NAMESPACES_KEY, SETTING
 from weaveipam.controller.services.holdings import Holdings
 from weaveipam.controller.services.ledger import PREFIX
 from weaveipam.controller.services.links import Context, Link
+from weaveipam.controller.services.node_agents import AGENTS, announcers_of
 from weaveipam.controller.services.outages import OUTAGE_S
 from weaveipam.controller.services.service import MULTI_POOL, Service
 from weaveipam.controller.services.sources import Source, of_pool
 from weaveipam.controller.services.surroundings import follow_namespaces, follow_nodes
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import CONFIG_MAPS, ForbiddenError, Kind, NotFoundError
+from weaveipam.kube.announced import Announcers
+from weaveipam.kube.client import CONFIG_MAPS, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.protocol.values import DEFAULT_NETWORK
 
 LOOK_S = 15.0
-"""Most seconds between two looks at the ConfigMap and at the definition of groups."""
+"""Most seconds between two looks at the ConfigMap, the definition of groups, and the `LBNodeAgent`s."""
 POLL_S = 0.5
 """Seconds between two looks at the pools, and between two counts in the status of a group."""
 RETRY_S = 2.0
@@ -57,6 +60,8 @@ class Setup(NamedTuple):
     namespaces: tuple[str, ...]
     """Those whose groups count."""
     serves_classless: bool
+    announcers: tuple[Announcers, ...] = ()
+    """Of the groups."""
 
 
 async def serve_services(access: Access, outage_s: float = OUTAGE_S) -> None:
@@ -77,8 +82,14 @@ async def _setup(access: Access) -> Setup | None:
             f"{CLASSLESS_KEY} in the ConfigMap {SETTINGS} is {classless!r}. Write serve or ignore"
         )
     names = data.get(NAMESPACES_KEY, PURELB_NAMESPACES).replace(",", " ").split()
-    found = await Installed(access.client, access.diary, {GROUPS: VERSIONS}).find()
-    return Setup(found.get(GROUPS), tuple(dict.fromkeys((access.namespace, *names))), classless == "serve")
+    namespaces = tuple(dict.fromkeys((access.namespace, *names)))
+    found = await Installed(access.client, access.diary, {GROUPS: VERSIONS}, {AGENTS: VERSIONS}).find()
+    agents: Sequence[Object] = ()
+    if AGENTS in found:
+        with suppress(ForbiddenError, NotFoundError):  # Services are served without them
+            agents = (await access.client.listing(found[AGENTS])).items
+    announcers = announcers_of(agent for agent in agents if agent["metadata"].get("namespace") in namespaces)
+    return Setup(found.get(GROUPS), namespaces, classless == "serve", announcers)
 
 
 class Serving:
@@ -89,6 +100,7 @@ class Serving:
         client, daemon, namespace, announcer, diary, still_leads = access
         self._access = access
         self._has_groups = setup.groups is not None
+        self._announcers = setup.announcers
         self._world = world = World()
         self._pools = ClusterPools(daemon)
         self._sources: dict[str, Source | None] = {}
@@ -189,7 +201,7 @@ class Serving:
     def _rebuild(self) -> None:
         """Makes a new catalog, and has all Services look at it."""
         names = [name for name, table in self._pools.tables.items() if table.get("services")]
-        catalog = Catalog(self._groups.items(), filter(None, map(self._source_of, names)))
+        catalog = Catalog(self._groups.items(), filter(None, map(self._source_of, names)), self._announcers)
         catalog.named = {name: it for name, it in self._sources.items() if it and name not in catalog.pools}
         self._world.catalog = catalog
         self._world.ledger.use(catalog.sources())

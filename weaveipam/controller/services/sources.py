@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias, cast
 
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
 from weaveipam.controller.book import Book, Place, Span
-from weaveipam.kube.announced import Announced
+from weaveipam.kube.announced import Announced, Announcers
 from weaveipam.kube.client import Object
 from weaveipam.protocol.values import Pool
 
@@ -100,6 +100,8 @@ class Source:
     is_namespace_default: bool = False
     selectors: tuple[str, str] = field(default=("", ""))
     """For the labels of namespaces, and for those of Services."""
+    announcers: tuple[Announcers, ...] = ()
+    """Of a group. The daemons know those of pools."""
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name}"

@@ -54,7 +54,9 @@ def choice(
         [parse_pool({"name": "p", "ranges": ranges, "services": "local", **pool})], services[0].announcers
     )
     profiles = {name: rules.applied(node, (labels or {}).get(name, {})) for name, node in hosts.items()}
-    cluster = Cluster(nodes, [*live], profiles, servers=[ip_address("198.18.0.1")])
+    cluster = Cluster(
+        nodes, [*live], profiles, servers=[ip_address("198.18.0.1")], is_mixed=hosts.keys() < nodes.keys()
+    )
     (found,) = Election(me, cluster, rules).choices(services)
     return found
 
@@ -273,3 +275,8 @@ def test_during_an_upgrade(old: str) -> None:
             choice(service("abcz", Announced(f"198.51.100.{number}", "local")), me=me, hosts=hosts).node
             in hosts
         )
+
+
+def test_only_nodes_of_the_earlier_release_are_selected() -> None:
+    """They would leave the address to the upgraded node, so it stays there until they are upgraded too."""
+    assert choice(service("a"), hosts={"a": HOSTS["a"]}, node_selector="dmz=yes").here

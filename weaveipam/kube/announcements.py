@@ -63,6 +63,11 @@ def live_names(members: Iterable[MemberView]) -> frozenset[str]:
     )
 
 
+def _is_earlier(member: MemberView) -> bool:
+    """Whether a member would have published a profile by now, if its release had any."""
+    return not member.profile and member.state is MemberState.ALIVE and member.seconds_in_state > MEETING_S
+
+
 class Announcements:
     """
     Keeps the answer up to date while `follow` runs.
@@ -177,7 +182,9 @@ class Announcements:
         members = await self._members() if is_on or self._profile else ()
         own = self._own(report) if is_on else None
         live = self._live(members or (), facts.nodes if facts else ())
-        views = [(member.peer.name, member.endpoint.host, member.profile) for member in members or ()]
+        views = [
+            (view.peer.name, view.endpoint.host, view.profile, _is_earlier(view)) for view in members or ()
+        ]
         given = (facts, own, why, members is None, live, views, self._pools, self._node_addresses)
         answer = self._written
         if given != self._input:
@@ -212,7 +219,8 @@ class Announcements:
         profiles = {view.peer.name: found for view in members or () if (found := _abilities(view.profile))}
         hosts = {view.peer.name: host for view in members or () if (host := _address(view.endpoint.host))}
         servers = [ip_address(text) for text in known.servers]
-        cluster = Cluster(known.nodes, live, profiles, hosts, servers, self._node_addresses)
+        is_mixed = any(_is_earlier(view) and view.peer.name in known.nodes for view in members or ())
+        cluster = Cluster(known.nodes, live, profiles, hosts, servers, self._node_addresses, is_mixed)
         rules = Rules(
             self._pools.pools, {entry for service in known.services for entry in service.announcers}
         )

@@ -60,6 +60,8 @@ class Cluster(NamedTuple):
     """The addresses of the API server."""
     reported: Collection[Address] = ()
     """The addresses that the kubelet reports for this node."""
+    is_mixed: bool = False
+    """Whether a live node has been without a profile for so long that it must run an earlier release."""
 
 
 class Choice(NamedTuple):
@@ -88,6 +90,7 @@ class Election:
         self._me = me
         self._profiles = profiles = cluster.profiles
         self._rules = rules
+        self._is_mixed = cluster.is_mixed
         ready = {name for name, node in cluster.nodes.items() if node.is_ready}
         self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts)
         self._earlier = _EarlierRelease(me, cluster)
@@ -129,7 +132,11 @@ class Election:
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         if node := self._earlier.announcer(announced, services):
             return choice._replace(node=node, chosen=node, announced=True, why=_why(node, services))
-        return self._local(choice, rule, services)
+        found = self._local(choice, rule, services)
+        if found.reason == "NoNode" and self._is_mixed:
+            # The selected nodes may all run that release, and leave the address to the node that had it.
+            return self._local(choice, Rule(), services)
+        return found
 
     def _local(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
         address = ip_address(choice.address)

@@ -41,7 +41,7 @@ from weaveipam.protocol.requests.pools import (
 from weaveipam.protocol.requests.remote import MemberAnswers, MemberReport
 from weaveipam.protocol.requests.routing import MemberAddresses, RoutingView
 from weaveipam.protocol.requests.settings import Keyring, KeyView
-from weaveipam.protocol.requests.status import Forming, Members, MemberView, RingView, Status
+from weaveipam.protocol.requests.status import Forming, Members, MemberView, RingView, ServicePools, Status
 from weaveipam.protocol.values import NAMES, Allocation, Assigned, Pool, PoolRange, RingId
 
 Document: TypeAlias = dict[str, Any] | list[Any]
@@ -114,8 +114,8 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
             pools = [_routed_pool(pool) for pool in answer.pools]
             ready = answer.state == "ready"
             return {**_fields(answer, "pools"), "ready": ready, "pools": pools, "unrouted": unrouted}
-        case MemberAnswers() | MemberReport():
-            raise AssertionError("`api.cluster` writes the answers of members")
+        case MemberAnswers() | MemberReport() | ServicePools():
+            raise AssertionError("no route returns it as it is: `api.cluster` writes the answers of members")
         case Forming():
             names = [other.peer.name for other in answer.answered]
             return {"cluster_id": answer.cluster_id, "answered": names}

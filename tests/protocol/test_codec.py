@@ -731,7 +731,7 @@ class TestVersions:
         """All their entries exist, with a version up to the present one."""
         classes = [Range, Run, Peer, Token, Endpoint, RingId, Header, Birth, Pool, PoolRange, FreeHint]
         classes += [records.Lent, Allocation, decisions.Command, decisions.ClusterConfig]
-        classes += codec._MESSAGES.values()
+        classes += [GetReport, MemberReport, *codec._MESSAGES.values()]
         names = {message.__name__ for message in codec._MESSAGES.values()}
         names |= {f"{message.__name__}.{name}" for message in classes for name in get_type_hints(message)}
 

@@ -13,7 +13,7 @@ from support.patience import PATIENCE_S
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.network_condition import CONDITION, REASON, clear_network_unavailable
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import NODES, PODS, Client
+from weaveipam.kube.client import NODES, PODS, Client, StrategicPatch
 from weaveipam.kube.objects import condition_of
 
 CALICO = {"type": CONDITION, "status": "True", "reason": "CalicoIsDown"}
@@ -61,8 +61,8 @@ async def test_it_is_cleared_while_routes_are_ready(any_kubeconfig: Path, tmp_pa
         async with Client(from_kubeconfig([tmp_path / "controller"])) as client, asyncio.TaskGroup() as group:
             running = group.create_task(clear_network_unavailable(client, NAMESPACE, Diary(print)))
             await until_cleared("switched")
-            again = {"status": {"conditions": [CALICO]}}
-            await admin.patch(NODES, "switched", again, part="status", strategic=True)
+            again = StrategicPatch(status={"conditions": [CALICO]})
+            await admin.patch(NODES, "switched", again, part="status")
             await until_cleared("switched")
             assert await reason("switched", "Ready") == "KubeletReady"
             assert [await reason("late"), await reason("addresses-only")] == ["CalicoIsDown"] * 2

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 
 from weaveipam.controller.diary import Diary
 from weaveipam.controller.reconciling import Key, Reconciler
-from weaveipam.kube.client import NODES, PODS, Client, Object
+from weaveipam.kube.client import NODES, PODS, Client, Object, StrategicPatch
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.watch import watch
 
@@ -33,8 +33,8 @@ async def clear_network_unavailable(client: Client, namespace: str, diary: Diary
     async def clear(key: Key) -> None:
         node, name = nodes.objects.get(key), key[1]
         if node is not None and name in routed and not node["is_cleared"]:
-            change = {"status": {"conditions": [_cleared()]}}
-            nodes.wrote(await client.patch(NODES, name, change, part="status", strategic=True))
+            change = StrategicPatch(status={"conditions": [_cleared()]})
+            nodes.wrote(await client.patch(NODES, name, change, part="status"))
 
     nodes = Reconciler(client, NODES, clear, diary, keep=_reduced_node)
     async with asyncio.TaskGroup() as group:

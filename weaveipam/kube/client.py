@@ -77,8 +77,8 @@ class Listing:
     """Start a watch with this version to miss no change."""
 
 
-class _StrategicPatch(dict[str, Any]):
-    """The body of a request that is sent as a strategic merge patch."""
+class StrategicPatch(dict[str, Any]):
+    """A change for `Client.patch` that merges lists such as `conditions`. Only for Kubernetes' own kinds."""
 
 
 class Client:
@@ -157,24 +157,17 @@ class Client:
         return await self._ask("PUT", kind.path(about.get("namespace"), about["name"]), body=changed)
 
     async def patch(
-        self,
-        kind: Kind,
-        name: str,
-        change: Object,
-        namespace: str | None = None,
-        *,
-        part: str = "",
-        strategic: bool = False,
+        self, kind: Kind, name: str, change: Object, namespace: str | None = None, *, part: str = ""
     ) -> Object:
         """
         Applies a merge patch, and returns the object: `change` replaces keys, and None removes them.
 
         With `metadata.resourceVersion` in `change`, it fails like `update`.  Some parts of objects, such as
-        `status`, can only be changed separately.  With `strategic`, which only Kubernetes' own kinds allow,
-        the entries of lists such as `conditions` are merged, and the other entries stay.
+        `status`, can only be changed separately.
         """
-        path = kind.path(namespace, name) + (f"/{part}" if part else "")
-        return await self._ask("PATCH", path, body=_StrategicPatch(change) if strategic else change)
+        return await self._ask(
+            "PATCH", kind.path(namespace, name) + (f"/{part}" if part else ""), body=change
+        )
 
     async def delete(
         self, kind: Kind, name: str, namespace: str | None = None, *, seen: Object | None = None
@@ -199,7 +192,7 @@ class Client:
         headers = self.access.headers()
         if body is not None:
             kind = "merge-patch+json" if method == "PATCH" else "json"
-            kind = f"strategic-{kind}" if isinstance(body, _StrategicPatch) else kind
+            kind = f"strategic-{kind}" if isinstance(body, StrategicPatch) else kind
             headers["Content-Type"] = f"application/{kind}"
         return self._session.request(
             method,

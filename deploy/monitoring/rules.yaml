@@ -138,6 +138,17 @@ groups:
           description: Run `weaveipam announcements`. It names each Service, and the cause.
           runbook: docs/monitoring.md#weaveipamservicenotannounced
 
+      - alert: WeaveipamNetworkProblem
+        # One alert for each kind, because a firewall or an MTU is usually wrong on all nodes.
+        expr: count by (job, kind) (weaveipam_network_findings > 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} nodes have the network problem {{ $labels.kind }}."
+          description: Run `weaveipam check --all`. It names each node, and says what helps.
+          runbook: docs/monitoring.md#weaveipamnetworkproblem
+
       - alert: WeaveipamMetricsMissing
         expr: >-
           max by (job) (weaveipam_members{state="alive"})

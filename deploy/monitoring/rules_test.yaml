@@ -239,3 +239,22 @@ tests:
               description: Run `weaveipam announcements`. It names each Service, and the cause.
               runbook: docs/monitoring.md#weaveipamservicenotannounced
       - {alertname: WeaveipamServiceNotAnnounced, eval_time: 31m, exp_alerts: []}
+
+  - name: A finding about the network lasts, which a restart of the routes process does not
+    interval: 1m
+    input_series:
+      - series: weaveipam_network_findings{job="w",instance="a",kind="firewall-drops-pods"}
+        values: 2x20
+      - series: weaveipam_network_findings{job="w",instance="b",kind="firewall-drops-pods"}
+        values: 1x20
+      - series: weaveipam_network_findings{job="w",instance="b",kind="routes-stopped"}
+        values: 1 stale
+    alert_rule_test:
+      - alertname: WeaveipamNetworkProblem
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: w, kind: firewall-drops-pods, severity: warning}
+            exp_annotations:
+              summary: 2 nodes have the network problem firewall-drops-pods.
+              description: Run `weaveipam check --all`. It names each node, and says what helps.
+              runbook: docs/monitoring.md#weaveipamnetworkproblem

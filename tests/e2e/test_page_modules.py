@@ -180,6 +180,22 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
         {"check": {"members": [report("a"), report("b", state="joining", why_not_ready="is c running?")]}},
         ["warn b is not ready: is c running?"],
     ),
+    (
+        {
+            "check": {
+                "members": [report("a", routes={"vni": "87"}), report("b", routes={"vni": "1"}), report("c")]
+            }
+        },
+        ["bad Nodes differ in routes.vni: 1 (1) and 87 (1)."],
+    ),
+    (
+        {
+            "check": {
+                "members": [report(n, problems=[{"kind": "packets-lost", "detail": n}]) for n in "abcde"]
+            }
+        },
+        ["bad a.", "bad b.", "bad c."],
+    ),
     ({"counts": [{**POOL, "used": 100, "free": 0}]}, ["bad Pool p has no free address."]),
     ({"counts": [{**POOL, "used": 99, "free": 1}]}, ["warn Pool p is nearly full: 1 address is free."]),
 ]

@@ -54,6 +54,7 @@ def routes(ask: Ask) -> list[web.RouteDef]:
         web.get("/v1/cluster/allocations", handlers.allocations),
         web.get("/v1/cluster/pools", handlers.pools),
         web.get("/v1/cluster/check", handlers.check),
+        web.post("/v1/cluster/probe", handlers.probe),
         web.delete("/v1/cluster/allocations", handlers.release),
         web.delete("/v1/cluster/allocations/{key:.+}", handlers.release),
     ]
@@ -136,14 +137,22 @@ class _Handlers:
         """The state and the problems of every member. Each looks at its network again, unless `cached`."""
         asked = parameters(request, "wait", "cached")
         inspection = Inspection() if switch(asked, "cached") else new_inspection(Depth.HOST)
+        return await self._inspected(inspection, _wait_s(asked))
+
+    async def probe(self, request: web.Request) -> web.Response:
+        """As `check`, after each member has sent packets to some others, which it chooses itself."""
+        return await self._inspected(new_inspection(Depth.PACKETS), _wait_s(parameters(request, "wait")))
+
+    async def _inspected(self, inspection: Inspection, wait_s: float) -> web.Response:
         query = GetReport(check=True, inspection=inspection)
-        answers = await inspect_members(self.ask, AskMembers(query, wait_s=_wait_s(asked)))
+        answers = await inspect_members(self.ask, AskMembers(query, wait_s=wait_s))
         if isinstance(answers, Refusal):
             return await reply(answers)
+        has_probes = inspection.depth is Depth.PACKETS
         members = [
-            {**peer_document(answer.peer), **_report(answer.answer)}
+            {**peer_document(answer.peer), **_report(report), **(_probes(report) if has_probes else {})}
             for answer in answers.answers
-            if isinstance(answer.answer, MemberReport)
+            if isinstance(report := answer.answer, MemberReport)
         ]
         return as_json({"members": members, "unanswered": _unanswered(answers)})
 
@@ -269,6 +278,25 @@ def _report(report: MemberReport) -> dict[str, Any]:
         "routes": dict(report.network.settings) if report.network is not None else {},
         "problems": [{"kind": problem.kind, "detail": problem.detail} for problem in report.problems],
     }
+
+
+def _probes(report: MemberReport) -> dict[str, Any]:
+    """The results of a member's probes, or why there are none."""
+    network = report.network
+    if network is None or report.inspecting:
+        return {"probing": "earlier-release" if network is None else "unfinished", "probes": []}
+    probes = [
+        {
+            "to": probe.node,
+            "family": int(probe.family),
+            "size": probe.size_bytes,
+            "small_ms": None if probe.small_us is None else probe.small_us / 1000,
+            "full_ms": None if probe.full_us is None else probe.full_us / 1000,
+            "skipped": probe.skipped,
+        }
+        for probe in network.probes
+    ]
+    return {"probing": "done" if network.routes else "no-routes", "probes": probes}
 
 
 def _unanswered(answers: MemberAnswers) -> list[dict[str, Any]]:

@@ -53,6 +53,10 @@ def member_problems(checked: Mapping[str, Any]) -> Iterator[Problem]:
         yield from _differences(members, option, lambda member, o=option: member["options"].get(o), advice)
     advice = "Change the keys of the others as well: weaveipam keyring --help"
     yield from _differences(members, "keys", lambda member: ",".join(member["keys"]), advice)
+    for key in sorted({key for member in members for key in member.get("routes", ())}):
+        using = [member for member in members if key in member.get("routes", ())]
+        advice = f"Set the {'lowest' if key == 'mtu' else 'same'} {key} in [routes] on all nodes."
+        yield from _differences(using, f"routes.{key}", lambda member, k=key: member["routes"][k], advice)
 
 
 def silent_problem(member: Mapping[str, Any]) -> Problem:
@@ -78,7 +82,7 @@ def _differences(
         listed = "; ".join(f"{found} on {short_names(nodes)}" for found, nodes in groups)
         detail = f"the members differ in {what}: {listed}. {advice}"
         nodes = [name for _, others in groups[1:] for name in others]
-        yield _problem(nodes, f"different-{what.replace('_', '-')}", detail)
+        yield _problem(nodes, f"different-{what.replace('_', '-').replace('.', '-')}", detail)
 
 
 def _problem(nodes: Sequence[str], kind: str, detail: str) -> Problem:

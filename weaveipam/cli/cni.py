@@ -158,6 +158,26 @@ def place_routed(conf_dir: Path, api: Path, mtu: int) -> Path | None:
     return install_conflist(conf_dir, Example(socket, network=NetworkKind.ROUTED, mtu=mtu))
 
 
+def why_unused(conf_dir: Path) -> str | None:
+    """Why the runtime does not use our configuration, and what to do; None if it does, or it is missing."""
+    from cni.install import CONFLIST, config_files  # noqa: PLC0415 - help is quick
+
+    try:
+        files = config_files(conf_dir)
+        if conf_dir / CONFLIST not in files or files[0].name == CONFLIST:
+            return None
+        text = files[0].read_bytes()
+    except OSError:
+        return None
+    if b"weaveipam" in text or b"multus" in text:  # Multus calls the next configuration
+        return None
+    return (
+        f"the container runtime takes the first file of its networks, which is {files[0].name} and not "
+        f"{CONFLIST}. Remove that plugin, run this in the runtime's directory, usually /etc/cni/net.d, and "
+        f"create the pods again: mv {files[0].name} {files[0].name}.off"
+    )
+
+
 @contextmanager
 def _explained(directory: Path, option: str) -> Iterator[None]:
     """Turns errors about a directory into messages that say what to do."""

@@ -16,6 +16,7 @@ from weaveipam.cli.common import Failure, ask, ask_entries, common
 from weaveipam.cli.completing import complete_member
 from weaveipam.cli.notices import notices
 from weaveipam.cli.output import Table, emit
+from weaveipam.cli.probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.repeating import repeat_until, waiting, watchable
 from weaveipam.errors import ConfigError
 from weaveipam.protocol.name_pools import are_names
@@ -27,6 +28,8 @@ TWICE_COLUMNS = "in_use_twice network by and_by"
 FOREIGN_COLUMNS = "foreign network key owner adopted owner_incarnation+"
 LENT_COLUMNS = "lent network key holder holder_incarnation+"
 PROBLEM_COLUMNS = "kind node? detail"
+PROBE_S = 20.0
+"""Seconds for which the daemon may wait for the probes of all members."""
 TWICE_MAX = 100
 """Most addresses in use twice that `check --all` names."""
 
@@ -88,36 +91,59 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
     "weaveipam check",
     "weaveipam check --all",
     "weaveipam check --all --wait --timeout 600",
+    "weaveipam check --network",
     "weaveipam check -o json | jq -r '.[].detail'",
 )
 @click.command()
 @click.option("--all", "everywhere", is_flag=True, help="Check every daemon, and compare them.")
+@click.option("--network", is_flag=True, help="Send packets between the nodes, and show their times.")
 @waiting("there are no problems")
 @watchable
-def check(*, everywhere: bool, wait: bool, timeout: float) -> None:
+def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> None:
     """
     Check this daemon, and what it knows of the others.
 
     Prints all problems, and exits with status 4 if there are any: conflicts, addresses in use twice,
-    addresses of pods that are gone, owners that do not exist, and totals that do not add up.
+    addresses of pods that are gone, owners that do not exist, totals that do not add up, and settings of the
+    host that keep packets from pods.
 
     With --all, these are the problems of all daemons, and also: members that do not answer, addresses that
     two keys have anywhere in the cluster, full pools, and daemons with another version, preset or keys.
+
+    With --network, all nodes send small and large packets to some others, on the way that those of pods
+    take. A matrix shows the time of both, and the problems are those of all daemons.
 
     Notices on standard error say if packets are not sealed, or if the configuration file differs from the
     pools of the cluster. They do not change the exit status.
     """
     document: list[dict[str, Any]] = []
+    probed: dict[str, Any] = {}
 
     def look() -> str:
-        document[:] = _check_all() if everywhere else ask("GET", "/v1/check")
-        document.extend({"nodes": [], **problem} if everywhere else problem for problem in _of_kubernetes())
+        if network:
+            answer = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)
+            probed.update(network_document(answer))
+            document[:] = [
+                *(_check_all(answer) if everywhere else member_problems(answer)),
+                *probe_problems(answer),
+            ]
+        else:
+            document[:] = (
+                _check_all(ask("GET", "/v1/cluster/check")) if everywhere else ask("GET", "/v1/check")
+            )
+        nodes: dict[str, Any] = {"nodes": []} if everywhere or network else {}
+        document.extend({**nodes, **problem} for problem in _of_kubernetes())
         return "there are problems" if document else ""
 
     repeat_until(look, timeout if wait else 0)
     rows = [{**problem, "node": _one_or_number(problem.get("nodes"))} for problem in document]
     tables = [Table(PROBLEM_COLUMNS, rows)] if document else []
-    emit(document, *tables, facts={} if document else {"problems": "none"})
+    facts = {} if document else {"problems": "none"}
+    if network:
+        facts["times"] = "small / large packets" if probed["probes"] else "none: no two nodes keep routes"
+        emit({**probed, "problems": document}, *probe_tables(probed), *tables, facts=facts)
+    else:
+        emit(document, *tables, facts=facts)
     for notice in notices():
         print(f"notice: {notice}", file=sys.stderr)
     if document:
@@ -145,8 +171,8 @@ def _one_or_number(nodes: Sequence[str] | None) -> str | None:
     return nodes[0] if nodes and len(nodes) == 1 else f"{len(nodes)} nodes" if nodes else None
 
 
-def _check_all() -> list[dict[str, Any]]:
-    problems = list(member_problems(ask("GET", "/v1/cluster/check")))
+def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
+    problems = list(member_problems(checked))
     problems += full_pools(ask("GET", "/v1/cluster/pools")["pools"])
     silent: list[dict[str, Any]] = []
 

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from weaveipam.cli.cni import conf_dir_option, place_routed
+from weaveipam.cli.cni import conf_dir_option, place_routed, why_unused
 from weaveipam.cli.common import Failure, common, configured, socket_flag
 from weaveipam.config.routes import RoutesConfig, load_routes
 
 if TYPE_CHECKING:
+    from weaveipam.protocol.reports import Report
     from weaveipam.routing.log import Log
 
 
@@ -100,7 +101,7 @@ def routes(
     elif remove:
         _remove(loaded)
     else:
-        _follow(loaded, conf_dir if install_cni else None)
+        _follow(loaded, conf_dir, installs=install_cni)
 
 
 def _check(config: RoutesConfig) -> None:
@@ -127,7 +128,7 @@ def _remove(config: RoutesConfig) -> None:
         raise Failure(f"cannot remove routes: {error.strerror}") from None
 
 
-def _follow(config: RoutesConfig, conf_dir: Path | None) -> None:
+def _follow(config: RoutesConfig, conf_dir: Path, *, installs: bool) -> None:
     from weaveipam.routing.lean import import_messages_only  # noqa: PLC0415 - has to come before the others
 
     import_messages_only()
@@ -137,8 +138,8 @@ def _follow(config: RoutesConfig, conf_dir: Path | None) -> None:
 
     style = config.log_format or ("console" if sys.stderr.isatty() else "json")
     log = Log(style, Level[config.log_level.upper()], sys.stderr)
-    ready = (lambda _: None) if conf_dir is None else partial(_install, Path(config.socket), conf_dir, log)
-    follower = Follower(config, log, ready)
+    ready = partial(_install, Path(config.socket), conf_dir, log) if installs else (lambda _: None)
+    follower = Follower(config, log, ready, partial(_cni_findings, conf_dir))
     end_with_threads()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: follower.end())
@@ -146,6 +147,13 @@ def _follow(config: RoutesConfig, conf_dir: Path | None) -> None:
         follower.run()
     except OSError as error:
         raise Failure(f"cannot keep routes: {error.strerror}") from None
+
+
+def _cni_findings(conf_dir: Path) -> list[Report]:
+    from weaveipam.protocol.reports import Report  # noqa: PLC0415 - slow to import
+
+    why = why_unused(conf_dir)
+    return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
 def _install(socket: Path, conf_dir: Path, log: Log, mtu: int) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import secrets
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
@@ -17,6 +18,7 @@ from typing import Any
 
 from ring.address import Family
 from weaveipam.config.options import ROUTES_SOCKET_NAME
+from weaveipam.daemon.targets import choose, targets_of
 from weaveipam.protocol.effects import Report
 from weaveipam.protocol.requests import Ask, Refusal
 from weaveipam.protocol.requests.conflicts import Problem
@@ -29,6 +31,7 @@ from weaveipam.protocol.requests.network import (
     ReportNetwork,
 )
 from weaveipam.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
+from weaveipam.protocol.requests.status import GetMembers, GetStatus, Members, Status
 
 INTERVAL_S = 10.0
 """Seconds between two requests for the last findings, which cost the routes process nothing."""
@@ -36,7 +39,13 @@ ANSWER_S = 12.0
 """Seconds for the routes process to answer."""
 PATIENCE_S = 15.0
 """Seconds for which a client waits for an inspection. After that it gets the last findings."""
-_PAUSES_S = (0.02, 1.0)
+PROBE_AGAIN_S = 60.0
+"""Seconds between two probes while packets are lost, so that the finding ends with its cause."""
+_ADDRESSES_S = 5.0
+"""Seconds for which a probe waits for the addresses of its targets."""
+_MEMBERS_PER_S = 1000
+"""Limits repeated requests in a large cluster."""
+_PAUSES_S = (0.02, 0.5)
 """The first and the longest pause before a request is repeated."""
 _ANSWER_BYTES_MAX = 1 << 20
 
@@ -79,7 +88,7 @@ async def inspect_members(
     answers, latest = {answer.peer: answer for answer in first.answers}, first
     while (names := _inspecting(latest)) and loop.time() < until:
         pause_s = min(2 * pause_s, _PAUSES_S[1])
-        await asyncio.sleep(pause_s)
+        await asyncio.sleep(max(pause_s, len(names) / _MEMBERS_PER_S))
         again = await ask(AskMembers(asked.request, names, asked.wait_s))
         if not isinstance(again, MemberAnswers):
             break
@@ -104,6 +113,9 @@ class Inspector:
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
         self._wanted: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
         self._due = {depth: asyncio.Event() for depth in Depth}
+        self._probing = asyncio.Lock()
+        self._probed_at = -math.inf
+        """When the last probe began."""
 
     def hear(self, report: Report) -> None:
         """Takes each event of the node."""
@@ -115,6 +127,7 @@ class Inspector:
 
     async def run(self, ask: Ask) -> None:
         """Runs until it is cancelled."""
+        self._probed_at = asyncio.get_running_loop().time()  # at first, no other member is known
         # Each depth has its own task, because two nodes that send probes wait for each other's addresses.
         await asyncio.gather(*(self._serve(ask, depth) for depth in Depth))
 
@@ -126,9 +139,27 @@ class Inspector:
                 await due.wait()
             due.clear()
             done, self._wanted[depth] = tuple(self._wanted[depth]), []
-            await ask(ReportNetwork(await self._ask_routes({"depth": depth.name.lower()}), done))
+            await ask(ReportNetwork(await self._inspect(ask, depth), done))
             if depth is Depth.LAST:
                 await asyncio.sleep(INTERVAL_S)
+
+    async def _inspect(self, ask: Ask, depth: Depth) -> NodeNetwork:
+        """Probes that were lost are sent again at each check, and from time to time."""
+        began_at = asyncio.get_running_loop().time()
+        first = Depth.HOST if depth is Depth.PACKETS else depth
+        network = await self._ask_routes({"depth": first.name.lower()})
+        has_losses = any(probe.full_us is None and not probe.skipped for probe in network.probes)
+        if not network.routes or depth is Depth.ADDRESSES or not (has_losses or depth is Depth.PACKETS):
+            return network
+        status = await ask(GetStatus())
+        if depth is not Depth.PACKETS and not (isinstance(status, Status) and status.ready):
+            return network  # without members, a probe would end the findings
+        async with self._probing:
+            if self._probed_at >= began_at - (PROBE_AGAIN_S if depth is Depth.LAST else 0):
+                return await self._ask_routes({"depth": "last"})
+            self._probed_at = asyncio.get_running_loop().time()
+            targets = await _targets(ask)
+            return await self._ask_routes({"depth": "packets", "targets": targets})
 
     async def _ask_routes(self, request: Mapping[str, object]) -> NodeNetwork:
         """The answer of the routes process. Without one, the finding says so, if the process has run here."""
@@ -147,6 +178,19 @@ class Inspector:
         except (OSError, ValueError, KeyError, TypeError) as error:
             what = f"gives no usable answer at {self._path} ({error})"
         return NodeNetwork(findings=(Problem("routes-stopped", _STOPPED.format(what=what)),))
+
+
+async def _targets(ask: Ask) -> list[dict[str, object]]:
+    """Lets this node and some others take addresses for a probe. No client has a say in which."""
+    known = await ask(GetMembers())
+    members = known.members if isinstance(known, Members) else ()
+    names = tuple(choose(members))
+    if len(names) <= 1:
+        return []
+    request = GetReport(inspection=new_inspection(Depth.ADDRESSES))
+    answers = await inspect_members(ask, AskMembers(request, names), _ADDRESSES_S)
+    me = next(member.peer.name for member in members if member.is_self)
+    return [] if isinstance(answers, Refusal) else list(targets_of(answers, me))
 
 
 def _network(document: Any) -> NodeNetwork:

@@ -14,9 +14,8 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import Any
 
 from weaveipam.api.client import Client, RefusedError, UnreachableError
 from weaveipam.config.routes import RoutesConfig
@@ -25,9 +24,9 @@ from weaveipam.routing.announcer import Announcer
 from weaveipam.routing.chains import Port
 from weaveipam.routing.daemon import Answers
 from weaveipam.routing.events import Events
-from weaveipam.routing.findings import findings_of
 from weaveipam.routing.firewall import Firewall, Needs
 from weaveipam.routing.host import Host, Outcome
+from weaveipam.routing.inspection import Inspection, Routed
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
@@ -61,7 +60,13 @@ def end_with_threads() -> None:
 class Follower:
     """Keeps this host's routes until `end` is called."""
 
-    def __init__(self, config: RoutesConfig, log: Log, ready: Callable[[int], None]) -> None:
+    def __init__(
+        self,
+        config: RoutesConfig,
+        log: Log,
+        ready: Callable[[int], None],
+        findings: Callable[[], Sequence[Report]] = tuple,
+    ) -> None:
         """
         Changes nothing yet.
 
@@ -69,6 +74,7 @@ class Follower:
             config: The configuration.
             log: Gets each change, with its reason.
             ready: Called with the MTU of pods when all routes are set and the daemon can allocate.
+            findings: Returns further findings about the host, for each look at it.
         """
         self._config = config
         self._log = log
@@ -88,6 +94,7 @@ class Follower:
         """For which the rules of iptables were last set, or attempted."""
         self._comparisons = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
+        self._inspection = Inspection(config, log, self._repair, findings)
         self._ended = False
 
     def wake(self) -> None:
@@ -135,27 +142,15 @@ class Follower:
     def _serve(self) -> None:
         """Lets the daemon ask for findings. Routes work without that."""
         try:
-            serve(self._config.socket, self._answer)
+            serve(self._config.socket, self._inspection.answer)
         except OSError as error:
             why = f"cannot create a socket beside {self._config.socket}: {error.strerror or error}"
             self._log(Report.warning("findings-not-served", why=why))
 
-    def _answer(self, request: Any) -> Mapping[str, object]:
-        """Answers the daemon, in another thread."""
-        if request["depth"] != "last":
-            self._comparisons.await_next(_ROUND_S)
-            self._rule_rounds.await_next(_ROUND_S)
-        findings = findings_of(filter(self._matters, self._log.standing()))
-        return {"findings": findings, "settings": [], "addresses": [], "probes": []}
-
-    def _matters(self, report: Report) -> bool:
-        """False if a report is about a pool that was deleted, or that `*` would route if it existed."""
-        pool, view = dict(report.fields).get("pool"), self._answers.view
-        if pool is None or view is None or any(pool == routed.name for routed in view.pools):
-            return True
-        why = view.unrouted.get(str(pool))
-        is_optional = "*" in self._config.pools and bool(view.pools)
-        return why is not None and not (is_optional and why.startswith("there is no pool"))
+    def _repair(self) -> None:
+        """Returns when routes and rules were compared once more. Is called in another thread."""
+        self._comparisons.await_next(_ROUND_S)
+        self._rule_rounds.await_next(_ROUND_S)
 
     def _wait_alone(self) -> None:
         """Waits until no other such process runs on this host, as when one replaces another."""
@@ -194,6 +189,8 @@ class Follower:
         if needs != self._needs:
             self._needs = needs
             self._rules_due.set()
+        if needs == self._ruled:
+            self._inspection.routed = Routed(view, outcome.prefixes, outcome.mtu)
         self._say(view, outcome)
 
     def _closed_ports(self) -> frozenset[Port]:

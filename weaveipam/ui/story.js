@@ -212,20 +212,37 @@ function differences(members) {
     const parts = [...keys].sort().map(([key, some]) => `${key} (${count(some.length)})`);
     told.push({level: "warn", text: `Members send with different keys: ${names(parts, 5)}.`});
   }
+  for (const key of new Set(members.flatMap(member => Object.keys(member.routes ?? {})))) {
+    const values = grouped(
+      members.filter(member => member.routes?.[key]),
+      member => member.routes[key],
+    );
+    const parts = [...values].sort().map(([value, some]) => `${value} (${count(some.length)})`);
+    if (values.size > 1)
+      told.push({level: "bad", text: `Nodes differ in routes.${key}: ${names(parts, 5)}.`});
+  }
   return told;
 }
 
 const TOLD = new Set(["not-ready", "owner-away"]); // kinds that other sentences are about
 
+const OF_A_KIND = 3; // each node of a large cluster can have its own sentence
+
 function problems(members) {
   const all = members.flatMap(member => member.problems.map(problem => ({...problem, by: member.name})));
-  const by = grouped(
+  const kinds = grouped(
     all.filter(problem => !TOLD.has(problem.kind)),
-    problem => problem.detail,
+    problem => problem.kind,
   );
-  return [...by].map(([detail, some]) => ({
-    level: "bad",
-    text: detail,
-    more: `Reported by ${names(some.map(problem => problem.by))}.`,
-  }));
+  return [...kinds.values()].flatMap(alike => {
+    const details = [...grouped(alike, problem => problem.detail)];
+    const told = details.slice(0, OF_A_KIND).map(([detail, some]) => ({
+      level: "bad",
+      text: detail.replace(/\.?$/, "."),
+      more: `Reported by ${names(some.map(problem => problem.by))}.`,
+    }));
+    const rest = details.length - told.length;
+    if (rest) told.at(-1).more += ` \`weaveipam check --all\` shows ${count(rest)} more like this.`;
+    return told;
+  });
 }

@@ -246,7 +246,8 @@ def check(cluster: Nodes, flags: Sequence[str] = ("--all",)) -> list[dict[str, A
         daemon.plan.place.namespace, lambda: subprocess.run(line, check=False, capture_output=True, text=True)
     )
     assert done.stdout, done.stderr
-    problems: list[dict[str, Any]] = json.loads(done.stdout)
+    document = json.loads(done.stdout)
+    problems: list[dict[str, Any]] = document["problems"] if "--network" in flags else document
     assert done.returncode == (4 if problems else 0), done.stderr
     return problems
 

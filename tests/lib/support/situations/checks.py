@@ -1,0 +1,339 @@
+"""Hosts and networks on which `check` must name the cause, and some that look alike and are healthy."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+
+from simulations.hosts.routed import RoutedCluster, RoutesProcess
+from simulations.hosts.segments import set_sysctl
+from support.situations.base import (
+    DUAL,
+    ONE_SEGMENT,
+    ORDINARY,
+    Finding,
+    Site,
+    Situation,
+    check,
+    commands,
+    eventually,
+    expect_finding,
+    pods_reach_each_other,
+    routed_site,
+    run,
+    sysctl,
+)
+from support.situations.firewalls import FIREWALLD, KUBE_PROXY_AND_DOCKER, UFW
+from weaveipam.api.client import Client
+
+Change = Callable[[RoutedCluster], AbstractContextManager[None]]
+
+POOL = "10.32.0.0/24"
+NETWORK = ("--network",)
+
+
+@contextmanager
+def _direct(directory: Path, program: Path) -> Iterator[RoutedCluster]:
+    with RoutedCluster(directory, program, ONE_SEGMENT, DUAL, ("--mode", "direct"), family=6) as cluster:
+        cluster.cluster.start()
+        for routes in cluster.routes.values():
+            routes.start(["setpriv", "--bounding-set=-all,+net_admin,+net_raw", "--no-new-privs"])
+        for name in cluster.routes:
+            cluster.wait_ready(name)
+        yield cluster
+
+
+DIRECT = Site(_direct)
+"""Both families without a tunnel, so the nodes have no addresses of the pool. Capabilities as deployed."""
+
+
+def _file(cluster: RoutedCluster, host: str, name: str, text: str) -> Path:
+    path = cluster.daemons[host].plan.directory / name
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(text)
+    return path
+
+
+def iptables(host: str, rules: str) -> Change:
+    """Adds rules to the table `filter`."""
+
+    @contextmanager
+    def change(cluster: RoutedCluster) -> Iterator[None]:
+        before = _file(cluster, host, "before", run(cluster, host, "iptables-save -t filter"))
+        run(cluster, host, f"iptables-restore --noflush {_file(cluster, host, 'rules', rules)}")
+        yield
+        run(cluster, host, f"iptables-restore {before}")
+
+    return change
+
+
+def nftables(host: str, table: str, rules: str) -> Change:
+    """Adds a table, such as `inet firewalld`. On the router, that of the first host has the file."""
+
+    @contextmanager
+    def change(cluster: RoutedCluster) -> Iterator[None]:
+        run(cluster, host, f"nft -f {_file(cluster, 'a', 'table', rules)}")
+        yield
+        run(cluster, host, f"nft delete table {table}")
+
+    return change
+
+
+def on_the_way(rule: str) -> Change:
+    """A rule for all packets that leave a host, where `check` on the hosts does not see it."""
+    chain = f"chain way {{ type filter hook prerouting priority 0; {rule}; }}"
+    return nftables("router", "bridge way", f"table bridge way {{ {chain}; }}")
+
+
+def restarted(host: str, *arguments: str) -> Change:
+    """Runs the routes process of a host with other arguments."""
+
+    @contextmanager
+    def change(cluster: RoutedCluster) -> Iterator[None]:
+        usual = cluster.routes[host]
+        usual.close()
+        cluster.routes[host] = RoutesProcess(cluster.daemons[host], ["--pool", "pods", *arguments])
+        cluster.routes[host].start()
+        cluster.wait_ready(host)
+        yield
+        cluster.routes[host].close()
+        cluster.routes[host] = usual
+        usual.start()
+        cluster.wait_ready(host)
+
+    return change
+
+
+@contextmanager
+def routes_killed(cluster: RoutedCluster) -> Iterator[None]:
+    """The routes process of `b` does not run."""
+    cluster.routes["b"].kill()
+    yield
+    cluster.routes["b"].start()
+    cluster.wait_ready("b")
+
+
+@contextmanager
+def another_plugin(cluster: RoutedCluster) -> Iterator[None]:
+    """MicroK8s leaves such a file."""
+    first = _file(cluster, "b", "net.d/10-calico.conflist", '{"plugins": [{"type": "calico"}]}')
+    with restarted("b", "--install-cni", "--conf-dir", str(first.parent))(cluster):
+        yield
+
+
+@contextmanager
+def borrowed_address(cluster: RoutedCluster) -> Iterator[None]:
+    """`b` is removed by mistake, and comes back. Its pod keeps an address that another node owns now."""
+    cluster.add_pod("b")
+    cluster.lab.cut("b")
+    run(cluster, "a", f"{sys.executable} -m weaveipam --socket {cluster.daemons['a'].socket} peer remove b")
+    cluster.lab.heal("b")
+    yield
+
+
+def strict_filter_is_named(cluster: RoutedCluster) -> None:
+    """Beside the foreign address itself, until the filter is loose."""
+
+    def kinds() -> set[str]:
+        return {problem["kind"] for problem in check(cluster)}
+
+    eventually(cluster, lambda: "reverse-path-strict" not in kinds())
+    set_sysctl(cluster.namespace("b"), "net.ipv4.conf.all.rp_filter", "2")
+
+
+def repaired_by_a_check(cluster: RoutedCluster) -> None:
+    """The routes process repairs what it can before it answers."""
+    assert [] == check(cluster)
+    pods_reach_each_other(cluster)
+
+
+def all_probes_pass(cluster: RoutedCluster) -> None:
+    """Each node reaches each other one in each family, with small and large packets."""
+
+    def trouble() -> object:
+        members = cluster.daemons["a"].ask("POST", "/v1/cluster/probe")["members"]
+        passed = {
+            (member["name"], probe["to"], probe["family"])
+            for member in members
+            for probe in member["probes"]
+            if probe["small_ms"] and probe["full_ms"] and probe["size"] > 1400
+        }
+        families = {probe["family"] for member in members for probe in member["probes"]}
+        count = len(cluster.daemons)
+        return None if families and len(passed) == count * (count - 1) * len(families) else members
+
+    eventually(cluster, trouble)
+
+
+def finding_outlasts_the_daemon(cluster: RoutedCluster) -> None:
+    """After a restart it is in the metrics again, without a check."""
+    daemon = cluster.daemons["a"]
+    daemon.ask("POST", "/v1/cluster/probe")
+    daemon.kill()
+    daemon.start()
+    daemon.wait_ready()
+    sample = b'weaveipam_network_findings{kind="packets-lost"} 1.0'
+    eventually(cluster, lambda: sample not in Client(str(daemon.socket)).fetch("/metrics"))
+
+
+def advice_helps(cluster: RoutedCluster) -> None:
+    """After the commands that end the findings, the next check has none, and pods reach each other."""
+    problems = check(cluster)
+    assert problems
+    for problem in problems:
+        (host,) = problem["nodes"]
+        run(cluster, host, *problem["detail"].rpartition(": ")[2].split("; "))
+    expect_finding(cluster, None)
+    pods_reach_each_other(cluster)
+
+
+def _trusted(source: str) -> str:
+    return f"insert rule inet firewalld filter_FORWARD_ZONES ip saddr {source} goto filter_FWD_trusted\n"
+
+
+_VPN = (
+    "ip link add vpn0 type veth peer name vpn1",
+    "ip link set vpn0 up",
+    "ip link set vpn1 up",
+    "ip route add default dev vpn0 table 52",
+    "ip route add throw 172.30.0.0/16 table 52",
+    "ip rule add lookup 52 priority 5270",
+)
+_NO_VPN = ("ip rule del priority 5270", "ip route flush table 52", "ip link del vpn0")
+_REJECT = """*filter
+-D FORWARD -j WEAVEIPAM-FORWARD
+-A FORWARD -j REJECT
+-A FORWARD -j WEAVEIPAM-FORWARD
+COMMIT
+"""
+_OWN_TABLE = "table ip own { chain passing { type filter hook forward priority 0; policy drop; }; }"
+
+ROWS = (
+    Situation("probes-pass", ORDINARY, works=all_probes_pass, flags=NETWORK),
+    Situation("probes-pass-without-a-tunnel", DIRECT, works=all_probes_pass, flags=NETWORK),
+    Situation(
+        "kube-proxy-and-docker", ORDINARY, iptables("a", KUBE_PROXY_AND_DOCKER), works=pods_reach_each_other
+    ),
+    Situation(
+        "forwarding-off-is-repaired",
+        ORDINARY,
+        sysctl("b", "net.ipv4.ip_forward", "0"),
+        works=repaired_by_a_check,
+    ),
+    Situation(
+        "forwarding-off-on-the-uplink",
+        ORDINARY,
+        sysctl("b", "net.ipv4.conf.eth0.forwarding", "0"),
+        finding=Finding("forwarding-off", ["sysctl -w net.ipv4.conf.eth0.forwarding=1"], ["b"]),
+    ),
+    Situation(
+        "firewalld",
+        ORDINARY,
+        nftables("b", "inet firewalld", FIREWALLD),
+        finding=Finding("firewall-drops-pods", [f"--zone=trusted --add-source={POOL}"], ["b"]),
+    ),
+    Situation(
+        "firewalld-trusts-only-the-pool",
+        ORDINARY,
+        nftables("b", "inet firewalld", FIREWALLD + _trusted(POOL)),
+        finding=Finding("firewall-drops-pods", ["from other nodes", "--zone=trusted"], ["b"]),
+    ),
+    Situation(
+        "firewalld-trusts-pool-and-nodes",
+        ORDINARY,
+        nftables("b", "inet firewalld", FIREWALLD + _trusted(POOL) + _trusted("172.30.0.0/16")),
+        works=pods_reach_each_other,
+    ),
+    Situation(
+        "ufw-closes-the-tunnel",
+        ORDINARY,
+        iptables("c", UFW),
+        finding=Finding("firewall-drops-tunnel", ["ufw allow in 6785/udp"], ["c"]),
+    ),
+    Situation("forward-ends-with-reject", ORDINARY, iptables("b", _REJECT), works=advice_helps),
+    Situation("own-table-drops", ORDINARY, nftables("b", "ip own", _OWN_TABLE), works=advice_helps),
+    Situation(
+        "vpn-table-covers-the-pool",
+        ORDINARY,
+        commands("b", _VPN, _NO_VPN),
+        finding=Finding(
+            "route-overridden", ["vpn0", "table 52", f"ip rule add to {POOL} lookup main"], ["b"]
+        ),
+    ),
+    Situation(
+        "vpn-table-after-the-main-one",  # as wg-quick does it
+        ORDINARY,
+        commands(
+            "b",
+            (*_VPN, "ip rule add lookup main suppress_prefixlength 0 priority 5269"),
+            (*_NO_VPN, "ip rule del priority 5269"),
+        ),
+        works=pods_reach_each_other,
+    ),
+    Situation(
+        "tunnel-port-closed-on-the-way",
+        ORDINARY,
+        on_the_way("udp dport 6785 drop"),
+        works=finding_outlasts_the_daemon,
+        finding=Finding("packets-lost", ["UDP port 6785", "c (IPv4)"], ["a", "b", "c"]),
+        flags=NETWORK,
+    ),
+    Situation(
+        "small-mtu-on-the-way",
+        ORDINARY,
+        on_the_way("udp dport 6785 ip length > 1400 drop"),
+        finding=Finding("large-packets-lost", ["1450 bytes", "mtu = 1350"], ["a", "b", "c"]),
+        flags=NETWORK,
+    ),
+    Situation(
+        "network-checks-sources",
+        DIRECT,
+        on_the_way(f"ip saddr {POOL} drop"),
+        finding=Finding("packets-lost", ['mode = "vxlan"', "b (IPv4)"], ["a", "b"]),
+        flags=NETWORK,
+    ),
+    Situation("routes-killed", ORDINARY, routes_killed, finding=Finding("routes-stopped", [], ["b"])),
+    Situation(
+        "another-plugin-comes-first",
+        ORDINARY,
+        another_plugin,
+        finding=Finding("cni-not-first", ["mv 10-calico.conflist"], ["b"]),
+    ),
+    Situation(
+        "tunnel-ports-differ",
+        ORDINARY,
+        restarted("c", "--port", "4789"),
+        finding=Finding("different-routes-port", ["4789 on c"], ["c"]),
+    ),
+    Situation(
+        "mtus-differ",
+        ORDINARY,
+        restarted("c", "--mtu", "1400"),
+        finding=Finding("different-routes-mtu", ["1400 on c"], ["c"]),
+        nightly=True,
+    ),
+    Situation(
+        "mtu-too-large",
+        ORDINARY,
+        restarted("a", "--mtu", "1500"),
+        finding=Finding("mtu-too-large", ["mtu = 1450"]),
+        flags=(),
+        nightly=True,
+    ),
+    Situation(
+        "behind-nat",
+        ORDINARY,
+        restarted("c", "--node-address", "172.30.1.77"),
+        finding=Finding("node-behind-nat", ["--node-address 172.30.1.1"], ["c"]),
+    ),
+    Situation(
+        "borrowed-address-and-strict-filter",
+        routed_site(),
+        borrowed_address,
+        works=strict_filter_is_named,
+        finding=Finding("foreign"),
+        nightly=True,
+    ),
+)

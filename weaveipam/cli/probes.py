@@ -1,0 +1,100 @@
+"""Shows the answer to `POST /v1/cluster/probe`, for `weaveipam check --network`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from weaveipam.cli.audit import Problem
+from weaveipam.cli.cluster import short_names, state_of
+from weaveipam.cli.output import Table
+
+MATRIX_NODES_MAX = 7
+"""In a larger cluster each node tries only some others, so there is a row for each node."""
+_STATES = {
+    "earlier-release": "runs an earlier release",
+    "no-routes": "weaveipam routes does not run",
+    "unfinished": "did not finish in time",
+}
+
+
+def network_document(answer: Mapping[str, Any]) -> dict[str, Any]:
+    """All probes, and the nodes that have sent none, each with the reason."""
+    members = answer["members"]
+    probes = [{"from": member["name"], **probe} for member in members for probe in member["probes"]]
+    untested = {member["name"]: _STATES.get(member["probing"]) for member in members}
+    for member in answer["unanswered"]:
+        untested.setdefault(member["name"], f"no answer ({state_of(member)})")
+    return {
+        "probes": probes,
+        "untested": [{"node": name, "why": why} for name, why in sorted(untested.items()) if why],
+    }
+
+
+def probe_problems(answer: Mapping[str, Any]) -> Iterator[Problem]:
+    """The nodes that should have sent packets, and could not. Losses are findings of the nodes."""
+    able = {member["name"] for member in answer["members"] if member["probing"] == "done"}
+    nodes: dict[str, dict[str, None]] = {}
+    for member in answer["members"]:
+        whys = [probe["skipped"] for probe in member["probes"] if probe["skipped"] and probe["to"] in able]
+        if member["probing"] == "unfinished":
+            whys = ["the probes did not end in time. See the log of weaveipam routes, and try again"]
+        for why in whys:
+            nodes.setdefault(why, {})[member["name"]] = None
+    return ({"nodes": list(some), "kind": "not-probed", "detail": why} for why, some in nodes.items())
+
+
+def probe_tables(document: Mapping[str, Any]) -> list[Table]:
+    """For each family, the milliseconds of small and of large packets. Then the nodes without probes."""
+    probes, untested = document["probes"], document["untested"]
+    names = sorted(
+        {*(probe[end] for probe in probes for end in ("from", "to")), *(row["node"] for row in untested)}
+    )
+    tables = []
+    for family in sorted({probe["family"] for probe in probes}):
+        some = [probe for probe in probes if probe["family"] == family]
+        tables.append(
+            (_matrix if len(names) <= MATRIX_NODES_MAX else _summary)(f"ipv{family}_from", some, names)
+        )
+    return (
+        [*tables, Table("untested why", [{"untested": row["node"], **row} for row in untested])]
+        if untested
+        else tables
+    )
+
+
+def _matrix(head: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:
+    rows: dict[str, dict[str, str]] = {}
+    for probe in probes:
+        rows.setdefault(probe["from"], {head: probe["from"]})[f"to_{probe['to']}"] = _cell(probe)
+    return Table(" ".join([head, *(f"to_{name}" for name in names)]), list(rows.values()))
+
+
+def _summary(head: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[str]) -> Table:
+    tried: dict[str, list[Mapping[str, Any]]] = {}
+    for probe in probes:
+        if not probe["skipped"]:
+            tried.setdefault(probe["from"], []).append(probe)
+    rows = []
+    for name, some in tried.items():
+        passed = [probe for probe in some if probe["full_ms"] is not None]
+        lost = [probe for probe in some if probe["full_ms"] is None]
+        rows.append(
+            {
+                head: name,
+                "reached": f"{len(passed)} of {len(some)}",
+                "slowest": _cell(max(passed, key=lambda probe: probe["full_ms"])) if passed else None,
+                "lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is None]),
+                "large_lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is not None]),
+            }
+        )
+    return Table(f"{head} reached slowest lost? large_lost?", rows)
+
+
+def _cell(probe: Mapping[str, Any]) -> str:
+    if probe["skipped"]:
+        return "untested"
+    if probe["full_ms"] is None:
+        return "LOST" if probe["small_ms"] is None else f"{probe['small_ms']:.2f} ms / LOST"
+    small = "LOST" if probe["small_ms"] is None else f"{probe['small_ms']:.2f}"
+    return f"{small} / {probe['full_ms']:.2f} ms"

@@ -1,0 +1,129 @@
+"""Sends ICMP echo requests that must not be fragmented, and measures the time until their answers."""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+import struct
+import time
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from typing import NamedTuple
+
+from weaveipam.routing.model import Address
+from weaveipam.routing.netlink import FAMILIES
+
+SMALL_BYTES = 84
+"""The size of the packets of `ping`."""
+_PAUSE_S = 0.25
+_ANSWERS = 2
+"""The first packet may wait for ARP, so each is timed twice."""
+_ICMP = struct.Struct("!BBHHH")
+"""Type, code, checksum, identifier, sequence number."""
+_TOKEN_BYTES = 8
+_PACKET_BYTES_MAX = 1 << 16
+_BUFFER_BYTES = 1 << 20
+_PMTUDISC_PROBE = 3
+"""Forbids fragments, and ignores the MTU that the kernel has learned for a path."""
+
+
+class _Version(NamedTuple):
+    protocol: int
+    request: int
+    reply: int
+    header_bytes: int
+    discovery: tuple[int, int]
+    """Level and number of the option `IP_MTU_DISCOVER`."""
+
+
+_VERSIONS: Mapping[int, _Version] = {
+    4: _Version(socket.IPPROTO_ICMP, 8, 0, 20, (socket.IPPROTO_IP, 10)),
+    6: _Version(socket.IPPROTO_ICMPV6, 128, 129, 40, (socket.IPPROTO_IPV6, 23)),
+}
+
+
+class Echo(NamedTuple):
+    """A kind of packet."""
+
+    source: Address
+    target: Address
+    size_bytes: int
+    """With the IP header."""
+
+
+def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
+    """
+    The shortest time to an answer in seconds. Packets are repeated, and those without any answer are missing.
+
+    Raises:
+        OSError: the process lacks the capability NET_RAW, or the host lacks a source address.
+    """
+    token, until = os.urandom(_TOKEN_BYTES), time.monotonic() + most_s
+    times: dict[Echo, list[float]] = {echo: [] for echo in echoes}
+    sent: list[tuple[Echo, float]] = []
+    """By sequence number."""
+    with ExitStack() as stack:
+        sockets = {source: _open(stack, source) for source in {echo.source for echo in echoes}}
+
+        def receive(wait_s: float) -> None:
+            for sequence in _answers(sockets, token, wait_s):
+                if sequence < len(sent):
+                    echo, sent_at = sent[sequence]
+                    times[echo].append(time.monotonic() - sent_at)
+
+        while (due := [echo for echo in times if len(times[echo]) < _ANSWERS]) and time.monotonic() < until:
+            before = {echo: len(times[echo]) for echo in due}
+            for echo in due:
+                packet = _request(echo, token, len(sent))
+                sent.append((echo, time.monotonic()))
+                with suppress(OSError):  # no route, too large, or a firewall here: it is lost
+                    sockets[echo.source].sendto(packet, (str(echo.target), 0))
+                receive(0)
+            next_at = time.monotonic() + _PAUSE_S
+            while any(len(times[echo]) == before[echo] for echo in due) and time.monotonic() < next_at:
+                receive(max(0.0, next_at - time.monotonic()))
+    return {echo: min(some) for echo, some in times.items() if some}
+
+
+def _open(stack: ExitStack, source: Address) -> socket.socket:
+    version = _VERSIONS[source.version]
+    raw = stack.enter_context(socket.socket(FAMILIES[source.version], socket.SOCK_RAW, version.protocol))
+    raw.setsockopt(*version.discovery, _PMTUDISC_PROBE)
+    raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
+    if raw.family == socket.AF_INET6:
+        raw.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_DONTFRAG, 1)
+    raw.bind((str(source), 0))
+    raw.setblocking(False)
+    return raw
+
+
+def _request(echo: Echo, token: bytes, sequence: int) -> bytes:
+    """The kernel replaces the checksum in IPv6."""
+    version = _VERSIONS[echo.source.version]
+    data = token.ljust(echo.size_bytes - version.header_bytes - _ICMP.size, b"\0")
+    identifier = int.from_bytes(token[:2], "big")
+    checksum = _checksum(
+        struct.unpack("!8H", _ICMP.pack(version.request, 0, 0, identifier, sequence) + token)
+    )
+    return _ICMP.pack(version.request, 0, checksum, identifier, sequence) + data
+
+
+def _checksum(words: Iterable[int]) -> int:
+    """RFC 1071. The zeros after the token add nothing."""
+    return -sum(words) % 0xFFFF
+
+
+def _answers(sockets: Mapping[Address, socket.socket], token: bytes, wait_s: float) -> Sequence[int]:
+    """The sequence numbers of our answers that arrive next."""
+    ready = select.select(list(sockets.values()), [], [], wait_s)[0]
+    found = []
+    for source, raw in sockets.items():
+        if raw in ready:
+            with suppress(OSError, struct.error):
+                packet = raw.recv(_PACKET_BYTES_MAX)
+                start = (packet[0] & 0xF) * 4 if raw.family == socket.AF_INET else 0
+                kind, _, _, _, sequence = _ICMP.unpack_from(packet, start)
+                if kind == _VERSIONS[source.version].reply and packet.startswith(token, start + _ICMP.size):
+                    found.append(sequence)
+    return found

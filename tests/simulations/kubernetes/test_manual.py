@@ -26,7 +26,7 @@ ORDER = (
 )
 """Sections in an order that works with a single cluster."""
 CHOSEN, DEFAULT, OTHER = "10.244.", "10.3", "10.200.0."
-"""The first digits of addresses: in the preset `own`, in the base, and in another network."""
+"""The first digits of addresses: those that the user chooses, in the base, and in another network."""
 
 GOSSIP_PORT, KUBELET_PORT = 6783, 10250
 
@@ -189,7 +189,14 @@ def addresses_are_back(user: User) -> None:
     user.repeat(f"{WEAVEIPAM} check")
 
 
+def choose_addresses(user: User) -> None:
+    """Edits the preset `own` before the commands of the page copy and apply it."""
+    file = user.checkout / "deploy" / "presets" / "own" / "config.toml"
+    file.write_text(file.read_text().replace("10.32.0.0/13", f"{CHOSEN}0.0/16"))
+
+
 BEFORE: dict[str, Callable[[User], object]] = {
+    "Choose addresses and settings": choose_addresses,
     # Uninstalling waits until no pod has an address.
     "Uninstall": lambda user: user.run("kubectl delete daemonset pods"),
     "Move from another network": other_network_is_used,

@@ -134,7 +134,7 @@ def check_reach(cluster: Cluster, pods: set[str]) -> None:
 def check_findings(cluster: Cluster) -> None:
     """The cluster has none."""
     inside = ["--namespace=kube-system", "exec", "daemonset/weaveipam", "--container=weaveipam", "--"]
-    for option in ("--all",):
+    for option in ("--all", "--network"):
         kubectl(cluster, *inside, "weaveipam", "check", option)
 
 

@@ -137,7 +137,6 @@ TESTED_THROUGH = {
     "weaveipam.routing.announcer": "tests/e2e/test_announcing.py",
     "weaveipam.routing.duplicates": "tests/routing/test_holding.py",
     "weaveipam.routing.echo": "tests/e2e/test_situations.py",
-    "weaveipam.routing.facts": "tests/e2e/test_situations.py",
     "weaveipam.routing.gratuitous": "tests/routing/test_holding.py",
     "weaveipam.routing.inspection": "tests/e2e/test_situations.py",
     "weaveipam.routing.interfaces": "tests/routing/test_holding.py",

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from cni.install import overlay_mtu, program_path
+from cni.install import CONFLIST, overlay_mtu, program_path
 from cni.standard import SOURCES
-from weaveipam.cli.cni import cni
+from weaveipam.cli.cni import cni, why_unused
 from weaveipam.errors import ConfigError
 
 
@@ -107,3 +107,24 @@ def test_a_network_of_routes(place: Path) -> None:
     assert ("ptp", overlay_mtu(), ["pods"]) == (ptp["type"], ptp["mtu"], ptp["ipam"]["pools"])
     run(place, "install", "--network", "routed", "--mtu", "1400")
     assert json.loads(Path(config).read_text())["plugins"][0]["mtu"] == 1400
+
+
+@pytest.mark.parametrize(
+    ("files", "is_unused"),
+    [
+        ({CONFLIST: "", "10-calico.conflist": '{"type": "calico"}'}, True),
+        ({CONFLIST: "", "87-podman.conflist": "", "calico-kubeconfig": ""}, False),
+        ({CONFLIST: "", "00-multus.conf": '{"type": "multus-shim"}'}, False),
+        ({CONFLIST: "", "05-own.conflist": '{"ipam": {"type": "weaveipam"}}'}, False),
+        ({"10-calico.conflist": '{"type": "calico"}'}, False),
+    ],
+)
+def test_only_a_file_that_hides_ours_is_named(
+    files: dict[str, str], tmp_path: Path, *, is_unused: bool
+) -> None:
+    """Files that call weaveipam are fine, and so are hosts on which ours was not installed."""
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+
+    assert is_unused == ("mv 10-calico.conflist" in (why_unused(tmp_path) or ""))
+    assert is_unused == (why_unused(tmp_path) is not None)

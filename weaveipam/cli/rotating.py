@@ -70,7 +70,7 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
     """
     clock = asyncio.get_running_loop().time
     deadline, told = clock() + timeout_s, ""
-    while late := _late(checked := ask("GET", "/v1/cluster/check"), ring):
+    while late := _late(checked := ask("GET", "/v1/cluster/check?cached=true"), ring):
         dead = [member for member in checked["unanswered"] if member["name"] in late and member.get("advice")]
         if dead:
             waits = (

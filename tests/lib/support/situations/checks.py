@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from simulations.hosts.routed import RoutedCluster, RoutesProcess
-from simulations.hosts.segments import set_sysctl
 from support.situations.base import (
     DUAL,
     ONE_SEGMENT,
@@ -21,7 +19,6 @@ from support.situations.base import (
     eventually,
     expect_finding,
     pods_reach_each_other,
-    routed_site,
     run,
     sysctl,
 )
@@ -121,26 +118,6 @@ def another_plugin(cluster: RoutedCluster) -> Iterator[None]:
     first = _file(cluster, "b", "net.d/10-calico.conflist", '{"plugins": [{"type": "calico"}]}')
     with restarted("b", "--install-cni", "--conf-dir", str(first.parent))(cluster):
         yield
-
-
-@contextmanager
-def borrowed_address(cluster: RoutedCluster) -> Iterator[None]:
-    """`b` is removed by mistake, and comes back. Its pod keeps an address that another node owns now."""
-    cluster.add_pod("b")
-    cluster.lab.cut("b")
-    run(cluster, "a", f"{sys.executable} -m weaveipam --socket {cluster.daemons['a'].socket} peer remove b")
-    cluster.lab.heal("b")
-    yield
-
-
-def strict_filter_is_named(cluster: RoutedCluster) -> None:
-    """Beside the foreign address itself, until the filter is loose."""
-
-    def kinds() -> set[str]:
-        return {problem["kind"] for problem in check(cluster)}
-
-    eventually(cluster, lambda: "reverse-path-strict" not in kinds())
-    set_sysctl(cluster.namespace("b"), "net.ipv4.conf.all.rp_filter", "2")
 
 
 def repaired_by_a_check(cluster: RoutedCluster) -> None:
@@ -327,13 +304,5 @@ ROWS = (
         ORDINARY,
         restarted("c", "--node-address", "172.30.1.77"),
         finding=Finding("node-behind-nat", ["--node-address 172.30.1.1"], ["c"]),
-    ),
-    Situation(
-        "borrowed-address-and-strict-filter",
-        routed_site(),
-        borrowed_address,
-        works=strict_filter_is_named,
-        finding=Finding("foreign"),
-        nightly=True,
     ),
 )

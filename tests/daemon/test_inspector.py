@@ -20,7 +20,7 @@ from weaveipam.state.inspections import Inspections
 
 async def inspected(api: Path) -> NodeNetwork:
     """The state after an inspection by a daemon that has just started."""
-    inspector, inspections, done = Inspector(api), Inspections(), asyncio.Event()
+    inspector, inspections, done = Inspector(api, restart_s=0), Inspections(), asyncio.Event()
     inspection = Inspection(Depth.HOST, 7)
 
     async def ask(request: Request) -> Answer:

@@ -37,6 +37,8 @@ INTERVAL_S = 10.0
 """Seconds between two requests for the last findings, which cost the routes process nothing."""
 ANSWER_S = 12.0
 """Seconds for the routes process to answer."""
+RESTART_S = 3.0
+"""Seconds for the routes process to come back, as when it starts together with the daemon."""
 PATIENCE_S = 15.0
 """Seconds for which a client waits for an inspection. After that it gets the last findings."""
 PROBE_AGAIN_S = 60.0
@@ -108,8 +110,9 @@ def _inspecting(answers: MemberAnswers) -> tuple[str, ...]:
 class Inspector:
     """Does the inspections that the node wants, and keeps its findings up to date."""
 
-    def __init__(self, socket: Path) -> None:
+    def __init__(self, socket: Path, restart_s: float = RESTART_S) -> None:
         """`socket` is the daemon's own."""
+        self._restart_s = restart_s
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
         self._wanted: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
         self._due = {depth: asyncio.Event() for depth in Depth}
@@ -167,7 +170,7 @@ class Inspector:
             return NodeNetwork()
         try:
             async with asyncio.timeout(ANSWER_S):
-                reader, writer = await asyncio.open_unix_connection(str(self._path), limit=_ANSWER_BYTES_MAX)
+                reader, writer = await self._connect()
                 with closing(writer):
                     writer.write(json.dumps(request).encode() + b"\n")
                     return _network(json.loads(await reader.readline()))
@@ -178,6 +181,17 @@ class Inspector:
         except (OSError, ValueError, KeyError, TypeError) as error:
             what = f"gives no usable answer at {self._path} ({error})"
         return NodeNetwork(findings=(Problem("routes-stopped", _STOPPED.format(what=what)),))
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        loop = asyncio.get_running_loop()
+        until = loop.time() + self._restart_s
+        while True:
+            try:
+                return await asyncio.open_unix_connection(str(self._path), limit=_ANSWER_BYTES_MAX)
+            except (ConnectionRefusedError, FileNotFoundError):
+                if loop.time() >= until:
+                    raise
+            await asyncio.sleep(_PAUSES_S[1])
 
 
 async def _targets(ask: Ask) -> list[dict[str, object]]:

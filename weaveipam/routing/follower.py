@@ -149,6 +149,7 @@ class Follower:
 
     def _repair(self) -> None:
         """Returns when routes and rules were compared once more. Is called in another thread."""
+        self._sources.retry(_ROUND_S)
         self._comparisons.await_next(_ROUND_S)
         self._rule_rounds.await_next(_ROUND_S)
 

@@ -16,6 +16,7 @@ from weaveipam.protocol.keys import node_key
 from weaveipam.protocol.reports import Report
 from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address
+from weaveipam.routing.rounds import Rounds
 
 TTL_S = 30 * 86400
 """Seconds after which the address of a node that has disappeared is free again."""
@@ -47,6 +48,8 @@ class Sources:
         self._node = ""
         self._wanted: Mapping[int, str] = {}
         self._news = threading.Event()
+        self._rounds = Rounds(self._news.set)
+        self._complete = True
         self.addresses: Mapping[int, Address] = {}
         """By family, 4 and 6."""
 
@@ -67,11 +70,17 @@ class Sources:
             self._node, self._wanted = node, dict(pools)
             self._news.set()
 
+    def retry(self, most_s: float) -> None:
+        """If an address is missing, tries again at once, and waits this long for the result."""
+        if not self._complete:
+            self._rounds.await_next(most_s)
+
     def _keep_on(self) -> None:
         while True:
             self._news.clear()
-            complete = self._keep()
-            self._news.wait(RENEWAL_S if complete else _PAUSE_S)
+            with self._rounds.one():
+                self._complete = self._keep()
+            self._news.wait(RENEWAL_S if self._complete else _PAUSE_S)
 
     def _keep(self) -> bool:
         """Allocates and releases. Returns whether everything is as needed."""

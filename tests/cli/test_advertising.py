@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import socket
+import subprocess
+
 import pytest
 
+from simulations.hosts.namespaces import why_unavailable
+from simulations.hosts.place import within
+from simulations.hosts.segments import Segments
 from weaveipam.cli.advertising import AdvertisedEndpoint
 from weaveipam.protocol.values import Endpoint
 
@@ -58,3 +64,29 @@ def test_it_is_never_the_address_of_a_service() -> None:
     place.look()
 
     assert place.endpoint.host != "127.0.0.1"
+
+
+@pytest.mark.root
+@pytest.mark.skipif(why_unavailable() is not None, reason=f"{why_unavailable()}")
+def test_a_look_does_not_read_all_interfaces_for_each_pod(monkeypatch: pytest.MonkeyPatch) -> None:
+    """While the uplink has no address, the daemon looks every second, and serves no request meanwhile."""
+    lines = ["address flush dev eth0"]
+    for number in range(10):
+        name = f"veth{number:08x}"
+        lines += [f"link add {name} up type veth peer pod{number}", f"address add 10.32.0.1/32 dev {name}"]
+
+    def look() -> AdvertisedEndpoint:
+        subprocess.run(["ip", "-batch", "-"], input="\n".join(lines), text=True, check=True)
+        return AdvertisedEndpoint(ANY, None, [], {})
+
+    read = socket.if_nameindex
+    listings: list[list[tuple[int, str]]] = []
+
+    def read_and_note() -> list[tuple[int, str]]:
+        listings.append(read())
+        return listings[-1]
+
+    monkeypatch.setattr(socket, "if_nameindex", read_and_note)
+    with Segments(1) as lab:
+        assert within(lab.add("host", 0, 1), look).alone
+    assert 0 < len(listings) <= 2

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 
 from weaveipam.config.config import NODE_ADDRESS
-from weaveipam.daemon.addresses import is_here, is_of_pod_network, of_interfaces
+from weaveipam.daemon.addresses import is_here, of_interfaces, of_pod_network
 from weaveipam.daemon.sockets import reachable
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError
@@ -76,23 +76,24 @@ class AdvertisedEndpoint:
 
     def _find(self) -> Endpoint | None:
         """An address that the host's routes lead to, or else one that its neighbours can reach."""
+        family = socket.AF_INET6 if ":" in self._bound.host else socket.AF_INET
+        of_pods = of_pod_network(family)
+
+        def is_own(host: str) -> bool:
+            return host not in of_pods and not self.is_of_service(host)
+
         self._is_routed = True
         # Virtual machines often have a first interface with the same address on every host.
-        if self._of_node and is_here(self._of_node) and self._is_own(self._of_node):
+        if self._of_node and is_here(self._of_node) and is_own(self._of_node):
             return self._bound._replace(host=self._of_node)
         with contextlib.suppress(ConfigError):
-            if self._is_own((routed := reachable(self._bound, self.join)).host):
+            if is_own((routed := reachable(self._bound, self.join)).host):
                 return routed
         self._is_routed = False
         if not self.alone and is_here(self.endpoint.host) and not self.is_of_service(self.endpoint.host):
             return self.endpoint
-        family = socket.AF_INET6 if ":" in self._bound.host else socket.AF_INET
-        hosts = filter(self._is_own, of_interfaces(family))
+        hosts = filter(is_own, of_interfaces(family))
         return next((self._bound._replace(host=host) for host in hosts), None)
-
-    def _is_own(self, host: str) -> bool:
-        """Whether one of the host's addresses identifies it, and is not there for pods or Services."""
-        return not self.is_of_service(host) and not is_of_pod_network(host)
 
 
 async def follow(

@@ -49,15 +49,17 @@ def of_interfaces(family: socket.AddressFamily) -> list[str]:
     return [host for name, host in sorted(found, key=lambda entry: _is_bridge(entry[0]))]
 
 
-def is_of_pod_network(host: str) -> bool:
+def of_pod_network(family: socket.AddressFamily) -> set[str]:
     """
-    Whether this host has a numeric address only in the tunnel, as a gateway of pods, or for a Service.
+    The addresses that this host has only in the tunnel, as a gateway of pods, or for Services.
 
     Peers cannot reach the host there. But the kernel sends from such an address while it has no better one.
     """
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    names = [name for name, address, _ in _addresses(family) if address == host]
-    return bool(names) and all(name in _OF_CLUSTER or _leads_to_pods(name) for name in names)
+    inner: set[str] = set()
+    outer: set[str] = set()
+    for name, host, _ in _addresses(family):
+        (inner if name in _OF_CLUSTER or _leads_to_pods(name) else outer).add(host)
+    return inner - outer
 
 
 def _leads_to_pods(name: str) -> bool:

@@ -173,6 +173,30 @@ def test_a_pod_answers_a_client_with_any_port(network: Network) -> None:
             within(node, lambda: socket.create_connection(("10.32.0.1", 80), PATIENCE_S, ("", 6783))).close()
 
 
+def test_the_source_of_a_node_that_calls_a_service(network: Network) -> None:
+    """It changes only towards pods on other nodes, and never from the node's own address, as one on `lo`."""
+    one, own, other = network.one, "192.0.2.1", "192.0.2.77"
+    ip(one, f"addr add {own} dev lo", f"addr add {other} dev lo")
+    ip(network.two, "route add 192.0.2.0/24 via 172.30.0.1")
+    for number in (1, 2):
+        network.rule(one, 4, f"-t nat -A OUTPUT -d 10.96.0.{number} -j DNAT --to 10.32.0.{number}")
+    keep(one, NEEDS._replace(node=ip_address(own)))
+
+    def seen(source: str, target: str, pod: str) -> str:
+        with (
+            within(pod, lambda: socket.create_server(("", 80))) as server,
+            within(one, lambda: socket.create_connection((target, 80), PATIENCE_S, (source, 0))),
+        ):
+            connection, peer = server.accept()
+            connection.close()
+            return str(peer[0])
+
+    assert seen(other, "10.96.0.2", network.far_pod) == "172.30.0.1"
+    assert seen(own, "10.96.0.2", network.far_pod) == own
+    assert seen(other, "10.32.0.2", network.far_pod) == other
+    assert seen(other, "10.96.0.1", network.pod) == other
+
+
 @pytest.mark.parametrize(
     ("address", "node", "pod"),
     [("172.30.0.200", "172.30.0.1", "10.32.0.1"), ("fd30::200", "fd30::1", "fd00:32::1")],

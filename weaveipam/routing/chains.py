@@ -85,18 +85,23 @@ def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) 
     return Chain(version, MASQUERADE, tuple(rules))
 
 
-def from_node_chain(prefixes: Sequence[Prefix]) -> Chain:
+def from_node_chain(prefixes: Sequence[Prefix], node: Address | None) -> Chain:
     """
     Gives this host's own packets to pods on other nodes the address of the device through which they leave.
 
     The host chooses its source address before kube-proxy replaces the address of a Service with a pod's. The
     reply to that source would take another way, on which reverse path filters and clouds drop it.
+
+    Outside the tunnel, packets from the node's own address, `node`, stay as they are. All nodes have a route
+    to it. With BGP to each host, they may have none to the address of the device.
     """
+    version = prefixes[0].version
+    not_own = f"! -s {node} " if node is not None and node.version == version else ""
     of_other_device = "-m addrtype --src-type LOCAL -m addrtype ! --src-type LOCAL --limit-iface-out"
     ways = [f"-o {TUNNEL_DEVICE}"]
-    ways += [f"-d {prefix} ! -o {POD_DEVICES}+ -m conntrack --ctstate DNAT" for prefix in prefixes]
+    ways += [f"{not_own}-d {prefix} ! -o {POD_DEVICES}+ -m conntrack --ctstate DNAT" for prefix in prefixes]
     rules = [f"{way} {of_other_device} -j MASQUERADE --random-fully" for way in ways]
-    return Chain(prefixes[0].version, FROM_NODE, (f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *rules))
+    return Chain(version, FROM_NODE, (f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *rules))
 
 
 def forward_chain(prefixes: Sequence[Prefix]) -> Chain:

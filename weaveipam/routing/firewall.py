@@ -27,7 +27,7 @@ from weaveipam.routing.chains import (
 )
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
 from weaveipam.routing.log import Log
-from weaveipam.routing.model import Prefix
+from weaveipam.routing.model import Address, Prefix
 
 
 class Needs(NamedTuple):
@@ -42,6 +42,8 @@ class Needs(NamedTuple):
     """None: not known yet."""
     masquerade: Mapping[Prefix, bool] = MappingProxyType({})
     """The ranges of pools that have this setting."""
+    node: Address | None = None
+    """This node's address; None if it is not known."""
 
 
 class Firewall:
@@ -88,7 +90,7 @@ class Firewall:
         chains = [masquerade_chain(masqueraded, self._masquerade_except)]
         # A host that wants none of the other rules may have no iptables.
         if own and (any(chains) or self._forward_accept or needs.closed):
-            chains.append(from_node_chain(own))
+            chains.append(from_node_chain(own, needs.node))
         if own and self._forward_accept:
             chains.append(forward_chain(own))
         # Pods without IPv6 addresses from a pool still have link-local ones.

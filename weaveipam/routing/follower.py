@@ -186,7 +186,8 @@ class Follower:
             if pool.masquerade is not None
             for prefix in pool.prefixes
         }
-        needs = Needs(outcome.prefixes, outcome.pods, self._closed_ports(), masquerade=masquerade)
+        closed = self._closed_ports()
+        needs = Needs(outcome.prefixes, outcome.pods, closed, masquerade=masquerade, node=outcome.node)
         if needs != self._needs:
             self._needs = needs
             self._rules_due.set()

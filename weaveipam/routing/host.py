@@ -54,6 +54,8 @@ class Outcome(NamedTuple):
     refused: int
     """Number of changes that the kernel refused."""
     pods: Pods
+    node: Address | None
+    """This node's address; None if it is not known."""
 
 
 class Host:
@@ -132,7 +134,8 @@ class Host:
             {ways.tunnel, *uplinks, *(assigned.device for assigned in underlay.assigned)}
         )
         pods = _pods(prefixes, {own, *others}, uplinks)
-        return Outcome(prefixes, view.unrouted, self._needed_sources(view, far, ways), mtu, refused, pods)
+        source_pools = self._needed_sources(view, far, ways)
+        return Outcome(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
 
     def _keep_routes(self, view: View, ways: Ways, far: frozenset[Address], why: str) -> int:
         """Sets the routes, and the entries and addresses of the tunnel. Returns how many were refused."""

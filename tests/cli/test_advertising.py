@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import socket
 import subprocess
+import time
+import timeit
+from collections.abc import Callable
 
 import pytest
 
@@ -11,6 +14,7 @@ from simulations.hosts.namespaces import why_unavailable
 from simulations.hosts.place import within
 from simulations.hosts.segments import Segments
 from weaveipam.cli.advertising import AdvertisedEndpoint
+from weaveipam.daemon.addresses import of_interfaces
 from weaveipam.protocol.values import Endpoint
 
 ANY = Endpoint("0.0.0.0", 7)  # noqa: S104 - not bound here
@@ -68,25 +72,21 @@ def test_it_is_never_the_address_of_a_service() -> None:
 
 @pytest.mark.root
 @pytest.mark.skipif(why_unavailable() is not None, reason=f"{why_unavailable()}")
-def test_a_look_does_not_read_all_interfaces_for_each_pod(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_look_does_not_read_all_interfaces_for_each_pod() -> None:
     """While the uplink has no address, the daemon looks every second, and serves no request meanwhile."""
     lines = ["address flush dev eth0"]
-    for number in range(10):
+    for number in range(100):
         name = f"veth{number:08x}"
         lines += [f"link add {name} up type veth peer pod{number}", f"address add 10.32.0.1/32 dev {name}"]
 
-    def look() -> AdvertisedEndpoint:
+    def cpu_s(work: Callable[[], object]) -> float:
+        return min(timeit.repeat(work, timer=time.thread_time, repeat=5, number=1))
+
+    def readings_in_a_look() -> float:
         subprocess.run(["ip", "-batch", "-"], input="\n".join(lines), text=True, check=True)
-        return AdvertisedEndpoint(ANY, None, [], {})
+        place = AdvertisedEndpoint(ANY, None, [], {})
+        assert place.alone
+        return cpu_s(place.look) / cpu_s(lambda: of_interfaces(socket.AF_INET))
 
-    read = socket.if_nameindex
-    listings: list[list[tuple[int, str]]] = []
-
-    def read_and_note() -> list[tuple[int, str]]:
-        listings.append(read())
-        return listings[-1]
-
-    monkeypatch.setattr(socket, "if_nameindex", read_and_note)
     with Segments(1) as lab:
-        assert within(lab.add("host", 0, 1), look).alone
-    assert 0 < len(listings) <= 2
+        assert within(lab.add("host", 0, 1), readings_in_a_look) < 15, "two are needed"

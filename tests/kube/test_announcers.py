@@ -249,6 +249,15 @@ def test_addresses_that_no_node_takes(address: str, why: str, mode: Any) -> None
     assert why in found.why
 
 
+def test_addresses_that_the_controller_leaves_out() -> None:
+    """An API server on a node is not among them: a Service can use a node's address through kube-proxy."""
+    hosts = {**HOSTS, "z": HOSTS["z"]._replace(gateways=(ip_address("10.9.0.254"), ip_address("fe80::1")))}
+    servers = [ip_address("10.0.0.2"), ip_address("198.18.0.1")]
+    cluster = Cluster(NODES, "a", hosts, servers=servers, gateways=[ip_address("10.0.0.254")])
+
+    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == Election("a", cluster, Rules()).in_use().keys()
+
+
 def test_the_previous_node_is_no_other_host() -> None:
     """It is known by its hardware address, or by its own address if it has no profile."""
     first, second, third = (ip_address(f"10.0.0.{number}") for number in (200, 201, 202))

@@ -47,12 +47,16 @@ def is_outage(entry: Mapping[str, object]) -> bool:
 
 
 def written(
-    name: str, addresses: Sequence[Mapping[str, object]] | None = None, members: str = "", why: str = ""
+    name: str,
+    addresses: Sequence[Mapping[str, object]] | None = None,
+    members: str = "",
+    why: str = "",
+    in_use: Mapping[str, str] | None = None,
 ) -> Written:
     """The answer with these fields. `addresses` is None if they are not known."""
     known = addresses is not None
     document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
-    text = json.dumps(document)
+    text = json.dumps({**document, "in_use": in_use or {}})
     version = hashlib.sha256(text.encode()).hexdigest()[:16]
     outages = None if addresses is None else sum(map(is_outage, addresses))
     return Written(version, f'{text[:-1]}, "version": "{version}"}}'.encode(), outages)

@@ -9,7 +9,7 @@ import json
 import math
 import time
 from collections.abc import Collection, Iterable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -93,6 +93,7 @@ class Announcements:
         self._absent_at = self._started_at + STARTING_S
         self._pools = ServicePools((), ())
         self._node_addresses: tuple[Address, ...] = ()
+        self._gateways: tuple[Address, ...] = ()
         self._joined_at = math.inf
         self._input: tuple[object, ...] = ()
         self._profile = b""
@@ -185,10 +186,12 @@ class Announcements:
         views = [
             (view.peer.name, view.endpoint.host, view.profile, _is_earlier(view)) for view in members or ()
         ]
-        given = (facts, own, why, members is None, live, views, self._pools, self._node_addresses)
+        gateways = report.gateways if report else ()
+        given = (facts, own, gateways, why, members is None, live, views, self._pools, self._node_addresses)
         answer = self._written
         if given != self._input:
             self._input = given
+            self._gateways = gateways
             answer, self._profile = await asyncio.to_thread(self._choose, facts, own, members, live, why)
         published = next((member.profile for member in members or () if member.is_self), self._profile)
         if published != self._profile and (own is not None or not is_on):
@@ -231,15 +234,17 @@ class Announcements:
             # As the others see it, so that all choose alike. But no conflict may be left out here.
             shown = (_abilities(profile) or own)._replace(conflicts=own.conflicts, failures=own.failures)
             cluster = cluster._replace(profiles={**profiles, self._name: shown})
+        election = Election(self._name, cluster._replace(gateways=self._gateways), rules)
+        write = partial(written, self._name, in_use=election.in_use())
         if facts is None:
-            return written(self._name, why=why or "the daemon is reading the Services"), profile
+            return write(why=why or "the daemon is reading the Services"), profile
         if members is None and facts.services:
-            return written(self._name, why="this daemon is not part of a cluster"), profile
+            return write(why="this daemon is not part of a cluster"), profile
         if facts.services and not (own and own.is_running):
             why = "weaveipam routes does not run on this node"
-        choices = Election(self._name, cluster, rules).choices(facts.services) if facts.services else ()
+        choices = election.choices(facts.services)
         digest = hashlib.sha256(json.dumps(sorted(live) if choices else []).encode()).hexdigest()[:16]
-        return written(self._name, [choice._asdict() for choice in choices], digest, why), profile
+        return write([choice._asdict() for choice in choices], digest, why), profile
 
     async def _members(self) -> list[MemberView] | None:
         """The members that have not left, and were not removed; None if this daemon is in no cluster."""

@@ -62,6 +62,8 @@ class Cluster(NamedTuple):
     """The addresses that the kubelet reports for this node."""
     is_mixed: bool = False
     """Whether a live node has been without a profile for so long that it must run an earlier release."""
+    gateways: Collection[Address] = ()
+    """Those of this node, also before it has a profile."""
 
 
 class Choice(NamedTuple):
@@ -95,14 +97,27 @@ class Election:
         self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts)
         self._earlier = _EarlierRelease(me, cluster)
         self._owners = _owners(me, cluster)
+        gateways = (gateway for node in (cluster, *profiles.values()) for gateway in node.gateways)
         self._roles = {
-            **{gateway: "the gateway of a node" for node in profiles.values() for gateway in node.gateways},
+            **dict.fromkeys(gateways, "the gateway of a node"),
             **dict.fromkeys(cluster.servers, "an address of the API server"),
         }
         self._failures: dict[Address, dict[str, str]] = {}
         for name, node in profiles.items():
             for address, why in node.failures.items():
                 self._failures.setdefault(address, {})[name] = why
+
+    def in_use(self) -> dict[str, str]:
+        """
+        The addresses that the controller must not assign, each with its role.
+
+        Those of nodes are left out: kube-proxy serves them without an announcement.
+        """
+        return {
+            str(address): role
+            for address, role in self._roles.items()
+            if address not in self._owners and not address.is_link_local
+        }
 
     def choices(self, services: Iterable[Service]) -> list[Choice]:
         """One choice for each address, in the order of the Services' names."""

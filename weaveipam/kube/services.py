@@ -80,7 +80,8 @@ class Services:
         self._refused_s = refused_s
         self._objects: dict[str, dict[str, Object]] = {}
         """By the name of the watch, and by UID. A watch is missing until its first list has arrived."""
-        self._needed = asyncio.Event()
+        self._allowed, self._needed = asyncio.Event(), asyncio.Event()
+        """Set when the Services were listed, and when there is one."""
         self._is_off = False
         self.trouble = "the API server has not answered yet"
         """Why Services cannot be read; empty if they can."""
@@ -90,16 +91,15 @@ class Services:
     def facts(self) -> Facts | None:
         """The present facts; None while they are incomplete."""
         objects = self._objects
+        texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
         if self._is_off or objects.get("services") == {}:
-            return Facts((), {})
+            return Facts((), {}, sorted(set(texts)))
         if not objects.keys() >= {"services", "slices", "daemons", "excluded", "servers"}:
             return None
         services = _services(objects["services"].values(), objects["slices"].values())
         nodes = _nodes(objects["daemons"].values(), objects["excluded"].values())
-        servers = {text for part in objects["servers"].values() for text in part["addresses"]}
-        return Facts(
-            services, nodes, sorted({*servers, *_addresses([urlsplit(self._client.access.server).hostname])})
-        )
+        texts += _addresses([urlsplit(self._client.access.server).hostname])
+        return Facts(services, nodes, sorted(set(texts)))
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -108,13 +108,16 @@ class Services:
             try:
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self._watch("services", (SERVICES,), _ANNOUNCED, _service))
+                    await self._allowed.wait()
+                    # The controller needs these addresses before it serves the first Service.
+                    group.create_task(self._watch("servers", SLICES, _API_SERVER, _servers, "default"))
                     await self._needed.wait()
                     group.create_task(self._watch("slices", SLICES, _ANNOUNCED, _slice))
                     group.create_task(self._watch("daemons", SLICES, daemons, _daemons, namespace))
                     group.create_task(self._watch("excluded", (NODES,), EXCLUDED, _named))
-                    group.create_task(self._watch("servers", SLICES, _API_SERVER, _servers, "default"))
             except* _RefusedError:
                 self._objects, self._is_off = {}, True
+                self._allowed.clear()
                 self._needed.clear()
                 self._changed()
 
@@ -158,7 +161,8 @@ class Services:
         for item in deleted:
             objects.pop(item["metadata"]["uid"], None)
         objects.update((item["metadata"]["uid"], item) for item in items)
-        if objects:
+        self._allowed.set()
+        if self._objects["services"]:
             self._needed.set()
         self.trouble, self.is_refused, self._is_off = "", False, False
         self._changed()

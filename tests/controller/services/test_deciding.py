@@ -320,3 +320,15 @@ def test_annotations_that_are_removed() -> None:
     change = outputs.metadata_change(service, Plan(addresses={}))
 
     assert change == {"annotations": {"purelb.io/announcing-IPv4": None}}
+
+
+def test_the_address_of_a_gateway() -> None:
+    """A Service that has it keeps it. Others get it only when it is no longer in use."""
+    cluster = Cluster(default=ranges("10.1.0.1-10.1.0.3"))
+    cluster.apply("old", {})
+    cluster.world.ledger.note_in_use({Place.of(f"10.1.0.{last}"): "a gateway" for last in (1, 2)})
+
+    assert ["10.1.0.1", "10.1.0.3", "Exhausted"] == [cluster.apply(name, {}) for name in ("old", "a", "b")]
+    assert "AddressInUse" == cluster.apply("c", {"addresses": "10.1.0.2"})
+    cluster.world.ledger.note_in_use({})
+    assert "10.1.0.2" == cluster.apply("b", {})

@@ -79,6 +79,30 @@ def nodes(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -
 
 @pytest.mark.slow
 @pytest.mark.root
+async def test_gateway_and_api_server(own_api_server: ApiServer, nodes: AnnouncingCluster) -> None:
+    """Not even the first Service gets one of their addresses."""
+    daemon, gateway, server = nodes.daemons["node-1"], "172.30.0.254", "172.30.0.252"
+    daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": [f"{server}-{gateway}"], "services": "local"})
+    about = {"name": "servers", "labels": {"kubernetes.io/service-name": "kubernetes"}}
+    servers = {"metadata": about, "addressType": "IPv4", "endpoints": [{"addresses": [server]}]}
+    async with serving_services(own_api_server.kubeconfig, daemon, "gateway") as cluster:
+        await cluster.stop()
+        await cluster.client.create(SLICES[0], servers, "default")
+        await cluster.eventually(
+            lambda: {gateway, server} <= {*daemon.ask("GET", "/v1/announcements")["in_use"]}
+        )
+        cluster.start()
+        await cluster.service("first")
+        await cluster.served("first", "172.30.0.253")
+        await cluster.service("second")
+        await cluster.service("named", {"weaveipam.io/addresses": server})
+
+        assert f"{gateway} is the gateway of a node" in await cluster.event("second", "AllocationFailed")
+        assert f"{server} is an address of the API server" in await cluster.event("named", "AllocationFailed")
+
+
+@pytest.mark.slow
+@pytest.mark.root
 async def test_a_pool_without_announcers(own_api_server: ApiServer, nodes: AnnouncingCluster) -> None:
     """Condition, event and metric name the outage, and end when the pool is right."""
     daemon = nodes.daemons["node-1"]

@@ -177,6 +177,8 @@ class _Decision:
         self._world.catalog.check_address(place, self._service)
         if source.is_disabled:
             raise WaitError("PoolDisabled", f"{source} is disabled. Enable it, or ask for another address")
+        if role := self._ledger.in_use.get(place):
+            raise WaitError("AddressInUse", f"{place} is {role}. Ask for another address", ("address", place))
         if why := self._ledger.blocked.get(place):
             raise WaitError("AddressInUse", f"{place} cannot be allocated: {why}", ("address", place))
         sharing.check(self._service, place, self._ledger)
@@ -317,7 +319,8 @@ class _Decision:
         offered = [
             place
             for place in self._ledger.offers(key)
-            if place not in self._ledger.blocked and self._ledger.users(place).keys() == {key}
+            if place not in self._ledger.blocked and place not in self._ledger.in_use
+            if self._ledger.users(place).keys() == {key}
         ]
         found = [place for place in offered if any(place in part for part in parts)]
         nexts = (part.book.next(self._world.away.places) for part in parts)
@@ -341,7 +344,12 @@ class _Decision:
         if any(part.book.free for source, part in parts if not source.is_disabled):
             return self._not_ready(*topics)
         what = " or ".join(dict.fromkeys(f"IPv{part.family:d}" for _, part in parts))
-        message = f"{names} has no free {what} address. Add a range, or delete a Service"
+        roles = (
+            f": {place} is {role}"
+            for place, role in self._ledger.in_use.items()
+            if any(place in part for _, part in parts)
+        )
+        message = f"{names} has no free {what} address{next(roles, '')}. Add a range, or delete a Service"
         return WaitError("Exhausted", message, *topics)
 
     def _not_ready(self, *topics: Hashable) -> WaitError:

@@ -36,7 +36,7 @@ def labels_for(service: Service) -> dict[str, str]:
 
 
 class Ledger:
-    """An address is free unless a Service has it, a daemon has allocated it, or it is blocked."""
+    """An address is free unless a Service has it, a daemon has allocated it, or it is blocked or in use."""
 
     def __init__(self) -> None:
         self.services: dict[Key, Service] = {}
@@ -45,6 +45,8 @@ class Ledger:
         """The keys at the daemons."""
         self.blocked: dict[Place, str] = {}
         """Addresses that the daemons have refused, with the reason."""
+        self.in_use: Mapping[Place, str] = {}
+        """The addresses of gateways and of the API server, each with its role."""
         self.changed: Callable[[Hashable], None] = lambda _: None
         """Gets each topic of `Waiting` for which there is news."""
         self.unused: Callable[[Place], None] = lambda _: None
@@ -127,6 +129,13 @@ class Ledger:
             self._settle(place)
             self.changed(("address", place))
 
+    def note_in_use(self, roles: Mapping[Place, str]) -> None:
+        """Replaces `in_use`. A Service that has such an address keeps it."""
+        before, self.in_use = self.in_use, roles
+        for place in before.keys() ^ roles.keys():
+            self._settle(place)
+            self.changed(("address", place))
+
     def _count(self, service: Service, places: Iterable[Place], step: int) -> None:
         sharing_key = service.sharing_key
         for place in places:
@@ -150,7 +159,7 @@ class Ledger:
         if not is_used and place in self.allocated:
             self.unused(place)
         was_used = self._held.pop(place, None)
-        is_held = is_used or place in self.allocated or place in self.blocked
+        is_held = is_used or place in self.allocated or place in self.blocked or place in self.in_use
         if is_held:
             self._held[place] = is_used
         for source, part in self._parts:

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from weaveipam.api.client import RefusedError, UnreachableError
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.allocations import MANAGED_BY, Allocations, Away
+from weaveipam.controller.book import Place
 from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.installed import Installed, run_while
 from weaveipam.controller.pool_spec import Places, places_of, texts_of
@@ -162,6 +163,7 @@ class Serving:
 
     async def _begin(self) -> None:
         await self._holdings.look()
+        await self._read_in_use()
         await self._read_pools()
         self._read_groups()
         # An earlier leader may be about to write these addresses. So they go to no other Service.
@@ -189,6 +191,12 @@ class Serving:
                 self._rebuild()
             self._engine.waiting.wake_all()
             self._must_cover.set()
+
+    async def _read_in_use(self) -> None:
+        """In IPVS mode, kube-proxy would put the address of a gateway on all nodes, and cut them off."""
+        answer = await asyncio.to_thread(self._access.daemon.ask, "GET", "/v1/announcements")
+        roles = answer.get("in_use", {})  # earlier releases do not have it
+        self._world.ledger.note_in_use({Place.of(text): role for text, role in roles.items()})
 
     def _source_of(self, name: str) -> Source | None:
         table = self._pools.tables.get(name)
@@ -306,6 +314,7 @@ class Serving:
         members, due = self._pools.members, time.monotonic() + COMPARE_S
         while True:
             await asyncio.sleep(MEMBERS_S)
+            await self._try(self._read_in_use)
             now = self._pools.members
             if (now != members or time.monotonic() >= due) and await self._try(self._holdings.look):
                 members, due = now, time.monotonic() + COMPARE_S

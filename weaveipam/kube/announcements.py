@@ -85,7 +85,9 @@ class Announcements:
         self._ask = ask
         self._due = asyncio.Event()
         self._unstored = asyncio.Event()
-        self._services = Services(client, self._due.set)
+        self._services = Services(client, self._note_news)
+        self._has_news = False
+        """Whether the Services may differ from `_facts`. Collecting them takes long in a large cluster."""
         self._facts = read_facts(self._file)
         self._report: Abilities | None = None
         """The last one of `weaveipam routes`."""
@@ -96,6 +98,8 @@ class Announcements:
         self._gateways: tuple[Address, ...] = ()
         self._joined_at = math.inf
         self._input: tuple[object, ...] = ()
+        self._election: tuple[object, Election] | None = None
+        """With its input. It stays while only Services and their endpoints change."""
         self._profile = b""
         """What this daemon wants to publish."""
         self._written = written(name, why=self._services.trouble)
@@ -149,6 +153,10 @@ class Announcements:
     def _has_services(self) -> bool:
         return self._facts is not None and bool(self._facts.services)
 
+    def _note_news(self) -> None:
+        self._has_news = True
+        self._due.set()
+
     async def _read(self) -> None:
         """Follows the Services. After a mistake in the program, failover goes on with the last facts."""
         while True:
@@ -164,7 +172,8 @@ class Announcements:
             self._absent_at = time.monotonic() + ABSENT_S
         if isinstance(pools := await self._ask(GetServicePools()), ServicePools):
             self._pools = pools
-        facts = self._services.facts()
+        facts = self._services.facts() if self._has_news else None
+        self._has_news = False
         if facts is not None and facts != self._facts:
             self._facts = facts
             self._unstored.set()
@@ -224,17 +233,19 @@ class Announcements:
         servers = [ip_address(text) for text in known.servers]
         is_mixed = any(_is_earlier(view) and view.peer.name in known.nodes for view in members or ())
         cluster = Cluster(known.nodes, live, profiles, hosts, servers, self._node_addresses, is_mixed)
-        rules = Rules(
-            self._pools.pools, {entry for service in known.services for entry in service.announcers}
-        )
+        pools, others = self._pools, {entry for service in known.services for entry in service.announcers}
+        rules = Rules(pools.pools, others)
         profile = b""
         if own is not None:
-            own = rules.applied(without_own_conflicts(own, cluster), dict(self._pools.labels))
+            own = rules.applied(without_own_conflicts(own, cluster), dict(pools.labels))
             profile = content_of(own, CONTENT_BYTES_MAX)
             # As the others see it, so that all choose alike. But no conflict may be left out here.
             shown = (_abilities(profile) or own)._replace(conflicts=own.conflicts, failures=own.failures)
             cluster = cluster._replace(profiles={**profiles, self._name: shown})
-        election = Election(self._name, cluster._replace(gateways=self._gateways), rules)
+        cluster = cluster._replace(gateways=self._gateways)
+        if self._election is None or self._election[0] != (cluster, pools, others):
+            self._election = (cluster, pools, others), Election(self._name, cluster, rules)
+        election = self._election[1]
         write = partial(written, self._name, in_use=election.in_use())
         if facts is None:
             return write(why=why or "the daemon is reading the Services"), profile

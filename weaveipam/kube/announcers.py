@@ -1,5 +1,5 @@
 """
-Chooses the nodes that announce the addresses of Services. It has no I/O and no state.
+Chooses the nodes that announce the addresses of Services. It has no I/O.
 
 Daemons with the same input choose the same node, so they need no messages about single addresses.
 """
@@ -17,6 +17,8 @@ from weaveipam.kube.candidates import EXCLUDED, Candidates, Rule, Rules
 from weaveipam.protocol.abilities import Abilities, Address, Network
 
 _TAKE_OUT = "Take it out of the pool, and give the Service another address"
+_parsed = lru_cache(maxsize=1 << 14)(ip_address)
+"""For the addresses of nodes, which each election reads."""
 
 
 class Service(NamedTuple):
@@ -102,6 +104,8 @@ class Election:
             **dict.fromkeys(gateways, "the gateway of a node"),
             **dict.fromkeys(cluster.servers, "an address of the API server"),
         }
+        self._strict = frozenset(name for name, node in profiles.items() if node.needs_endpoints)
+        self._remote_nodes: dict[Rule, frozenset[str]] = {}
         self._failures: dict[Address, dict[str, str]] = {}
         for name, node in profiles.items():
             for address, why in node.failures.items():
@@ -172,11 +176,12 @@ class Election:
     def _remote(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
         segment = self._candidates.remote(rule)
         failures = self._failures.get(ip_address(choice.address), {})
-        nodes = (segment.nodes | self._earlier.nodes).difference(failures)
+        if rule not in self._remote_nodes:
+            self._remote_nodes[rule] = segment.nodes | self._earlier.nodes
+        nodes = self._remote_nodes[rule].difference(failures) if failures else self._remote_nodes[rule]
         is_local = any(service.is_local for service in services)
         if not any(service.endpoints for service in services):
-            strict = {name for name in segment.nodes if self._profiles[name].needs_endpoints}
-            nodes = frozenset() if is_local else nodes - strict
+            nodes = frozenset() if is_local else nodes - self._strict if self._strict else nodes
             if not nodes:
                 return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         elif (required := _required(services)) is not None:
@@ -206,14 +211,17 @@ class _EarlierRelease:
         """The live nodes without a profile, except excluded ones."""
         links = cluster.profiles.get(me, Abilities()).links
         self._links = [link.networks for link in links if link.state != "unused"]
+        self._all = frozenset(nodes)
         self._segments: dict[tuple[Network, ...], frozenset[str]] = {}
+        self._ranks: dict[frozenset[str], tuple[frozenset[str], frozenset[str]]] = {}
+        """The ready and the live nodes of each segment."""
 
     def segment_of(self, announced: Announced) -> frozenset[str]:
         """The nodes on the segment of an address, by all networks of this node's interface there."""
         address = ip_address(announced.address)
         found = [(net.prefixlen, link) for link in self._links for net in link if address in net]
         if found:  # on a second interface they count all nodes
-            return self._inside(max(found, key=lambda entry: entry[0])[1]) or frozenset(self._nodes)
+            return self._inside(max(found, key=lambda entry: entry[0])[1]) or self._all
         return self._inside((ip_network(announced.subnet),)) if announced.subnet else frozenset()
 
     def _inside(self, networks: tuple[Network, ...]) -> frozenset[str]:
@@ -221,7 +229,7 @@ class _EarlierRelease:
             self._segments[networks] = frozenset(
                 name
                 for name, node in self._nodes.items()
-                if any(ip_address(text) in network for text in node.addresses for network in networks)
+                if any(_parsed(text) in network for text in node.addresses for network in networks)
             )
         return self._segments[networks]
 
@@ -234,7 +242,9 @@ class _EarlierRelease:
         ]
         required = frozenset.intersection(*sets) if sets else None
         segment = self.segment_of(announced)
-        node = _best(announced.address, services, required, (segment & self._ready, segment & self._live))
+        if segment not in self._ranks:
+            self._ranks[segment] = segment & self._ready, segment & self._live
+        node = _best(announced.address, services, required, self._ranks[segment])
         return node if node in self.nodes else None
 
 
@@ -244,7 +254,7 @@ def _owners(me: str, cluster: Cluster) -> dict[Address, str]:
     return {
         **{own.ip: name for name, link in links for own in link.addresses},
         **{address: name for name, address in cluster.hosts.items()},
-        **{ip_address(text): name for name, node in cluster.nodes.items() for text in node.addresses},
+        **{_parsed(text): name for name, node in cluster.nodes.items() for text in node.addresses},
         **dict.fromkeys(cluster.reported, me),
     }
 
@@ -255,7 +265,7 @@ def without_own_conflicts(node: Abilities, cluster: Cluster) -> Abilities:
         return node
     hardware = {link.hardware for other in (node, *cluster.profiles.values()) for link in other.links} - {""}
     addresses = {
-        ip_address(text)
+        _parsed(text)
         for name, other in cluster.nodes.items()
         if name not in cluster.profiles
         for text in other.addresses

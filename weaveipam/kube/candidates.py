@@ -66,9 +66,8 @@ class Rules:
             for pool in pools
         )
         self._ranges = [(part, entry) for pool, entry in entries if any(entry) for part in pool.ranges]
-        self._selectors = {entry.selector for entry in (*others, *(entry for _, entry in self._ranges))} - {
-            ""
-        }
+        known = (*others, *(entry for _, entry in self._ranges))
+        self._selectors = {entry.selector for entry in known if entry.selector}
 
     def of(self, address: Address, others: tuple[Announcers, ...]) -> Rule:
         """The rule of the pool that has an address, or else that of `others`, or else no limit."""
@@ -134,6 +133,7 @@ class Candidates:
                     self._links.setdefault(network, []).append((name, link))
         self._lengths = sorted({(network.version, network.prefixlen) for network in self._links})
         self._segments: dict[tuple[Rule, tuple[Network, ...] | None], Segment] = {}
+        self._selections: dict[Rule, dict[str, Announcers]] = {}
 
     def networks_of(self, address: Address) -> tuple[Network, ...]:
         """The networks of any node that contain an address, the largest first."""
@@ -156,8 +156,10 @@ class Candidates:
         return self._segments[rule, None]
 
     def _selected(self, rule: Rule) -> dict[str, Announcers]:
-        found = ((name, rule.entry_of(node)) for name, node in self._profiles.items())
-        return {name: entry for name, entry in found if entry is not None}
+        if rule not in self._selections:
+            found = ((name, rule.entry_of(node)) for name, node in self._profiles.items())
+            self._selections[rule] = {name: entry for name, entry in found if entry is not None}
+        return self._selections[rule]
 
     def _places(self, rule: Rule, networks: Sequence[Network]) -> dict[str, Link]:
         """

@@ -99,7 +99,7 @@ class Election:
         self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts)
         self._earlier = _EarlierRelease(me, cluster)
         self._owners = _owners(me, cluster)
-        gateways = (gateway for node in (cluster, *profiles.values()) for gateway in node.gateways)
+        gateways = [*cluster.gateways, *(gateway for node in profiles.values() for gateway in node.gateways)]
         self._roles = {
             **dict.fromkeys(gateways, "the gateway of a node"),
             **dict.fromkeys(cluster.servers, "an address of the API server"),

@@ -31,6 +31,17 @@ def test_announcers_stay_until_they_are_removed() -> None:
     assert pool_table(patched(pool, dict.fromkeys(keys))) == TABLE
 
 
+def test_earlier_releases_can_read_announcers() -> None:
+    """They show them as labels, and refuse a pool with an invalid one. A new setting replaces them whole."""
+    keys = {"announcer_selector": "zone in (a,b)", "announcer_interfaces": [f"bond{n}.*" for n in range(60)]}
+    pool = parse_pool({**TABLE, **keys})
+    shown = {**TABLE, "labels": dict(pool.labels)}
+
+    assert parse_pool(shown) == pool
+    assert pool_table(pool) == {**TABLE, **keys}
+    assert parse_pool({**shown, "announcer_interfaces": ["eth0"]}).announcer_interfaces == ("eth0",)
+
+
 @pytest.mark.parametrize(
     ("change", "expected"),
     [

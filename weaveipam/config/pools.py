@@ -27,6 +27,7 @@ from weaveipam.protocol.values import (
     Pool,
     PoolRange,
     Preallocation,
+    text_labels,
 )
 
 COOLDOWN_S_MAX = 86_400 * 365
@@ -207,11 +208,11 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
         labels = {**labels, MASQUERADE_LABEL: "true" if masquerade else "false"}
     if labels.get(MASQUERADE_LABEL, "true") not in {"true", "false"}:
         table.wrong("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
-    return tuple(sorted({**labels, **_announcer_labels(table, labels)}.items()))
+    return tuple(sorted(_with_announcers(table, labels).items()))
 
 
-def _announcer_labels(table: Table, labels: Mapping[str, str]) -> dict[str, str]:
-    """The labels that store which nodes and interfaces announce the addresses of Services."""
+def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, str]:
+    """Adds the labels that store which nodes and interfaces announce the addresses of Services."""
     patterns = table.texts("announcer_interfaces")
     for pattern in patterns:
         try:
@@ -224,10 +225,13 @@ def _announcer_labels(table: Table, labels: Mapping[str, str]) -> dict[str, str]
         "announcer_selector": (ANNOUNCERS_LABEL, _selector(table, "announcer_selector")),
         "announcer_interfaces": (INTERFACES_LABEL, " ".join(patterns)),
     }
-    for key, (_, text) in settings.items():
+    for key, (label, text) in settings.items():
         if text and SERVICES_LABEL not in labels:
             table.wrong(key, "the pool serves no Services. Add services, for example local")
-    return {label: text for label, text in settings.values() if text}
+        if text:  # an earlier release shows the stored text among the labels
+            kept = {name: value for name, value in labels.items() if not name.startswith(f"{label}.")}
+            labels = kept | text_labels(label, text)
+    return labels
 
 
 def _user_selector(table: Table, *, for_services: bool) -> str:

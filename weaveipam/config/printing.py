@@ -12,11 +12,11 @@ from weaveipam.config.pools import has_subnets
 from weaveipam.protocol.values import (
     DEFAULT_NETWORK,
     NO_ATTRIBUTES,
-    SETTING_LABELS,
     Attributes,
     Order,
     Pool,
     PoolRange,
+    is_setting,
 )
 
 
@@ -37,7 +37,7 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         "network": "" if pool.network == DEFAULT_NETWORK else pool.network,
         "kind": pool.kind,
         "disabled": pool.disabled,
-        "labels": {key: text for key, text in pool.labels if key not in SETTING_LABELS},
+        "labels": {key: text for key, text in pool.labels if not is_setting(key)},
         "services": pool.services,
         "announcer_selector": pool.announcer_selector,
         "announcer_interfaces": list(pool.announcer_interfaces),

@@ -132,11 +132,30 @@ Services.
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
 """`true` or `false`: whether packets of a pool's pods to other networks get the address of their node."""
 ANNOUNCERS_LABEL = "weaveipam.io/announcer-selector"
-"""A canonical label selector for the nodes that announce the addresses of a pool for Services."""
+"""For `text_labels`: a canonical selector for the nodes that announce the addresses of a pool."""
 INTERFACES_LABEL = "weaveipam.io/announcer-interfaces"
-"""Regular expressions for the whole names of their interfaces, separated by spaces."""
-SETTING_LABELS = frozenset({SERVICES_LABEL, MASQUERADE_LABEL, ANNOUNCERS_LABEL, INTERFACES_LABEL})
-"""Labels that store a setting of a pool. Daemons of earlier releases keep them like any other label."""
+"""For `text_labels`: regular expressions for the whole names of their interfaces, separated by spaces."""
+_DIGITS = 62
+"""In the value of one label."""
+
+
+def is_setting(key: str) -> bool:
+    """Whether a label stores a setting of a pool. Earlier releases keep it like any other label."""
+    is_text = key.rpartition(".")[0] in {ANNOUNCERS_LABEL, INTERFACES_LABEL}
+    return is_text or key in {SERVICES_LABEL, MASQUERADE_LABEL}
+
+
+def text_labels(key: str, text: str) -> dict[str, str]:
+    """
+    Stores any text in the labels `KEY.0`, `KEY.1` and so on, as hexadecimal digits.
+
+    The controller of an earlier release stops serving all Services if a pool has an invalid label value.
+
+    >>> text_labels("k", "a=b")
+    {'k.0': '613d62'}
+    """
+    digits = text.encode().hex()
+    return {f"{key}.{at // _DIGITS}": digits[at : at + _DIGITS] for at in range(0, len(digits), _DIGITS)}
 
 
 class Order(IntEnum):
@@ -266,17 +285,26 @@ class Pool:
 
     @property
     def announcer_selector(self) -> str:
-        """The value of its `ANNOUNCERS_LABEL`. Empty: `node_selector` chooses the announcers."""
-        return self.label(ANNOUNCERS_LABEL)
+        """The text of its `ANNOUNCERS_LABEL`. Empty: `node_selector` chooses the announcers."""
+        return self._text(ANNOUNCERS_LABEL)
 
     @property
     def announcer_interfaces(self) -> tuple[str, ...]:
         """The expressions in its `INTERFACES_LABEL`. Empty: all interfaces."""
-        return tuple(self.label(INTERFACES_LABEL).split())
+        return tuple(self._text(INTERFACES_LABEL).split())
 
     def label(self, key: str) -> str:
         """The value of a label; empty if the pool does not have it."""
         return next((text for name, text in self.labels if name == key), "")
+
+    def _text(self, key: str) -> str:
+        """The reverse of `text_labels`; empty if the labels are damaged."""
+        labels = dict(self.labels)
+        digits = "".join(labels.get(f"{key}.{number}", "") for number in range(len(labels)))
+        try:
+            return bytes.fromhex(digits).decode()
+        except ValueError:
+            return ""
 
 
 def is_identical(pools: Sequence[Pool | None], others: Sequence[Pool | None]) -> bool:

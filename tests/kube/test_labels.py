@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,30 @@ async def test_a_daemon_knows_whether_its_node_is_cordoned(any_kubeconfig: Path,
         await client.delete(NODES, "node-12")
 
     assert [False, True, False, True, True, False] == found
+
+
+@pytest.mark.slow
+async def test_only_internal_addresses_are_its_own(any_kubeconfig: Path, tmp_path: Path) -> None:
+    """A node goes on announcing the address of a Service that is also its `ExternalIP`."""
+    access, noted = from_kubeconfig([any_kubeconfig]), asyncio.Queue[Sequence[str]]()
+    addresses = [
+        {"type": "InternalIP", "address": "192.0.2.1"},
+        {"type": "ExternalIP", "address": "192.0.2.9"},
+    ]
+
+    async def ask(_: Request) -> Answer:
+        return Allocations(())
+
+    async with asyncio.timeout(30), Client(access) as client:
+        await client.create(NODES, {"metadata": {"name": "node-13"}, "status": {"addresses": addresses}})
+        following = asyncio.ensure_future(
+            follow_labels("node-13", tmp_path, access, ask, lambda _: None, noted.put_nowait)
+        )
+        found = await noted.get()
+        following.cancel()
+        await client.delete(NODES, "node-13")
+
+    assert ["192.0.2.1"] == found
 
 
 def test_a_damaged_file_is_ignored(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ LABELS_NAME = "node-labels"
 Labels = tuple[tuple[str, str], ...]
 """Sorted by name."""
 NoteAddresses = Callable[[Sequence[str]], None]
-"""Takes the addresses and host names in the status of a Node."""
+"""Takes the addresses of the type `InternalIP` in the status of a Node."""
 
 
 async def follow_labels(
@@ -85,5 +85,7 @@ def _reduced(node: Object) -> Object:
     about = node["metadata"]
     kept = {key: about.get(key) for key in ("uid", "resourceVersion", "deletionTimestamp")}
     spec = {key: (node.get("spec") or {}).get(key) for key in ("unschedulable", "taints")}
-    addresses = [entry["address"] for entry in (node.get("status") or {}).get("addresses") or ()]
+    entries = (node.get("status") or {}).get("addresses") or ()
+    # A kubelet finds only these by itself. An operator may give a Service's address as an `ExternalIP`.
+    addresses = [entry["address"] for entry in entries if entry["type"] == "InternalIP"]
     return {"metadata": {**kept, "labels": about.get("labels") or {}}, "spec": spec, "addresses": addresses}

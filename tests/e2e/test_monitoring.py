@@ -43,14 +43,17 @@ class Prometheus:
         The current samples of an expression.
 
         Raises:
-            ConnectionError: Prometheus does not listen yet.
+            ConnectionError: Prometheus does not listen yet, or is not ready.
 
             AssertionError: Prometheus rejects the expression.
         """
         connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=10)
         try:
             connection.request("GET", "/api/v1/query?" + urlencode({"query": expression}))
-            answer = json.loads(connection.getresponse().read())
+            response = connection.getresponse()
+            if response.status == http.client.SERVICE_UNAVAILABLE:
+                raise ConnectionError("Prometheus is starting")
+            answer = json.loads(response.read())
         finally:
             connection.close()
         assert answer["status"] == "success", answer

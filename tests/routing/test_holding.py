@@ -21,7 +21,7 @@ from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.errors import ConfigError
 from weaveipam.protocol.abilities import Abilities
 from weaveipam.protocol.reports import Level
-from weaveipam.routing.holding import LOCAL_S, OVERLAP_S, Choice, Holder
+from weaveipam.routing.holding import LOCAL_S, OVERLAP_S, SETTLING_S, Choice, Holder
 from weaveipam.routing.interfaces import RECOVERY_S
 from weaveipam.routing.log import Log
 from weaveipam.routing.netlink import Netlink
@@ -225,6 +225,18 @@ def test_an_address_that_moves_stays_a_moment(node: Node) -> None:
     node.keep(moved, now=1 + OVERLAP_S)
     assert not node.held()
     assert "it moves to other" in node.log.getvalue()
+
+
+@pytest.mark.parametrize("reason", ["NoNode", "AddressInUse"])
+def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
+    """Both reasons can appear for a moment while an address moves."""
+    lost = local(V4)._replace(here=False, device=None, reason=reason)
+    node.keep(lost)
+    assert "address-not-announced" not in node.log.getvalue()
+
+    node.keep(lost, now=SETTLING_S)
+
+    assert "address-not-announced" in node.log.getvalue()
 
 
 def test_addresses_without_a_place(host: str, node: Node) -> None:

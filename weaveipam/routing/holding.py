@@ -35,7 +35,12 @@ TELL_AT_S = (0.0, 0.5, 1.5, 3.0, LOCAL_S + 1.0)
 RETRY_S = 60.0
 """Seconds for which this node leaves an address that the kernel has refused to other nodes."""
 SETTLING_S = 3.0
-"""Seconds until an address without a node is reported. Daemons that start or fail over need a moment."""
+"""
+Seconds until an address without a node is reported.
+
+Daemons that start or fail over need a moment. And the previous node can look like another host: if it runs an
+earlier release, or if its bond answers with the hardware address of a port.
+"""
 _KUBELET = (
     "the kubelet has taken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
     "machine.kubelet.nodeIP.validSubnets without the pool. Then restart the weaveipam pod of this node"
@@ -273,12 +278,9 @@ class Holder:
         """Reports the addresses that this node cannot hold, and those with endpoints that no node has."""
         lost = [choice for choice in choices if choice.reason not in {"", "NoEndpoints"}]
         self._unannounced = {
-            choice.address: self._unannounced.get(choice.address, now + SETTLING_S)
-            for choice in lost
-            if choice.reason == "NoNode"
+            choice.address: self._unannounced.get(choice.address, now + SETTLING_S) for choice in lost
         }
-        due = (choice for choice in lost if now >= self._unannounced.get(choice.address, now))
-        whys = {choice.address: choice.why for choice in due}
+        whys = {choice.address: choice.why for choice in lost if now >= self._unannounced[choice.address]}
         whys |= {address: why for address, (_, why) in self._failures.items()}
         reports = {
             str(address): Report.warning("address-not-announced", address=str(address), why=why)

@@ -17,6 +17,7 @@ from weaveipam.kube.candidates import EXCLUDED, Candidates, Rule, Rules
 from weaveipam.protocol.abilities import Abilities, Address, Network
 
 _TAKE_OUT = "Take it out of the pool, and give the Service another address"
+_PROXY = "If that host is a router with proxy ARP, set routes.probe = false instead"
 _parsed = lru_cache(maxsize=1 << 14)(ip_address)
 """For the addresses of nodes, which each election reads."""
 
@@ -169,7 +170,7 @@ class Election:
         choice = choice._replace(chosen=node, device=segment.devices[node])
         if conflict := self._profiles[node].conflicts.get(address):
             host = f"the host {conflict.hardware}" if conflict.hardware else "another host"
-            why = f"{host} answers for it on {choice.device} of {node}. {_TAKE_OUT}"
+            why = f"{host} answers for it on {choice.device} of {node}. {_TAKE_OUT}. {_PROXY}"
             return choice._replace(why=why, reason="AddressInUse")
         return choice._replace(node=node, here=node == self._me, announced=True, why=_why(node, services))
 

@@ -223,6 +223,15 @@ def test_the_first_entry_of_a_group_counts() -> None:
     assert "b" == choice(web, hosts=WITH_DMZ, labels=labels, announcer_selector="edge").node
 
 
+def test_a_spare_interface_is_not_published() -> None:
+    """A pod can take it without a change of the profile. If a pool names it, its state is the reason."""
+    spare = HOSTS["a"]._replace(links=(*HOSTS["a"].links, Link("eth7", (), "mac", "down")))
+    found = choice(service("a", DMZ), hosts={**HOSTS, "a": spare}, announcer_interfaces=["eth7"])
+
+    assert HOSTS["a"] == Rules().applied(spare, {})
+    assert "the link is down: eth7 of a" == found.why
+
+
 def test_an_address_outside_all_networks() -> None:
     """It goes to the interface with the default route."""
     found = choice(service("b", Announced("198.51.100.9", "local")), hosts=WITH_DMZ)

@@ -205,6 +205,15 @@ def test_the_states_of_a_link(node: Node) -> None:
     assert "up" == node.look(time.monotonic() + RECOVERY_S).links[0].state
 
 
+def test_pods_do_not_change_the_report(node: Node) -> None:
+    """Each change of it would reach all members."""
+    before = node.look()
+    ip(node.namespace, "link add veth1 up type veth peer name cali1")
+    ip(node.namespace, "address add 10.32.0.1/32 dev veth1")
+
+    assert before == node.look()
+
+
 def test_all_gateways_are_reported(node: Node) -> None:
     """Also those of a default route with several paths."""
     ip(node.namespace, "route replace default nexthop via 172.30.0.252 nexthop via 172.30.0.253")

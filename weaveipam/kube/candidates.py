@@ -68,6 +68,7 @@ class Rules:
         self._ranges = [(part, entry) for pool, entry in entries if any(entry) for part in pool.ranges]
         known = (*others, *(entry for _, entry in self._ranges))
         self._selectors = {entry.selector for entry in known if entry.selector}
+        self._interfaces = {pattern for entry in known for pattern in entry.interfaces}
 
     def of(self, address: Address, others: tuple[Announcers, ...]) -> Rule:
         """The rule of the pool that has an address, or else that of `others`, or else no limit."""
@@ -78,11 +79,18 @@ class Rules:
         return Rule(others) if others else Rule()
 
     def applied(self, node: Abilities, labels: Mapping[str, str]) -> Abilities:
-        """The abilities of this node, with what its labels mean."""
+        """The abilities of this node, with what its labels mean, and without spare interfaces."""
         matched = sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels))
         return node._replace(
-            selectors=tuple(matched), is_excluded=EXCLUDED in labels and not node.ignores_label
+            links=tuple(filter(self._matters, node.links)),
+            selectors=tuple(matched),
+            is_excluded=EXCLUDED in labels and not node.ignores_label,
         )
+
+    def _matters(self, link: Link) -> bool:
+        """False for a spare interface. Those of SR-IOV move to pods, and would change the profile."""
+        is_spare = link.state == "down" and not (link.addresses or link.is_default)
+        return not is_spare or any(_matches(pattern, link.name) for pattern in self._interfaces)
 
 
 def _selects(text: str, labels: Mapping[str, str]) -> bool:

@@ -180,6 +180,18 @@ def test_no_address_of_the_pod_network_is_advertised(
     host.wait(lambda: place.format(9) in host.sees(host)[1])
 
 
+def test_the_address_of_a_probe_is_not_advertised(hosts: tuple[Host, Host]) -> None:
+    """IPv6 ignores the scope `host`, and sends from a deprecated address if it has no other."""
+    host, _ = hosts
+    ip("-n", host.space, "addr", "add", "fd32::5", "dev", "lo", "valid_lft", "600", "preferred_lft", "0")
+    ip("-n", host.space, "-6", "route", "add", "default", "dev", "eth0")
+    host.start("--bind", "[::]:6783", "--pool", "p=fd32::/112")
+    host.wait(lambda: "no-address" in host.events())
+
+    host.address("add", "fd09::1/64")
+    host.wait(lambda: "fd09::1" in host.sees(host)[1])
+
+
 def test_an_address_that_was_said_comes_later(hosts: tuple[Host, Host]) -> None:
     """A daemon that binds to one address can start before its host has that address."""
     first, second = hosts

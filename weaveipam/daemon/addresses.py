@@ -9,18 +9,29 @@ import socket
 import struct
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 _SIOCGIFFLAGS, _SIOCGIFADDR = 0x8913, 0x8915  # netdevice(7)
 _UP, _LOOPBACK, _NO_ARP = 0x1, 0x8, 0x80
 """Flags of an interface. Neighbours cannot reach addresses on one without ARP, such as that of kube-proxy."""
 _REQUEST_BYTES = 40
 _DISCARD_PORT = 9
-_UNUSABLE = 0x08 | 0x20 | 0x40
-"""Flags of an IPv6 address that is a duplicate, deprecated or not yet checked (linux/if_addr.h)."""
+_DUPLICATE, _DEPRECATED, _TENTATIVE, _PERMANENT = 0x08, 0x20, 0x40, 0x80
+"""Flags of an IPv6 address (linux/if_addr.h)."""
+_UNUSABLE = _DUPLICATE | _DEPRECATED | _TENTATIVE
 _OF_CLUSTER = frozenset({"weaveipam0", "kube-lb0", "kube-ipvs0"})
 """The tunnel, and the devices on which weaveipam and kube-proxy keep addresses of Services."""
 _TO_POD = re.compile(r"veth[0-9a-f]{8}")
 """The names that the standard CNI plugins give to the host's end of a pod's link."""
+
+
+class _Address(NamedTuple):
+    interface: str
+    host: str
+    is_usable: bool
+    """Whether neighbours may reach it."""
+    is_of_probe: bool = False
+    """Whether it is like those of `weaveipam.routing.probe`. In IPv4, the kernel never chooses these."""
 
 
 def is_here(host: str) -> bool:
@@ -45,20 +56,21 @@ def of_interfaces(family: socket.AddressFamily) -> list[str]:
 
     Those of bridges come last: container networks often use the same ones on every host.
     """
-    found = [(name, host) for name, host, is_usable in _addresses(family) if is_usable]
-    return [host for name, host in sorted(found, key=lambda entry: _is_bridge(entry[0]))]
+    usable = [found for found in _addresses(family) if found.is_usable]
+    return [found.host for found in sorted(usable, key=lambda found: _is_bridge(found.interface))]
 
 
 def of_pod_network(family: socket.AddressFamily) -> set[str]:
     """
-    The addresses that this host has only in the tunnel, as a gateway of pods, or for Services.
+    The addresses that this host has only in the tunnel, as a gateway of pods, for Services or for probes.
 
     Peers cannot reach the host there. But the kernel sends from such an address while it has no better one.
     """
     inner: set[str] = set()
     outer: set[str] = set()
-    for name, host, _ in _addresses(family):
-        (inner if name in _OF_CLUSTER or _leads_to_pods(name) else outer).add(host)
+    for found in _addresses(family):
+        is_inner = found.is_of_probe or found.interface in _OF_CLUSTER or _leads_to_pods(found.interface)
+        (inner if is_inner else outer).add(found.host)
     return inner - outer
 
 
@@ -70,15 +82,14 @@ def _leads_to_pods(name: str) -> bool:
     return all(map(_TO_POD.fullmatch, ports)) if ports else name == "cni0"
 
 
-def _addresses(family: socket.AddressFamily) -> list[tuple[str, str, bool]]:
-    """Interface, address, and whether neighbours may reach it."""
+def _addresses(family: socket.AddressFamily) -> list[_Address]:
     try:
         return [*(_v4() if family == socket.AF_INET else _v6())]
     except OSError:  # for example a host without IPv6
         return []
 
 
-def _v4() -> Iterator[tuple[str, str, bool]]:
+def _v4() -> Iterator[_Address]:
     """Only the first address of each interface, which is the one that the kernel sends from."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
         for _, name in socket.if_nameindex():
@@ -87,17 +98,19 @@ def _v4() -> Iterator[tuple[str, str, bool]]:
                 answer = fcntl.ioctl(asking, _SIOCGIFFLAGS, request)
                 (flags,) = struct.unpack_from("=H", answer, 16)
                 host = socket.inet_ntoa(fcntl.ioctl(asking, _SIOCGIFADDR, request)[20:24])
-                yield name, host, flags & (_UP | _LOOPBACK | _NO_ARP) == _UP
+                yield _Address(name, host, flags & (_UP | _LOOPBACK | _NO_ARP) == _UP)
             except OSError:
                 continue  # the interface has no address, or was deleted
 
 
-def _v6() -> Iterator[tuple[str, str, bool]]:
+def _v6() -> Iterator[_Address]:
     """The addresses of global scope.  Source: proc(5), /proc/net/if_inet6."""
     for line in Path("/proc/self/net/if_inet6").read_text(encoding="ascii").splitlines():
         digits, _, _, scope, flags, name = line.split()
         if scope == "00":
-            yield name, str(ipaddress.IPv6Address(int(digits, 16))), not int(flags, 16) & _UNUSABLE
+            host, bits = str(ipaddress.IPv6Address(int(digits, 16))), int(flags, 16)
+            is_of_probe = name == "lo" and bits & (_DEPRECATED | _PERMANENT) == _DEPRECATED
+            yield _Address(name, host, not bits & _UNUSABLE, is_of_probe)
 
 
 def _is_bridge(name: str) -> bool:

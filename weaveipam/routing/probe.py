@@ -150,7 +150,7 @@ def _in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Addres
 
 
 def _assignment(address: Address) -> Request:
-    """The address is deprecated and has the scope `host`, so that no other program sends from it."""
+    """Other programs must not send from the address. So it has the scope `host`, or in IPv6 is deprecated."""
     fields = {
         "family": FAMILIES[address.version],
         "index": socket.if_nametoindex("lo"),

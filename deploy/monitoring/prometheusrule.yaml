@@ -146,8 +146,9 @@ spec:
 
         - alert: WeaveipamNetworkProblem
           # One alert for each kind, because a firewall or an MTU is usually wrong on all nodes.
-          expr: count by (job, kind) (weaveipam_network_findings > 0)
-          for: 10m
+          # Each node must have it for a while. In a rolling restart, some node always has one for a moment.
+          expr: count by (job, kind) (weaveipam_network_findings and weaveipam_network_findings offset 5m)
+          for: 5m
           labels:
             severity: warning
           annotations:

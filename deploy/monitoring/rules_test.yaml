@@ -240,7 +240,7 @@ tests:
               runbook: docs/monitoring.md#weaveipamservicenotannounced
       - {alertname: WeaveipamServiceNotAnnounced, eval_time: 31m, exp_alerts: []}
 
-  - name: A finding about the network lasts, which a restart of the routes process does not
+  - name: A finding about the network lasts, but none does in a rolling restart
     interval: 1m
     input_series:
       - series: weaveipam_network_findings{job="w",instance="a",kind="firewall-drops-pods"}
@@ -248,7 +248,13 @@ tests:
       - series: weaveipam_network_findings{job="w",instance="b",kind="firewall-drops-pods"}
         values: 1x20
       - series: weaveipam_network_findings{job="w",instance="b",kind="routes-stopped"}
-        values: 1 stale
+        values: 1x3 stale
+      - series: weaveipam_network_findings{job="w",instance="c",kind="routes-stopped"}
+        values: _x4 1x3 stale
+      - series: weaveipam_network_findings{job="w",instance="d",kind="routes-stopped"}
+        values: _x8 1x3 stale
+      - series: weaveipam_network_findings{job="w",instance="e",kind="routes-stopped"}
+        values: _x12 1x3 stale
     alert_rule_test:
       - alertname: WeaveipamNetworkProblem
         eval_time: 15m

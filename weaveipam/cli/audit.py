@@ -55,7 +55,7 @@ def member_problems(checked: Mapping[str, Any]) -> Iterator[Problem]:
     yield from _differences(members, "keys", lambda member: ",".join(member["keys"]), advice)
     for key in sorted({key for member in members for key in member.get("routes", ())}):
         using = [member for member in members if key in member.get("routes", ())]
-        advice = f"Set the {'lowest' if key == 'mtu' else 'same'} {key} in [routes] on all nodes."
+        advice = f"Set the same {key} in [routes] on all nodes."
         yield from _differences(using, f"routes.{key}", lambda member, k=key: member["routes"][k], advice)
 
 

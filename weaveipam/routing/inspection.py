@@ -113,10 +113,8 @@ class Inspection:
 
     def _settings(self) -> list[tuple[str, str]]:
         """The values that all nodes must have in common, as far as this node uses them."""
-        config, routed = self._config, self.routed
+        config = self._config
         settings: dict[str, object] = {"mode": config.mode}
-        if routed is not None:
-            settings["mtu"] = routed.mtu
         if self._has_tunnel:
             settings |= {"vni": config.vni, "port": config.port}
         return [(name, str(value)) for name, value in settings.items()]

@@ -100,7 +100,10 @@ class OtherDaemons:
         ]
         if not silent or any(other.answered for other in self.others.values()):
             return ""
-        return f"; no answer from {listed(silent)}: if these are gone for good, --join a member that runs"
+        return (
+            f"; no answer from {listed(silent)}: if these are gone for good, --join a member that runs; if "
+            "they run, open the port in firewalls, and behind NAT, --advertise the public address"
+        )
 
     def unlike(self, init: Init) -> str:
         """The end of a sentence that names daemons with other options; empty if there are none."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from simulations.hosts.routed import RoutedCluster, RoutesProcess
@@ -19,6 +20,7 @@ from support.situations.base import (
     eventually,
     expect_finding,
     pods_reach_each_other,
+    routed_site,
     run,
     sysctl,
 )
@@ -51,6 +53,29 @@ def _file(cluster: RoutedCluster, host: str, name: str, text: str) -> Path:
     path.parent.mkdir(exist_ok=True)
     path.write_text(text)
     return path
+
+
+_NAT = """table ip translation {
+    chain inward {
+        type nat hook prerouting priority dstnat
+        ip daddr 172.30.9.1 meta l4proto { tcp, udp } th dport { 6783, 6785 } dnat to 172.30.1.1
+    }
+    chain outward { type nat hook postrouting priority srcnat; ip saddr 172.30.1.1 snat to 172.30.9.1; }
+    chain direct { type filter hook prerouting priority raw; iifname segment0 ip daddr 172.30.1.1 drop; }
+}
+"""
+_OWN_ADDRESS = "--node-address 172.30.1.1"
+
+
+def _hide(cluster: RoutedCluster) -> None:
+    run(cluster, "router", f"nft -f {_file(cluster, 'a', 'nat', _NAT)}")
+    daemon = cluster.daemons["c"]
+    daemon.plan = replace(daemon.plan, place=daemon.plan.place._replace(advertise="172.30.9.1:6783"))
+    cluster.routes["c"] = RoutesProcess(daemon, ["--pool", "pods", *_OWN_ADDRESS.split()])
+
+
+BEHIND_NAT = routed_site({"a": (0, 1), "c": (1, 1)}, prepare=_hide)
+"""Others reach `c` only at two forwarded ports of another address. It runs as the finding advises."""
 
 
 def iptables(host: str, rules: str) -> Change:
@@ -288,7 +313,8 @@ ROWS = (
         "mtus-differ",
         ORDINARY,
         restarted("c", "--mtu", "1400"),
-        finding=Finding("different-routes-mtu", ["1400 on c"], ["c"]),
+        works=pods_reach_each_other,
+        flags=("--all", *NETWORK),
         nightly=True,
     ),
     Situation(
@@ -299,10 +325,8 @@ ROWS = (
         flags=(),
         nightly=True,
     ),
+    Situation("behind-nat-as-advised", BEHIND_NAT, works=pods_reach_each_other, flags=NETWORK),
     Situation(
-        "behind-nat",
-        ORDINARY,
-        restarted("c", "--node-address", "172.30.1.77"),
-        finding=Finding("node-behind-nat", ["--node-address 172.30.1.1"], ["c"]),
+        "behind-nat", BEHIND_NAT, restarted("c"), finding=Finding("node-behind-nat", [_OWN_ADDRESS], ["c"])
     ),
 )

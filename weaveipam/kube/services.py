@@ -93,7 +93,7 @@ class Services:
         objects = self._objects
         texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
         if self._is_off or objects.get("services") == {}:
-            return Facts((), {}, sorted(set(texts)))
+            return Facts((), {}, tuple(sorted(set(texts))))
         if not objects.keys() >= {"services", "slices", "daemons", "excluded", "servers"}:
             return None
         services = _services(objects["services"].values(), objects["slices"].values())

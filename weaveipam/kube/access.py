@@ -18,7 +18,7 @@ from typing import Any
 
 from weaveipam.config.documents import read_table
 from weaveipam.errors import ConfigError
-from weaveipam.migration.fields import unknown_keys
+from weaveipam.protocol.suggesting import misspelling
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """Where the kubelet puts a pod's token, its namespace, and the certificate authority of the API server."""
@@ -188,10 +188,8 @@ def _named(
         for entry in table.get(f"{kind}s") or ():
             if entry.get("name") == name:
                 settings = entry.get(kind) or {}
-                try:
-                    unknown_keys(settings, _KEYS[kind], ("username",))
-                except ValueError as error:
-                    raise ConfigError(f"{path}: {kind} {name!r}: {error}") from None
+                if problem := misspelling(settings, _KEYS[kind], ("username",)):
+                    raise ConfigError(f"{path}: {kind} {name!r}: {problem}")
                 return path.parent, settings
     raise ConfigError(f"{':'.join(str(path) for path, _ in files)} has no {kind} {name!r}")
 

@@ -32,9 +32,10 @@ from weaveipam.migration.cluster import (
     within,
 )
 from weaveipam.migration.entries import Address, Attachment, Entry, Fault, FormatError, short
-from weaveipam.migration.fields import nearest, unknown_keys
+from weaveipam.migration.fields import unknown_keys
 from weaveipam.migration.listing import PREFIX
 from weaveipam.migration.selectors import translate
+from weaveipam.protocol.suggesting import nearest
 
 PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
 """The API version of the stored objects, and that of `calicoctl` and of Calico's own API server."""

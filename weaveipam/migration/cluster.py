@@ -9,8 +9,9 @@ from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_range, meeting, union
 from weaveipam.migration.entries import Entry, Fault, FormatError, short
-from weaveipam.migration.fields import nearest, unknown_keys
+from weaveipam.migration.fields import unknown_keys
 from weaveipam.migration.listing import read_address
+from weaveipam.protocol.suggesting import nearest
 
 Object = Mapping[str, Any]
 """A Kubernetes object, as decoded from JSON."""

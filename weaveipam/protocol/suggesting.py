@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from difflib import get_close_matches
 from itertools import islice
 
@@ -14,6 +14,8 @@ _COMPARED_MAX = 50
 """Names that are compared letter by letter. With thousands a refusal would take longer than an answer."""
 _LENGTHS_APART_MAX = 2
 """A typing error adds or drops few letters."""
+_ALIKE = 0.8
+"""Similarity, from 0 to 1, from which on a key counts as a misspelling of another."""
 
 
 def did_you_mean(name: str, names: Iterable[str]) -> str:
@@ -44,6 +46,26 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
     )
     found = get_close_matches(name, list(islice(alike, _COMPARED_MAX)), n=1)
     return f" Did you mean {found[0]}?" if found else ""
+
+
+def nearest(name: str, known: Collection[str]) -> str | None:
+    """The known name that is almost this one, in any letter case."""
+    by_lower = {other.lower(): other for other in known}
+    found = get_close_matches(name.lower(), by_lower, n=1, cutoff=_ALIKE)
+    return by_lower[found[0]] if found else None
+
+
+def misspelling(keys: Iterable[str], read: Collection[str], harmless: Collection[str] = ()) -> str:
+    """
+    A sentence about the first key that is almost one of `read`, and is not harmless; empty if none is.
+
+    >>> misspelling(["server", "Tokn"], ["server", "token"])
+    "there is no key 'Tokn'. Did you mean token?"
+    """
+    for key in keys:
+        if key not in read and key not in harmless and (meant := nearest(key, [*read, *harmless])) in read:
+            return f"there is no key {key!a}. Did you mean {meant}?"
+    return ""
 
 
 def listed(names: Sequence[str]) -> str:

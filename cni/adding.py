@@ -12,7 +12,7 @@ from cni.gateways import used_gateways
 from cni.ipam import Ipam, exactly, read_ipam, refuse_surplus
 from cni.netconf import Network, read_network
 from ring.address import Family, format_address
-from weaveipam.protocol.requests.allocation import Gateways, Want
+from weaveipam.core.protocol.requests.allocation import Gateways, Want
 
 CONFIGURATIONS_MAX = 16
 """Configurations in the cache. Each can have up to a MiB, and a node has one or two."""

@@ -16,10 +16,10 @@ from cni.annotations import FIRST, SHOWN_MAX
 from cni.codes import CniError, Code
 from cni.ipam import exactly
 from ring.address import Family
-from weaveipam.kube.pods import Pod
-from weaveipam.protocol.keys import claim_name, claim_of_name
-from weaveipam.protocol.requests.allocation import Want
-from weaveipam.protocol.values import Allocation
+from weaveipam.core.protocol.keys import claim_name, claim_of_name
+from weaveipam.core.protocol.requests.allocation import Want
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.daemon.kubernetes.pods import Pod
 
 NETWORKS = "k8s.v1.cni.cncf.io/networks"
 """The annotation with the interfaces that Multus adds to a pod."""

@@ -8,15 +8,15 @@ from typing import Any, NamedTuple
 
 from cni.codes import CniError, Code
 from ring.address import Family, format_address, parse_address
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.keys import claim_of_name
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
+from weaveipam.core.protocol.values import NAMES, Allocation
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import IPAM_CLAIMS, ApiError, Client, Object
 from weaveipam.kube.objects import Condition, with_conditions, write_status
 from weaveipam.kube.watch import Backoff
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.keys import claim_of_name
-from weaveipam.protocol.requests import Ask
-from weaveipam.protocol.requests.allocation import Allocations, GetAllocations
-from weaveipam.protocol.values import NAMES, Allocation
 
 FIRST_S, LONGEST_S = 1.0, 60.0
 """Seconds until a status is written again after a failure: the first time, and at most."""

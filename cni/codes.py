@@ -24,8 +24,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import IntEnum
 
+from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.errors import WeaveipamError
-from weaveipam.protocol.requests import Reason, Refusal
 
 
 class Code(IntEnum):

@@ -13,7 +13,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from weaveipam.daemon import durable
+from weaveipam.system import files
 
 PROGRAM = "weaveipam"
 """The type of the plugin, which is also the name of its program."""
@@ -94,7 +94,7 @@ def is_example(content: bytes) -> bool:
 
     This includes files that a power cut has emptied.
     """
-    return durable.is_blank(content) or read_example(content) is not None
+    return files.is_blank(content) or read_example(content) is not None
 
 
 def _document(version: str, *plugins: Mapping[str, Any]) -> dict[str, Any]:

@@ -11,8 +11,8 @@ from cni.ipam import Ipam
 from cni.netconf import Network
 from ring.address import Family, format_address
 from weaveipam.config.options import DEFAULT_SOCKET
-from weaveipam.protocol.requests.allocation import Gateways, first_of_link
-from weaveipam.protocol.values import Allocation, Assigned, Pool, is_default
+from weaveipam.core.protocol.requests.allocation import Gateways, first_of_link
+from weaveipam.core.protocol.values import Allocation, Assigned, Pool, is_default
 from weaveipam.routing.state import read_state
 
 

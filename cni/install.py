@@ -12,9 +12,9 @@ from cni.conflists import Example as Example  # noqa: PLC0414 - commands import 
 from cni.conflists import NetworkKind as NetworkKind  # noqa: PLC0414 - as above
 from cni.standard import copy_plugins, find_plugins, forget_copies, list_copies
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
-from weaveipam.daemon import durable
+from weaveipam.core.protocol.text import decode_text
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.text import decode_text
+from weaveipam.system import files
 
 CONFLIST = "10-weaveipam.conflist"
 SUFFIXES = (".conf", ".conflist", ".json")
@@ -68,7 +68,7 @@ def install_programs(bin_dir: Path, network: NetworkKind = NetworkKind.BRIDGE) -
     program, plugins = program_path().read_bytes(), find_plugins(bin_dir, STANDARD_PLUGINS[network])
     bin_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
     copied = copy_plugins(bin_dir, plugins)
-    durable.put(bin_dir / PROGRAM, program, 0o755)
+    files.put(bin_dir / PROGRAM, program, 0o755)
     return [bin_dir / PROGRAM, *copied]
 
 
@@ -93,7 +93,7 @@ def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -
     if example.mtu is None and example.network is NetworkKind.ROUTED:
         example = example._replace(mtu=overlay_mtu())
     conf_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
-    durable.put(config, example.content(), 0o644)
+    files.put(config, example.content(), 0o644)
     return config
 
 
@@ -174,7 +174,7 @@ def _uses(config: Path, plugin: str) -> bool:
 
 def _remove(path: Path, removed: list[Path]) -> None:
     path.unlink()
-    durable.sync(path.parent)
+    files.sync(path.parent)
     removed.append(path)
 
 

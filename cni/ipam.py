@@ -18,8 +18,8 @@ from cni.netconf import ONE_OF_EACH_FAMILY, Network
 from cni.ranges import RangeSet, Span, needs_gateways, read_range_sets, without_gateways
 from cni.whereabouts import read_whereabouts
 from ring.address import Family, Range, format_address
-from weaveipam.protocol.requests.allocation import Want
-from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes
+from weaveipam.core.protocol.requests.allocation import Want
+from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes
 
 IPS_MAX = 16
 """Most addresses for one interface. The allocator has the same limit."""

@@ -17,7 +17,7 @@ from cni.codes import CniError, Code
 from cni.environ import IDENTIFIER, Verb, is_ifname
 from cni.fields import Block, wrong
 from ring.address import Family
-from weaveipam.protocol.text import decode_text
+from weaveipam.core.protocol.text import decode_text
 
 VERSIONS = ("0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0")
 """

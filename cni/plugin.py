@@ -38,10 +38,9 @@ from cni.netconf import (
 )
 from cni.resolvconf import read_resolv_conf
 from ring.address import Family, format_address
-from weaveipam.kube.pods import Found, Namespace, Pod
-from weaveipam.protocol.keys import claim_name
-from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal
-from weaveipam.protocol.requests.allocation import (
+from weaveipam.core.protocol.keys import claim_name
+from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
     Collect,
@@ -50,11 +49,12 @@ from weaveipam.protocol.requests.allocation import (
     Released,
     Subject,
 )
-from weaveipam.protocol.requests.allocation import Found as FoundAddress
-from weaveipam.protocol.requests.pools import GetPools, Pools
-from weaveipam.protocol.requests.status import GetStatus, Status
-from weaveipam.protocol.values import Allocation
-from weaveipam.state.sticky_names import name_address
+from weaveipam.core.protocol.requests.allocation import Found as FoundAddress
+from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.state.sticky_names import name_address
+from weaveipam.daemon.kubernetes.pods import Found, Namespace, Pod
 
 A = TypeVar("A", Allocated, Released, FoundAddress, Status, Pools)
 

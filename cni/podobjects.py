@@ -11,15 +11,15 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from cni.traces import place_of
 from ring.address import Family, parse_address
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.allocation import Found, Lookup
+from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
+from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
+from weaveipam.daemon.kubernetes.pods import MIRRORED, Directory, Pod
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
-from weaveipam.kube.pods import MIRRORED, Directory, Pod
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Ask
-from weaveipam.protocol.requests.allocation import Found, Lookup
-from weaveipam.protocol.requests.conflicts import UnallocatedPod
-from weaveipam.protocol.requests.pools import GetPools, Pools
-from weaveipam.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
 
 Address = tuple[Family, int]
 

@@ -12,10 +12,10 @@ from cni.claimstatus import ClaimStatuses
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
 from cni.vanished import INTERVAL_S, Vanished, WatchedPlugin
-from weaveipam.kube.pods import Directory
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Answer, Ask, Request
-from weaveipam.protocol.requests.allocation import Allocate, Collect, Release, Released
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Answer, Ask, Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release, Released
+from weaveipam.daemon.kubernetes.pods import Directory
 
 SETTLED_S = 10.0
 """Seconds after a start in which spooled deletions are carried out, and runtimes have usually called."""

@@ -19,7 +19,7 @@ from cni.fields import Block, interface_of, subnet_of, wrong
 from cni.knownkeys import BOUNDED_RANGE, RANGE, refuse_unknown
 from ring.address import Family, Range, format_range, subtract
 from weaveipam.config.drafts import link_of
-from weaveipam.protocol.requests.allocation import first_of_link
+from weaveipam.core.protocol.requests.allocation import first_of_link
 
 RANGES_MAX = 64
 """Most ranges of a configuration. Each takes time in the allocator."""

@@ -12,8 +12,8 @@ import stat
 from collections.abc import Mapping
 
 from cni.fields import wrong
-from weaveipam.protocol.text import decode_text
-from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes
+from weaveipam.core.protocol.text import decode_text
+from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes
 
 CONTENT_VARIABLE = "WEAVEIPAM_RESOLV_CONF"
 """A variable in calls with the file's content, set by `shim.c`."""

@@ -18,7 +18,7 @@ from cni.ipam import Ipam, Route
 from cni.netconf import ONE_OF_EACH_FAMILY, VERSIONS, Network
 from ring.address import Family, format_address
 from weaveipam.config.printing import attributes_table
-from weaveipam.protocol.values import Allocation, Assigned, Attributes
+from weaveipam.core.protocol.values import Allocation, Assigned, Attributes
 
 
 def added(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation) -> bytes:

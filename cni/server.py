@@ -18,8 +18,8 @@ from cni.netconf import version_of
 from cni.plugin import Plugin
 from cni.result import failed
 from cni.spool import Spool, Tell
+from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.sockets import listen_unix, unlink_unix
-from weaveipam.protocol.effects import Report
 
 BACKLOG = 512
 """

@@ -23,8 +23,8 @@ from pathlib import Path
 
 from cni.framing import REQUEST_BYTES_MAX, Call, FramingError, decode_request
 from cni.plugin import Plugin
-from weaveipam.daemon import durable
-from weaveipam.protocol.effects import Report
+from weaveipam.core.protocol.effects import Report
+from weaveipam.system import files
 
 DRAFT_AGE_MAX_S = 60.0
 """Seconds after which a `.tmp` file is abandoned: the CNI program runs for 10 s at most."""
@@ -169,7 +169,7 @@ class Spool:
         """Syncs the removal of files, so that no old deletion is repeated after later calls."""
         for directory in self._directories:
             with suppress(FileNotFoundError):
-                durable.sync(directory)
+                files.sync(directory)
 
 
 def _deletion(path: Path) -> Call:
@@ -213,7 +213,7 @@ def keep_on_disk(entrance: Path, disk: Path) -> bool:
     try:
         if not disk.is_dir():
             disk.mkdir(mode=0o700, parents=True)
-            durable.sync(disk.parent)
+            files.sync(disk.parent)
         fallback = fallback_of(entrance)
         if fallback.is_dir():
             _move(fallback, disk)
@@ -240,5 +240,5 @@ def _move(source: Path, target: Path) -> None:
     """Moves all complete files, usually from memory to a disk."""
     for path in sorted(source.iterdir()):
         if path.suffix != ".tmp" and path.is_file() and path.stat().st_size <= REQUEST_BYTES_MAX:
-            durable.replace(target / path.name, path.read_bytes(), 0o600)
+            files.replace(target / path.name, path.read_bytes(), 0o600)
             path.unlink()

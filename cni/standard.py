@@ -13,8 +13,8 @@ from collections.abc import Set as AbstractSet
 from hashlib import sha256
 from pathlib import Path
 
-from weaveipam.daemon import durable
 from weaveipam.errors import ConfigError
+from weaveipam.system import files
 
 SOURCES = (Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
 """The directories in which packages of the standard plugins, and our container image, install them."""
@@ -38,9 +38,9 @@ def find_plugins(bin_dir: Path, names: Sequence[str], sources: Sequence[Path] = 
     for name in names:
         if (bin_dir / name).exists() and name not in ours:
             continue
-        files = [source / name for source in sources if (source / name).is_file()]
-        if files:
-            found[name] = files[0]
+        present = [source / name for source in sources if (source / name).is_file()]
+        if present:
+            found[name] = present[0]
         elif name not in ours:
             missing.append(name)
     if missing:
@@ -69,7 +69,7 @@ def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
         # checksum.
         _record(bin_dir, copies | _recorded(bin_dir))
     for name, content in contents.items():
-        durable.put(bin_dir / name, content, 0o755)
+        files.put(bin_dir / name, content, 0o755)
     return [bin_dir / name for name in list_copies(bin_dir)]
 
 
@@ -107,4 +107,4 @@ def _recorded(bin_dir: Path) -> set[tuple[str, str]]:
 
 def _record(bin_dir: Path, copies: AbstractSet[tuple[str, str]]) -> None:
     lines = [f"{checksum}  {name}\n" for name, checksum in sorted(copies)]
-    durable.put(bin_dir / RECORD, "".join(lines).encode(), 0o644)
+    files.put(bin_dir / RECORD, "".join(lines).encode(), 0o644)

@@ -28,9 +28,9 @@ from cni.plugin import Find, Plugin
 from cni.podobjects import PodObjects
 from cni.traces import RESULTS, Cached, Evidence, keys_without_result, look, place_of
 from ring.address import format_range
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Ask, Reason, Refusal
-from weaveipam.protocol.requests.allocation import (
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import (
     Allocations,
     Found,
     GetAllocations,
@@ -38,8 +38,8 @@ from weaveipam.protocol.requests.allocation import (
     Release,
     Released,
 )
-from weaveipam.protocol.requests.conflicts import ReportVanished, UnallocatedPod
-from weaveipam.protocol.values import DEFAULT_NETWORK, Allocation
+from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation
 
 INTERVAL_S = 120.0
 """Seconds between two checks."""

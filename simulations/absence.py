@@ -12,8 +12,8 @@ from random import Random
 from simulations.machine import Machine
 from simulations.trouble import Trouble
 from simulations.world import World
-from weaveipam.protocol.decisions import MAJORITY_SINCE
-from weaveipam.protocol.records import ConfigRecord
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE
+from weaveipam.core.protocol.records import ConfigRecord
 
 LEFT_MIN = 2
 """Machines that are never lost."""

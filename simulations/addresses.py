@@ -7,8 +7,8 @@ from ipaddress import IPv4Address
 
 from simulations.machine import Machine
 from simulations.world import World
-from weaveipam.protocol.requests.settings import SetEndpoint, SetJoin
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.requests.settings import SetEndpoint, SetJoin
+from weaveipam.core.protocol.values import Endpoint
 
 FIRST_SPARE = int(IPv4Address("172.20.0.1"))
 """Machines get addresses below this one when they are added."""

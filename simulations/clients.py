@@ -18,9 +18,9 @@ from ring.address import Family, Range
 from simulations.machine import Machine
 from simulations.policies import Wish, drawn_wish, kind_for, told_by
 from simulations.world import World
-from weaveipam.protocol.name_pools import is_for_names
-from weaveipam.protocol.requests import Answer, Reason, Refusal
-from weaveipam.protocol.requests.allocation import (
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
     Allocations,
@@ -30,7 +30,7 @@ from weaveipam.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
 
 BLOCK_BITS_MAX = 6
 """Exponent of two: size of the largest blocks that clients request; the smallest have two addresses."""

@@ -18,8 +18,8 @@ from simulations.facts import NameAnswered, NameAsked
 from simulations.machine import Answered, Machine
 from simulations.policies import Wish, kind_for
 from simulations.views import addresses_of
-from weaveipam.protocol.requests import Answer, Request
-from weaveipam.protocol.requests.allocation import (
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
     Allocations,
@@ -28,9 +28,9 @@ from weaveipam.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.protocol.requests.remote import AskMembers, MemberAnswers
-from weaveipam.protocol.values import DEFAULT_NETWORK, Allocation
-from weaveipam.state.sticky_names import sticky_name_of
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation
+from weaveipam.core.state.sticky_names import sticky_name_of
 
 KEYS_COUNT = 3
 """Cluster-wide keys that are in use at one time."""

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from simulations.links import Quality
 from simulations.medium import Listener, Medium
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.streams import StreamLimits
-from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX
-from weaveipam.protocol.values import Endpoint
 
 COUNTERS = (
     "stream.opened",

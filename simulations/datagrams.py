@@ -10,8 +10,8 @@ from math import inf
 
 from simulations.links import Quality
 from simulations.medium import Listener, Medium
-from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
 
 COUNTERS = (
     "datagram.lost",

@@ -16,10 +16,10 @@ from random import Random
 from types import MappingProxyType
 from typing import TypeAlias
 
+from weaveipam.core.protocol.codec import decode_record, encode_record
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Record, RecordKey
 from weaveipam.errors import StorageError
-from weaveipam.protocol.codec import decode_record, encode_record
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.records import Record, RecordKey
 
 _PROCESS_S = (20e-6, 80e-6)
 """Shortest and longest commit with PROCESS: a few pages into the kernel's cache."""

@@ -15,12 +15,12 @@ from typing import Any
 from simulations.machine import Machine
 from simulations.nodepool import members_of
 from simulations.timeline import Timeline
-from weaveipam.controller.bindings import Stored
-from weaveipam.controller.deletion import Deletions, Node
-from weaveipam.controller.ending import Ending, unbound
+from weaveipam.controller.nodes.bindings import Stored
+from weaveipam.controller.nodes.cluster_end import Ending, unbound
+from weaveipam.controller.nodes.removal import Deletions, Node
+from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.kube.formation import Agent, Entry
-from weaveipam.protocol.requests.membership import RemovePeers
-from weaveipam.protocol.requests.status import Forming, GetForming
 
 TIMEOUT_S = 2.0
 """How long a daemon waits for the API server."""

@@ -13,8 +13,8 @@ from typing import TypeAlias
 
 from ring.address import Range
 from ring.ring import Peer, Run
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.values import Pool, RingId
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import Pool, RingId
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ class Refused:
     when: float
     request: int
     reason: str
-    """As `weaveipam.protocol.requests.Reason`."""
+    """As `weaveipam.core.protocol.requests.Reason`."""
     detail: str
     free_before: int | None = None
     """As in `Given`."""

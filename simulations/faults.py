@@ -22,11 +22,11 @@ from simulations.trouble import Restorable, Trouble
 from simulations.upgrading import change_releases
 from simulations.views import has_profiles, is_ready, pools_of
 from simulations.world import World
-from weaveipam.protocol.keyring import Key, KeyRing
-from weaveipam.protocol.records import RollbackMark
-from weaveipam.protocol.requests.pools import ChangeNetwork
-from weaveipam.protocol.requests.settings import GetKeyring, Keyring, SetProfile
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.protocol.keyring import Key, KeyRing
+from weaveipam.core.protocol.records import RollbackMark
+from weaveipam.core.protocol.requests.pools import ChangeNetwork
+from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetProfile
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 WITNESSES_MIN = 2
 """Daemons that must know what another one allocated before a snapshot of its disk may be restored."""
@@ -464,7 +464,7 @@ def _is_witnessed(world: World, machine: Machine) -> bool:
 def _roll_back(trouble: Trouble, rng: Random) -> str:
     mean_s, old_s = rng.choice((5.0, 15.0)), rng.choice((1.0, 5.0))
     world = trouble.world
-    # Allocations that no other daemon knows of cannot be recovered: see `weaveipam.forming.rollback`.
+    # Allocations that no other daemon knows of cannot be recovered: see `weaveipam.core.forming.rollback`.
     world.allocation = replace(world.allocation, sync_wait_s=PATIENCE_S)
     for machine in world.machines.values():
         machine.settings = replace(machine.settings, allocation=world.allocation)

@@ -18,8 +18,15 @@ from simulations.network import Network, Quality
 from simulations.timeline import Timeline
 from simulations.trace import Trace
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.deletion import Node
-from weaveipam.gossip.settings import GossipSettings
+from weaveipam.controller.nodes.removal import Node
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.settings import SetInit, SetJoin
+from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.kube.formation import (
     Agent,
     CountAgents,
@@ -32,13 +39,6 @@ from weaveipam.kube.formation import (
     Step,
     WriteEntry,
 )
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Request
-from weaveipam.protocol.requests.settings import SetInit, SetJoin
-from weaveipam.protocol.requests.status import Forming, GetForming
-from weaveipam.protocol.values import Endpoint
-from weaveipam.state.settings import AllocationSettings
 
 FAULTS_S = 60.0
 """Seconds with faults."""
@@ -49,7 +49,7 @@ FAULTS = ("crash", "lost-disk", "replacement", "hibernation", "partition", "outa
 
 
 class Companion:
-    """As `weaveipam.cli.kubernetes.Companion`, for one process of a simulated machine."""
+    """As `weaveipam.daemon.kubernetes.bootstrap.Companion`, for one process of a simulated machine."""
 
     def __init__(self, machine: Machine, server: ApiServer, timeline: Timeline, rng: Random) -> None:
         self.formation = Formation(rng)

@@ -10,10 +10,10 @@ from random import Random
 
 from simulations.clients import Clients
 from simulations.machine import Answered, Machine
-from weaveipam.protocol.requests import Request
-from weaveipam.protocol.requests.conflicts import Problem
-from weaveipam.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
-from weaveipam.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
 
 PAUSE_S = 10.0
 """Mean time between two checks."""

@@ -26,14 +26,21 @@ from simulations.network import Network, Port
 from simulations.releases import PREVIOUS, as_read_before
 from simulations.timeline import Timeline
 from simulations.trace import Trace
-from weaveipam.daemon.driver import StateMachine
-from weaveipam.errors import StorageError
-from weaveipam.gossip.seal import SESSION_BYTES
-from weaveipam.node import Node
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.effects import Durability, Effect, HangUp, Persist, Reply, Report, Restart, Send, Stop
-from weaveipam.protocol.keyring import KeyRing
-from weaveipam.protocol.records import (
+from weaveipam.core.gossip.seal import SESSION_BYTES
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol.effects import (
+    Durability,
+    Effect,
+    HangUp,
+    Persist,
+    Reply,
+    Report,
+    Restart,
+    Send,
+    Stop,
+)
+from weaveipam.core.protocol.keyring import KeyRing
+from weaveipam.core.protocol.records import (
     ConfigRecord,
     Cooling,
     Identity,
@@ -45,8 +52,11 @@ from weaveipam.protocol.records import (
     Record,
     RollbackMark,
 )
-from weaveipam.protocol.requests import Answer, Request
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
+from weaveipam.daemon.driver import StateMachine
+from weaveipam.errors import StorageError
 
 Inputs = ParamSpec("Inputs")
 Result = TypeVar("Result")

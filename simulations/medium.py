@@ -12,7 +12,7 @@ from typing import Protocol
 
 from simulations.links import Links, Quality
 from simulations.timeline import Timeline
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.values import Endpoint
 
 
 class Incoming(Protocol):

@@ -17,9 +17,9 @@ from simulations.links import Links, Quality
 from simulations.medium import Listener, Medium
 from simulations.streams import Streams
 from simulations.timeline import Timeline
+from weaveipam.core.protocol.effects import Channel, Send
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.streams import StreamLimits
-from weaveipam.protocol.effects import Channel, Send
-from weaveipam.protocol.values import Endpoint
 
 __all__ = ["Network", "Port", "Quality"]
 

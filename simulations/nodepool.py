@@ -1,7 +1,7 @@
 """
 The Kubernetes around a simulated cluster, as far as the controller sees it: Node objects that are deleted.
 
-The controller decides with `weaveipam.controller.deletion`, every few seconds, from the answers of one
+The controller decides with `weaveipam.controller.nodes.removal`, every few seconds, from the answers of one
 daemon.
 """
 
@@ -13,11 +13,11 @@ from simulations.clock import WALL_EPOCH_S
 from simulations.facts import Condemned, Removed
 from simulations.machine import Answered, Machine
 from simulations.trouble import Trouble
-from weaveipam.controller.deletion import Bindings, Deletions, Member, Node, Plan
-from weaveipam.forming.new_identity import INCARNATION_RANDOM_BITS
-from weaveipam.protocol.requests import Request
-from weaveipam.protocol.requests.membership import DecisionProgress, RemovePeers, ReplaceElectors
-from weaveipam.protocol.requests.status import GetMembers, Members
+from weaveipam.controller.nodes.removal import Bindings, Deletions, Member, Node, Plan
+from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.membership import DecisionProgress, RemovePeers, ReplaceElectors
+from weaveipam.core.protocol.requests.status import GetMembers, Members
 
 GRACE_S = 10.0
 LOOK_S = 2.0

@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from ring.address import Family, Range, subtract, union
 from weaveipam.config.ranges import limited
-from weaveipam.protocol.nesting import Kind
-from weaveipam.protocol.requests import Answer, Refusal
-from weaveipam.protocol.requests.allocation import NOBODY, Allocate, Allocated, Subject, Want
-from weaveipam.protocol.selectors import parse_selector
-from weaveipam.protocol.values import DEFAULT_NETWORK, Order, Pool, PoolRange, Preallocation
+from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.requests import Answer, Refusal
+from weaveipam.core.protocol.requests.allocation import NOBODY, Allocate, Allocated, Subject, Want
+from weaveipam.core.protocol.selectors import parse_selector
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Order, Pool, PoolRange, Preallocation
 
 CHANCE = 1 / 3
 """Chance of a run that its pools have policies."""

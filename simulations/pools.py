@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 
 from ring.address import Range, subtract, union
 from simulations.facts import View
-from weaveipam.protocol.name_pools import is_for_names
-from weaveipam.protocol.values import Pool, RingId
-from weaveipam.state.nesting import nest
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.values import Pool, RingId
+from weaveipam.core.state.nesting import nest
 
 
 def domains_of(pools: Iterable[Pool]) -> dict[RingId, tuple[Range, ...]]:

@@ -13,11 +13,11 @@ from random import Random
 from ring.address import Range, parse_range, subtract
 from simulations.policies import drawn_policies, trimmed
 from simulations.pools import rings_of
-from weaveipam.protocol.name_pools import is_for_names
-from weaveipam.protocol.nesting import PARENTS, Kind
-from weaveipam.protocol.requests.allocation import Allocate, Want
-from weaveipam.protocol.requests.pools import ChangePool
-from weaveipam.protocol.values import Allocation, Order, Pool, PoolRange
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.nesting import PARENTS, Kind
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.requests.pools import ChangePool
+from weaveipam.core.protocol.values import Allocation, Order, Pool, PoolRange
 
 NAMES = ("amber", "coral", "ivory", "olive")
 """Names of new pools."""

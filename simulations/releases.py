@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Literal, TypeAlias
 
-from weaveipam.protocol.codec import OPTIONAL_KINDS, SINCE, WIRE_VERSION, Schema, Wire
-from weaveipam.protocol.messages import Header, Message
-from weaveipam.protocol.records import ConfigRecord, Promised, Record, Voted
+from weaveipam.core.protocol.codec import OPTIONAL_KINDS, SINCE, WIRE_VERSION, Schema, Wire
+from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.records import ConfigRecord, Promised, Record, Voted
 
 Release: TypeAlias = Literal["older", "newer"]
 

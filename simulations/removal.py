@@ -15,10 +15,10 @@ from typing import Protocol
 from simulations.facts import Removed
 from simulations.machine import Answered, Machine
 from simulations.world import World
-from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.conflicts import Check, GetCheck
-from weaveipam.protocol.requests.membership import DecisionProgress, RemovePeers
-from weaveipam.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
+from weaveipam.core.protocol.requests.membership import DecisionProgress, RemovePeers
+from weaveipam.core.protocol.requests.status import GetStatus, Status
 
 REPEAT_S = 0.5
 """Seconds between two progress checks, as in the command."""

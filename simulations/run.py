@@ -30,10 +30,10 @@ from simulations.sources import commit
 from simulations.views import is_ready, members_of
 from simulations.world import Layout, World
 from weaveipam.config.pools import parse_pools
-from weaveipam.protocol.codec import WIRE
-from weaveipam.protocol.keyring import UNSEALED, Key, KeyRing
-from weaveipam.protocol.values import DEFAULT_NETWORK, Pool, RingId
-from weaveipam.state.settings import AllocationSettings
+from weaveipam.core.protocol.codec import WIRE
+from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
+from weaveipam.core.state.settings import AllocationSettings
 
 CLOCKS = frozenset({"clock-jump"})
 """Faults after which the cooldown of an address cannot be checked."""

@@ -12,7 +12,7 @@ from ring.ring import Peer, Run
 from simulations.facts import View
 from simulations.outcome import BAND_CELLS, Chart, Mark, Sample
 from simulations.pools import domains_of
-from weaveipam.protocol.values import Pool, RingId
+from weaveipam.core.protocol.values import Pool, RingId
 
 NOBODY = -1
 """In a band: the cell has no owner."""

@@ -14,15 +14,15 @@ from ring.ring import Peer, Run, Token
 from simulations.disk import Disk
 from simulations.machine import Machine
 from simulations.world import World
-from weaveipam.gossip.member_digest import PLACES
-from weaveipam.gossip.seal import SESSION_BYTES, Seal
-from weaveipam.protocol import codec
-from weaveipam.protocol.decisions import ELECTORS_MAX, ClusterConfig
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.messages import Header
-from weaveipam.protocol.messages.anti_entropy import MemberShare
-from weaveipam.protocol.messages.membership import Rumour
-from weaveipam.protocol.records import (
+from weaveipam.core.gossip.member_digest import PLACES
+from weaveipam.core.gossip.seal import SESSION_BYTES, Seal
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import ELECTORS_MAX, ClusterConfig
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.anti_entropy import MemberShare
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.records import (
     Admitted,
     Born,
     ConfigRecord,
@@ -32,7 +32,7 @@ from weaveipam.protocol.records import (
     Record,
     RosterEntry,
 )
-from weaveipam.protocol.values import Birth, MemberState, Pool, RingId
+from weaveipam.core.protocol.values import Birth, MemberState, Pool, RingId
 
 ACQUAINTANCES = 4
 """Other daemons that each daemon has on its disk, to find its cluster again."""

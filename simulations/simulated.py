@@ -28,10 +28,10 @@ from simulations.trouble import Restorable, Trouble
 from simulations.views import pools_of
 from simulations.world import World
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.keyring import Key, KeyRing
-from weaveipam.protocol.requests.allocation import Want
-from weaveipam.protocol.requests.pools import ChangePool
-from weaveipam.protocol.values import Order, Pool
+from weaveipam.core.protocol.keyring import Key, KeyRing
+from weaveipam.core.protocol.requests.allocation import Want
+from weaveipam.core.protocol.requests.pools import ChangePool
+from weaveipam.core.protocol.values import Order, Pool
 
 LEAVE_MAX_S = 60.0
 """Seconds that a daemon may take to leave a healthy cluster."""

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from simulations.releases import Release
-from weaveipam.protocol.keyring import Key
+from weaveipam.core.protocol.keyring import Key
 
 UNOPENED = frozenset({"unsealed-packet", "unknown-key", "forged-packet"})
 """Reports of packets that a daemon cannot open, except replayed ones."""

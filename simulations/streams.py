@@ -11,9 +11,9 @@ from collections import OrderedDict
 from simulations import connection as connections
 from simulations.connection import Connection
 from simulations.medium import Listener, Medium
+from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.streams import StreamLimits
-from weaveipam.protocol.effects import STREAM_BYTES_MAX
-from weaveipam.protocol.values import Endpoint
 
 COUNTERS = (*connections.COUNTERS, "stream.oversize", "stream.nobody")
 """Names of counters; `nobody`: packets to an endpoint where no process ever listened."""

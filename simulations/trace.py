@@ -14,10 +14,10 @@ from enum import Enum
 from hashlib import blake2b
 from struct import Struct
 
+from weaveipam.core.gossip.seal import SESSION_BYTES, Seal
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.errors import PeerError
-from weaveipam.gossip.seal import SESSION_BYTES, Seal
-from weaveipam.protocol import codec
-from weaveipam.protocol.keyring import UNSEALED, KeyRing
 
 TAIL_EVENTS = 60
 """Events that a failing run prints."""

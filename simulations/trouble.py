@@ -16,13 +16,13 @@ from simulations.observer import Observer
 from simulations.poolwork import pool_of_block
 from simulations.removal import Removal
 from simulations.world import World
-from weaveipam.protocol.requests import Answer, Refusal
-from weaveipam.protocol.requests.allocation import Allocate, Allocated
-from weaveipam.protocol.requests.membership import Leave, Stay
-from weaveipam.protocol.requests.pools import ChangeNetwork, ChangePool, NetworkChanged, PoolChanged
-from weaveipam.protocol.requests.settings import SetCordoned
-from weaveipam.protocol.requests.status import GetStatus, Status
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.protocol.requests import Answer, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.requests.membership import Leave, Stay
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, NetworkChanged, PoolChanged
+from weaveipam.core.protocol.requests.settings import SetCordoned
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 LEAVE_S = 0.5
 """Seconds until a daemon that cannot leave yet is asked again."""

@@ -8,7 +8,7 @@ from random import Random
 from simulations.machine import Machine
 from simulations.releases import PREVIOUS, RELEASES
 from simulations.trouble import Trouble
-from weaveipam.protocol.codec import WIRE, Wire
+from weaveipam.core.protocol.codec import WIRE, Wire
 
 
 def change_releases(trouble: Trouble, rng: Random) -> str:

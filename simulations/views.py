@@ -9,14 +9,14 @@ from ring.ring import Run
 from simulations.facts import View
 from simulations.machine import Machine
 from simulations.pools import is_mixed, rings_of
-from weaveipam.protocol.codec import SINCE
-from weaveipam.protocol.name_pools import is_for_names
-from weaveipam.protocol.requests.allocation import Allocate, Allocations, GetAllocations
-from weaveipam.protocol.requests.pools import GetPools
-from weaveipam.protocol.requests.pools import Pools as PoolsAnswer
-from weaveipam.protocol.requests.status import GetMembers, GetRing, GetStatus, RingView, Status
-from weaveipam.protocol.requests.status import Members as MembersAnswer
-from weaveipam.protocol.values import Allocation, MemberState, Order, Pool, RingId
+from weaveipam.core.protocol.codec import SINCE
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
+from weaveipam.core.protocol.requests.pools import GetPools
+from weaveipam.core.protocol.requests.pools import Pools as PoolsAnswer
+from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, RingView, Status
+from weaveipam.core.protocol.requests.status import Members as MembersAnswer
+from weaveipam.core.protocol.values import Allocation, MemberState, Order, Pool, RingId
 
 
 def addresses_of(allocation: Allocation) -> tuple[tuple[RingId, Range], ...]:

@@ -40,19 +40,19 @@ from simulations.releases import PREVIOUS
 from simulations.timeline import Timeline
 from simulations.trace import Trace
 from simulations.views import addresses_of, free_for, owned_by
-from weaveipam.decisions.member import MISSED_DECISION
-from weaveipam.forming.other_daemons import NOT_TO_FORM, Init
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.codec import WIRE, Wire
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.keyring import KEYS_MAX, UNSEALED, KeyRing
-from weaveipam.protocol.requests import Answer, Refusal, Request
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
-from weaveipam.protocol.requests.pools import ChangePool, PoolChanged
-from weaveipam.protocol.requests.settings import SetKeyring
-from weaveipam.protocol.values import Endpoint, Pool, RingId
-from weaveipam.state.settings import AllocationSettings
+from weaveipam.core.decisions.member import MISSED_DECISION
+from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.protocol.codec import WIRE, Wire
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.keyring import KEYS_MAX, UNSEALED, KeyRing
+from weaveipam.core.protocol.requests import Answer, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
+from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.core.protocol.requests.settings import SetKeyring
+from weaveipam.core.protocol.values import Endpoint, Pool, RingId
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
 
 PORT = 6783
 FIRST_HOST = int(IPv4Address("172.16.0.1"))

@@ -18,18 +18,18 @@ from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
 from simulations.bench.timing import in_turn
 from simulations.scale.members import resident_bytes
-from weaveipam.cli.lean import lasting
 from weaveipam.config.pools import parse_pool
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.node import Node
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol import codec
-from weaveipam.protocol.effects import Persist, Reply
-from weaveipam.protocol.records import Born, Identity, Leased, Owned, Record
-from weaveipam.protocol.requests import Request
-from weaveipam.protocol.requests.allocation import Allocate, Release, Want
-from weaveipam.protocol.values import Allocation, Assigned, Birth, Endpoint, Pool, RingId
-from weaveipam.state.settings import AllocationSettings
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import Persist, Reply
+from weaveipam.core.protocol.records import Born, Identity, Leased, Owned, Record
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
+from weaveipam.core.protocol.values import Allocation, Assigned, Birth, Endpoint, Pool, RingId
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.daemon.lazy_imports import lasting
 
 ROUNDS = 2000
 MANY_POOLS = 1_000

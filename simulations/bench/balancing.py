@@ -16,12 +16,12 @@ from simulations.bench.claiming import for_each
 from simulations.bench.daemons import alone, start
 from simulations.bench.results import Row, Table
 from simulations.installation import NAMESPACE, apply
-from weaveipam.api.client import Client as HttpClient
-from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.claims.shared import always
-from weaveipam.controller.diary import Diary
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.machine_claims.shared import always
 from weaveipam.controller.services.access import Access
-from weaveipam.controller.services.serving import serve_services
+from weaveipam.controller.services.controller import serve_services
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.announced import LABEL, SERVICES
 from weaveipam.kube.client import Client, Object

@@ -17,8 +17,8 @@ import grpc
 from simulations.bench.bench import Bench
 from simulations.bench.daemons import alone, give, start
 from simulations.bench.results import Row, Table
-from weaveipam.api.async_client import Daemon
-from weaveipam.rpc import schemas
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.integrations.grpc import schemas
 
 HELD = 5000
 """Allocations of the daemon."""

@@ -18,11 +18,11 @@ from simulations.bench.daemons import alone, start
 from simulations.bench.results import Row, Table
 from simulations.cluster_api import definitions
 from simulations.installation import apply
-from weaveipam.api.client import Client as HttpClient
-from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.claims.cluster_api import ADDRESSES, CLAIMS, GROUP
-from weaveipam.controller.claims.machines import MachineClaims
-from weaveipam.controller.diary import Diary
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
+from weaveipam.controller.machine_claims.controller import MachineClaims
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind
 from weaveipam.kube.objects import DEFINITIONS

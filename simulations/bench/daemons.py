@@ -12,11 +12,11 @@ from cni.framing import HEAD, Call, encode_request
 from ring.address import Family, Range, parse_address
 from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonError, DaemonPlan, HttpError
-from weaveipam.cli.compose import STORE_NAME
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.values import Allocation, Assigned
+from weaveipam.daemon.main import STORE_NAME
 from weaveipam.daemon.store import Store
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.records import Leased
-from weaveipam.protocol.values import Allocation, Assigned
 
 RANGE = "10.96.0.0/12"
 """A daemon's own pool: a million addresses."""

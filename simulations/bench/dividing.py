@@ -15,9 +15,9 @@ from simulations.machine import Answered, Machine
 from simulations.pools import size_of
 from simulations.run import pools_of
 from simulations.world import Layout, World
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Release
-from weaveipam.protocol.requests.status import GetRing, RingView
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
+from weaveipam.core.protocol.requests.status import GetRing, RingView
+from weaveipam.core.protocol.values import RingId
 from weaveipam.routing.prefixes import Stretch, aggregated, joined
 
 NODES = 8

@@ -24,10 +24,10 @@ from simulations.bench.peers import OURS, install
 from simulations.bench.results import Row, Table
 from simulations.hosts.processes import Daemon
 from simulations.scale.tables import percentile
-from weaveipam.protocol.codec import encode_packet
-from weaveipam.protocol.messages import Header
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.values import DEFAULT_NETWORK, Endpoint, RingId
+from weaveipam.core.protocol.codec import encode_packet
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Endpoint, RingId
 
 ROUNDS = 10
 CALLS = 200

@@ -27,15 +27,15 @@ from simulations.bench.results import Row, Table
 from simulations.bench.timing import in_turn, seconds_of
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.policies import POLICIES
-from weaveipam.cli.lean import lasting
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol.effects import Effect
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released
+from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.driver import Driver, Inbox
+from weaveipam.daemon.lazy_imports import lasting
 from weaveipam.daemon.store import Store
 from weaveipam.daemon.transport import Transport
-from weaveipam.node import Node
-from weaveipam.protocol.effects import Effect
-from weaveipam.protocol.messages.membership import Rumour
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Release, Released
-from weaveipam.protocol.values import Endpoint, MemberState
 
 AT_ONCE = (1, 8, 32, 100)
 """Numbers of concurrent clients."""

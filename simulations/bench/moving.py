@@ -18,7 +18,7 @@ from simulations.machine import Answered, Machine
 from simulations.network import Quality
 from simulations.world import Layout, World
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
 ROUND_TRIPS_S = (0.001, 0.05)
 """Round-trip time to every other daemon."""

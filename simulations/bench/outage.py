@@ -14,9 +14,9 @@ from simulations.bench.results import Row, Table
 from simulations.machine import Answered, Machine
 from simulations.world import Layout, World
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Allocations, GetAllocations
-from weaveipam.protocol.requests.status import GetStatus, Status
-from weaveipam.protocol.values import Allocation
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Allocations, GetAllocations
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Allocation
 
 DAEMONS = 10
 ALLOCATIONS = 1000

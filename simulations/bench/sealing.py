@@ -8,11 +8,11 @@ from time import perf_counter
 
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
+from weaveipam.core.gossip.seal import Seal
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
+from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
 from weaveipam.errors import PeerError
-from weaveipam.gossip.seal import Seal
-from weaveipam.protocol import codec
-from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX
-from weaveipam.protocol.keyring import UNSEALED, Key, KeyRing
 
 ROUNDS = 100
 PACKETS = 100

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from ring.address import Range, format_range
 from simulations.facts import Asked, Fact, Given, Refused, Taken, Vanished
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 Address = tuple[RingId, Range]
 

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 from simulations.facts import Began, Fact, Observed
 from simulations.pools import shown_pools
-from weaveipam.protocol.values import Pool, RingId
-from weaveipam.state.nesting import nest
-from weaveipam.state.settings import AllocationSettings
-from weaveipam.transfer.refill import REFILL_DOUBLINGS_MAX
+from weaveipam.core.protocol.values import Pool, RingId
+from weaveipam.core.state.nesting import nest
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.transfer.refill import REFILL_DOUBLINGS_MAX
 
 DRIFTS = 5
 """Checks for islands after which every island has its final owner; two suffice if no two grants cross."""

@@ -30,7 +30,7 @@ from simulations.facts import (
     Vanished,
 )
 from simulations.pools import domains_of, pools_at
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 FREE_ENOUGH = 8
 """

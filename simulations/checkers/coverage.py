@@ -14,7 +14,7 @@ from ring.invariants import violations
 from ring.ring import Peer, Run
 from simulations.facts import Began, Departed, Fact, Forgot, Observed, Removed
 from simulations.pools import domains_of, shown_pools
-from weaveipam.protocol.values import Pool, RingId
+from weaveipam.core.protocol.values import Pool, RingId
 
 
 class Coverage:

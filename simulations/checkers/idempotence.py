@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from simulations.checkers.base import CLIENTS_OWN, shown
 from simulations.checkers.told import Question, Told
 from simulations.facts import Changing, Fact, Given, Refused
-from weaveipam.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.allocation import Allocate
 
 ALLOWED = frozenset({"not-ready", "overloaded"})
 """Why any request may be refused: the daemon could not do anything at all."""

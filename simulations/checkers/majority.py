@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.facts import Asked, Changed, Changing, Connected, Fact, Given, Observed, Refused, Vanished
-from weaveipam.state.sticky_names import sticky_name_of
+from weaveipam.core.state.sticky_names import sticky_name_of
 
 PROMPT_S = 2.0
 """Seconds within which each of these requests is done."""

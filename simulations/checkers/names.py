@@ -17,9 +17,9 @@ from collections.abc import Iterator
 from simulations.checkers.base import Address, Questions, meet, shown
 from simulations.checkers.cooldown import FREE_ENOUGH
 from simulations.facts import Asked, Changing, Condemned, Connected, Fact, Forgot, Given, NameLost, Removed
-from weaveipam.protocol.keys import KEPT, kept_key
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.state.sticky_names import sticky_name_of
+from weaveipam.core.protocol.keys import KEPT, kept_key
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.state.sticky_names import sticky_name_of
 
 STORED_S = 1.0
 """Seconds after which connected electors have stored the addresses of a name."""

@@ -20,7 +20,7 @@ from ring.ring import Peer
 from simulations.checkers.base import shown
 from simulations.facts import Began, Changing, Condemned, Down, Fact, Forgot, Observed, Owns, View
 from simulations.pools import domains_of
-from weaveipam.protocol.values import NAMES, Pool, RingId
+from weaveipam.core.protocol.values import NAMES, Pool, RingId
 
 Ranges = Mapping[RingId, tuple[Range, ...]]
 

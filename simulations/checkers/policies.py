@@ -14,10 +14,10 @@ from ring.address import Family, Range, subtract
 from ring.ring import Peer
 from simulations.checkers.base import Address, Questions, shown
 from simulations.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
-from weaveipam.protocol.name_pools import is_for_names
-from weaveipam.protocol.requests.allocation import Allocate, Subject, Want
-from weaveipam.protocol.selectors import parse_selector
-from weaveipam.protocol.values import Pool, PoolRange, RingId
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
+from weaveipam.core.protocol.selectors import parse_selector
+from weaveipam.core.protocol.values import Pool, PoolRange, RingId
 
 Labels = tuple[tuple[str, str], ...]
 

@@ -17,9 +17,9 @@ from simulations.checkers.base import shown
 from simulations.checkers.told import Holder, Told
 from simulations.facts import Began, Changed, Changing, Fact, Forgot, Given, Observed, Refused, Vanished
 from simulations.pools import domains_of
-from weaveipam.decisions.pool_change import clashes
-from weaveipam.protocol.name_pools import automatic_pool
-from weaveipam.protocol.values import Pool, RingId
+from weaveipam.core.decisions.pool_change import clashes
+from weaveipam.core.protocol.name_pools import automatic_pool
+from weaveipam.core.protocol.values import Pool, RingId
 
 REFUSALS = frozenset({"conflict", "in-use", "not-found", "not-ready"})
 """Why a valid change may be refused; its network may be deleted meanwhile."""

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from simulations.checkers.base import Address, Questions, shown
 from simulations.facts import Asked, Changing, Fact, Given, Observed, Taken
-from weaveipam.protocol.values import Order, RingId
+from weaveipam.core.protocol.values import Order, RingId
 
 
 class Sequential:

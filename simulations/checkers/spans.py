@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Generic, TypeVar
 
 from simulations.checkers.base import Address
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 Noted = TypeVar("Noted")
 

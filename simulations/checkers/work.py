@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from simulations.checkers.base import Questions
 from simulations.facts import Asked, Began, Changed, Changing, Down, Fact, Observed, Refused, Vanished
 from simulations.pools import is_mixed
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 MARGIN = 4
 """Addresses to spare: some may have been released just now, or be in transfer."""

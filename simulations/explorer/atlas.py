@@ -10,7 +10,7 @@ from ring.address import Range
 from simulations.explorer import left_out
 from simulations.explorer.invariants import Invariant
 from simulations.explorer.worlds import SETTLE, Claim, World
-from weaveipam.rules import Rules
+from weaveipam.core.rules import Rules
 
 
 @dataclass(frozen=True, slots=True)

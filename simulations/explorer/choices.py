@@ -14,11 +14,11 @@ from simulations.explorer.member import POOL, Member, Step
 from simulations.explorer.shell import Shell
 from simulations.explorer.words import names, pools
 from simulations.explorer.worlds import Claim, World, pool
-from weaveipam.decisions.acceptor import AcceptorState
-from weaveipam.decisions.ballot import DecisionRequest
-from weaveipam.decisions.pool_change import request_for
-from weaveipam.protocol.decisions import SURVIVORS_SKIP
-from weaveipam.protocol.requests.pools import ChangePool
+from weaveipam.core.decisions.acceptor import AcceptorState
+from weaveipam.core.decisions.ballot import DecisionRequest
+from weaveipam.core.decisions.pool_change import request_for
+from weaveipam.core.protocol.decisions import SURVIVORS_SKIP
+from weaveipam.core.protocol.requests.pools import ChangePool
 
 Choice: TypeAlias = tuple[str, Callable[[], Step | None]]
 """The text of a step, and a function that takes it. It returns None if the step is not possible."""

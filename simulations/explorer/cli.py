@@ -18,7 +18,7 @@ from simulations.explorer.invariants import Checker, Invariant
 from simulations.explorer.search import Found, Searched, breadth_first, walk
 from simulations.options import examples
 from simulations.session import EXIT_HELD, EXIT_INTERRUPTED, EXIT_VIOLATED
-from weaveipam.rules import RULES
+from weaveipam.core.rules import RULES
 
 _STEPS_MAX = 300
 """Most steps of one walk. Usually nothing new can happen long before."""

@@ -20,9 +20,9 @@ from simulations.explorer.member import Member, SentMessage, Step
 from simulations.explorer.shell import Shell
 from simulations.explorer.words import heard
 from simulations.explorer.worlds import SETTLE, Claim, World
-from weaveipam.decisions.ballot import Proposal
-from weaveipam.protocol.messages.voting import AdmissionRequest
-from weaveipam.rules import Rules
+from weaveipam.core.decisions.ballot import Proposal
+from weaveipam.core.protocol.messages.voting import AdmissionRequest
+from weaveipam.core.rules import Rules
 
 State: TypeAlias = tuple[tuple[int, ...], int]
 """The number of each member's state, and a bit for each message that was sent."""

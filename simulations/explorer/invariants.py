@@ -11,8 +11,8 @@ from ring.ring import EMPTY, Token
 from simulations.explorer.graph import Graph, State
 from simulations.explorer.member import RING, Member, indexed
 from simulations.explorer.worlds import Claim
-from weaveipam.protocol.decisions import SURVIVORS_SKIP
-from weaveipam.rules import RULES
+from weaveipam.core.protocol.decisions import SURVIVORS_SKIP
+from weaveipam.core.rules import RULES
 
 
 class Invariant(Enum):

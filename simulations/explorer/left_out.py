@@ -7,9 +7,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from ring.ring import Peer, Run
-from weaveipam.protocol.decisions import NameRecord, RingRanges, Vote
-from weaveipam.protocol.values import RingRuns
-from weaveipam.rules import Rules
+from weaveipam.core.protocol.decisions import NameRecord, RingRanges, Vote
+from weaveipam.core.protocol.values import RingRuns
+from weaveipam.core.rules import Rules
 
 
 class AnythingNew(Rules):

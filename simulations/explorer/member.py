@@ -10,13 +10,13 @@ from typing import TypeAlias
 
 from ring.address import Family
 from ring.ring import Peer, Ring, Run
-from weaveipam.decisions.acceptor import AcceptorState
-from weaveipam.decisions.ballot import Proposal
-from weaveipam.protocol.decisions import NameRecord
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.messages.names import NameReply, NameRequest
-from weaveipam.protocol.messages.transfer import Grant, GrantAck
-from weaveipam.protocol.messages.voting import (
+from weaveipam.core.decisions.acceptor import AcceptorState
+from weaveipam.core.decisions.ballot import Proposal
+from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.names import NameReply, NameRequest
+from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
+from weaveipam.core.protocol.messages.voting import (
     Accept,
     Accepted,
     AdmissionRequest,
@@ -28,8 +28,8 @@ from weaveipam.protocol.messages.voting import (
     Promise,
     RemovalNotice,
 )
-from weaveipam.protocol.values import Pool, RingId, RingRuns
-from weaveipam.state.pools import Pools
+from weaveipam.core.protocol.values import Pool, RingId, RingRuns
+from weaveipam.core.state.pools import Pools
 
 RING = RingId("default", Family.V4)
 """The only ring."""

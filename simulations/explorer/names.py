@@ -7,10 +7,10 @@ from dataclasses import replace
 from ring.address import Range
 from ring.ring import Peer
 from simulations.explorer.member import RING, Member, SentMessage, Step
-from weaveipam.protocol.decisions import NameRecord
-from weaveipam.protocol.messages.names import NameAction, NameEntry, NameReply, NameRequest
-from weaveipam.rules import Rules
-from weaveipam.state.name_store import NameStore
+from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply, NameRequest
+from weaveipam.core.rules import Rules
+from weaveipam.core.state.name_store import NameStore
 
 
 def requests(member: Member, address: int, action: NameAction) -> tuple[SentMessage, ...]:

@@ -16,13 +16,13 @@ from ring.merge import merge
 from ring.ring import Peer, Ring, Run
 from simulations.explorer import names
 from simulations.explorer.member import RING, Member, SentMessage, Step, digest, indexed, statements
-from weaveipam.decisions.acceptor import promise_reply, still_running
-from weaveipam.decisions.ballot import DecisionRequest, Proposal
-from weaveipam.protocol.decisions import Ballot, ClusterConfig, RingRanges
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.messages.names import NameAction, NameReply, NameRequest
-from weaveipam.protocol.messages.transfer import Grant, GrantAck
-from weaveipam.protocol.messages.voting import (
+from weaveipam.core.decisions.acceptor import promise_reply, still_running
+from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
+from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, RingRanges
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.names import NameAction, NameReply, NameRequest
+from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
+from weaveipam.core.protocol.messages.voting import (
     Accept,
     Accepted,
     AddressUse,
@@ -36,11 +36,11 @@ from weaveipam.protocol.messages.voting import (
     Promise,
     RemovalNotice,
 )
-from weaveipam.protocol.values import Pool, RingRuns
-from weaveipam.rules import Rules
-from weaveipam.state.extent import merge_spans
-from weaveipam.state.grants import UNSOLICITED
-from weaveipam.state.name_store import NameStore
+from weaveipam.core.protocol.values import Pool, RingRuns
+from weaveipam.core.rules import Rules
+from weaveipam.core.state.extent import merge_spans
+from weaveipam.core.state.grants import UNSOLICITED
+from weaveipam.core.state.name_store import NameStore
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from ring.address import Range
 from ring.ring import Peer, Run
 from simulations.explorer.member import SentMessage
-from weaveipam.protocol.decisions import Ballot, Command, RingRanges
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.messages.names import NameReply, NameRequest
-from weaveipam.protocol.messages.transfer import Grant, GrantAck
-from weaveipam.protocol.messages.voting import (
+from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.names import NameReply, NameRequest
+from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
+from weaveipam.core.protocol.messages.voting import (
     Accept,
     Accepted,
     AdmissionRequest,
@@ -23,7 +23,7 @@ from weaveipam.protocol.messages.voting import (
     Promise,
     RemovalNotice,
 )
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 
 def heard(receiver: Peer, message: SentMessage) -> str:

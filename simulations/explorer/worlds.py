@@ -8,9 +8,9 @@ from enum import Enum
 from ring.address import Range
 from ring.ring import Peer, Ring, Run, Token
 from simulations.explorer.member import POOL, RING, Member
-from weaveipam.decisions.acceptor import AcceptorState
-from weaveipam.protocol.decisions import first_config
-from weaveipam.protocol.values import Birth, Pool, PoolRange
+from weaveipam.core.decisions.acceptor import AcceptorState
+from weaveipam.core.protocol.decisions import first_config
+from weaveipam.core.protocol.values import Birth, Pool, PoolRange
 
 
 class Claim(Enum):

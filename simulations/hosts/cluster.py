@@ -17,8 +17,8 @@ from simulations.hosts.closable import Closable
 from simulations.hosts.conflist import Attachment, addresses_of, call_plugin
 from simulations.hosts.place import Network, within
 from simulations.hosts.processes import READY_TIMEOUT_S, Daemon, DaemonPlan, HttpError
+from weaveipam.core.protocol.keyring import Key, KeyRing
 from weaveipam.daemon.keyring import KeyringFile
-from weaveipam.protocol.keyring import Key, KeyRing
 
 CNI_NETWORK = "demo"
 """Name of the network in configurations that call our program directly."""

@@ -12,11 +12,11 @@ from types import FrameType
 from typing import Literal, Self, TypeAlias, get_args
 
 from ring.ring import Peer
-from weaveipam.protocol.codec import encode_packet
-from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX
-from weaveipam.protocol.messages import Header
-from weaveipam.protocol.messages.membership import Ping
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.codec import encode_packet
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.membership import Ping
+from weaveipam.core.protocol.values import Endpoint
 
 Kind: TypeAlias = Literal["noise", "foreign"]
 """Random bytes; or packets as daemons of another cluster send them, each from another daemon."""

@@ -24,8 +24,8 @@ from simulations.hosts.conflist import PluginError
 from simulations.hosts.host import Host, Pod, addresses_in
 from simulations.hosts.journal import Journal
 from simulations.hosts.namespaces import Lab
-from weaveipam.protocol.requests import Reason
-from weaveipam.protocol.values import DEFAULT_NETWORK, RingId
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
 
 WORKERS = 24
 """Maximum number of concurrent calls; a runtime that finds all of them busy skips its turn."""

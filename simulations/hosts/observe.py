@@ -15,7 +15,7 @@ from ring.ring import Peer, Run, Token
 from simulations.facts import View
 from simulations.hosts.host import Host
 from simulations.hosts.processes import HttpError, http_request
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 ANSWER_S = 3.0
 """Timeout of a request; later answers are ignored."""

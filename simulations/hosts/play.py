@@ -31,8 +31,8 @@ from simulations.outcome import Outcome, percentiles
 from simulations.sources import commit
 from simulations.stage import CannotError
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.errors import ConfigError
-from weaveipam.state.settings import AllocationSettings
 
 NODES_MAX = 6
 """Default limit of the number of daemons: each is a process of its own."""

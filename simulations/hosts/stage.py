@@ -30,9 +30,9 @@ from simulations.hosts.watcher import Reach, Watcher
 from simulations.pools import size_of
 from simulations.releases import RELEASES, Release
 from simulations.stage import UNOPENED, CannotError
+from weaveipam.core.protocol.keyring import Key, KeyRing
+from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.keyring import KeyringFile
-from weaveipam.protocol.keyring import Key, KeyRing
-from weaveipam.protocol.values import Pool
 
 OBSERVE_S = 0.5
 """Seconds between two observations of the daemons."""

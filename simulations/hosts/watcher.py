@@ -12,7 +12,7 @@ from simulations.hosts.observe import look
 from simulations.outcome import Chart
 from simulations.pools import rings_of
 from simulations.samples import Samples
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 Reach = Mapping[str, frozenset[str]]
 """By host, those with which it can exchange packets both ways."""

@@ -18,8 +18,8 @@ from simulations.kubernetes import workload
 from simulations.kubernetes.cluster import Cluster
 from simulations.kubernetes.looking import allocated, ask, is_true, objects, pods
 from simulations.kubernetes.node import Node
-from weaveipam.controller.advice import OFF
-from weaveipam.controller.deletion import GRACE_S
+from weaveipam.controller.nodes.advice import OFF
+from weaveipam.controller.nodes.removal import GRACE_S
 
 T = TypeVar("T")
 Say = Callable[[str], None]

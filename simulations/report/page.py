@@ -50,7 +50,7 @@ def render(outcomes: Sequence[Outcome]) -> str:
         el("meta", name="viewport", content="width=device-width, initial-scale=1"),
         el("meta", name="color-scheme", content="light dark"),
         el("title", f"{title}: weaveipam simulator"),
-        el("style", _asset("base.css", "weaveipam", "ui"), _asset("page.css"), palette.rules()),
+        el("style", _asset("base.css", "weaveipam.daemon", "ui"), _asset("page.css"), palette.rules()),
     )
     body = el(
         "body",

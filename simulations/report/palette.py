@@ -17,7 +17,9 @@ from importlib.resources import files
 from simulations.report.markup import Markup
 
 COLOURS = tuple(
-    re.findall(r"#[0-9a-f]{6}", files("weaveipam").joinpath("ui", "palette.js").read_text(encoding="utf-8"))
+    re.findall(
+        r"#[0-9a-f]{6}", files("weaveipam.daemon").joinpath("ui", "palette.js").read_text(encoding="utf-8")
+    )
 )
 """As #rrggbb, the same as on the page of a running cluster; chosen for light and dark pages."""
 

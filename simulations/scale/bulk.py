@@ -7,7 +7,7 @@ from random import Random
 
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.spreading import Readings
-from weaveipam.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
 CHANGED = 0.1
 """Share of the authors on each side that make a new statement during a split."""

@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import astuple, dataclass, field
 
 from simulations.network import Network, Port
-from weaveipam.protocol.effects import Channel, Send
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.effects import Channel, Send
+from weaveipam.core.protocol.values import Endpoint
 
 
 @dataclass(slots=True)

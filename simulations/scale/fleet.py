@@ -22,19 +22,18 @@ from simulations.scale.policies import Policy
 from simulations.timeline import Timeline
 from simulations.trace import Trace
 from weaveipam.config.pools import parse_pools
-from weaveipam.gossip.gossip import Gossip
-from weaveipam.gossip.seal import SESSION_BYTES, Seal
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.node import Node
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol import codec
-from weaveipam.protocol.decisions import ELECTORS_MAX, ClusterConfig
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.keyring import UNSEALED, Key, KeyRing
-from weaveipam.protocol.messages import Header, Message
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.messages.membership import Rumour
-from weaveipam.protocol.records import (
+from weaveipam.core.gossip.gossip import Gossip
+from weaveipam.core.gossip.seal import SESSION_BYTES, Seal
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import ELECTORS_MAX, ClusterConfig
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
+from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.records import (
     Admitted,
     Born,
     ConfigRecord,
@@ -44,9 +43,10 @@ from weaveipam.protocol.records import (
     Record,
     RosterEntry,
 )
-from weaveipam.protocol.requests.status import GetRing, RingView
-from weaveipam.protocol.values import Birth, Endpoint, MemberState, Pool, RingId
-from weaveipam.state.settings import AllocationSettings
+from weaveipam.core.protocol.requests.status import GetRing, RingView
+from weaveipam.core.protocol.values import Birth, Endpoint, MemberState, Pool, RingId
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
 
 PRESET = "lan"
 RANGES = "10.0.0.0/8"

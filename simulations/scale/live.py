@@ -20,9 +20,9 @@ from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.scale.fleet import PORT, PRESET, Fleet, Host
 from simulations.scale.spreading import Readings
+from weaveipam.core.protocol.effects import Channel, Send
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.transport import Transport
-from weaveipam.protocol.effects import Channel, Send
-from weaveipam.protocol.values import Endpoint
 
 HERE = Endpoint("127.2.0.1", PORT)
 """The daemon's endpoint."""

@@ -19,16 +19,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
-from weaveipam.anti_entropy import AntiEntropy
-from weaveipam.gossip.gossip import Digest, Effect, Gossip, Reconcile
-from weaveipam.gossip.members import Member
-from weaveipam.gossip.push import Push
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.node import Node
-from weaveipam.protocol.effects import Tell
-from weaveipam.protocol.messages import Header, Message
-from weaveipam.protocol.messages.anti_entropy import Ownership, Sync
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.gossip.gossip import Digest, Effect, Gossip, Reconcile
+from weaveipam.core.gossip.members import Member
+from weaveipam.core.gossip.push import Push
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.node.anti_entropy import AntiEntropy
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages.anti_entropy import Ownership, Sync
+from weaveipam.core.protocol.values import Endpoint
 
 GOSSIP_S = 0.2
 """GossipInterval."""

@@ -13,7 +13,7 @@ from resource import getpagesize
 from simulations.machine import Machine
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.spreading import Readings
-from weaveipam.protocol.effects import Report
+from weaveipam.core.protocol.effects import Report
 
 DEATH_WITHIN_S = 120.0
 """Maximum time until a crash is known."""

@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from simulations.scale.memberlist import MemberlistGossip, MemberlistNode
-from weaveipam.gossip.gossip import Gossip
-from weaveipam.gossip.members import Member
-from weaveipam.gossip.push import Push
-from weaveipam.node import MakeGossip, Node
-from weaveipam.protocol.effects import Tell
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.gossip.gossip import Gossip
+from weaveipam.core.gossip.members import Member
+from weaveipam.core.gossip.push import Push
+from weaveipam.core.node.node import MakeGossip, Node
+from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.values import Endpoint
 
 
 class _SelectivePush(Push):

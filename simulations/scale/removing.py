@@ -11,7 +11,7 @@ from simulations.scale.counting import Traffic
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.members import DEATH_WITHIN_S, MASS
 from simulations.scale.spreading import Readings
-from weaveipam.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
+from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
 
 REMOVED_WITHIN_S = 120.0
 """Maximum time until a removal is done."""

@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.policies import SelectiveGossip
-from weaveipam.protocol.records import Owned
+from weaveipam.core.protocol.records import Owned
 
 Readings: TypeAlias = dict[str, float | list[float] | None]
 """What one run measured, by name: numbers, samples, or None for what never came."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simulations.asking import serve
 from simulations.stage import Stage
-from weaveipam.protocol.keyring import PLAIN, UNSEALED, Key
+from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, Key
 
 NODES = 6
 MINUTES = 1.5

@@ -56,7 +56,7 @@ def test_rules_hold(copy: Path) -> None:
         pytest.param("ring/helpers.py", "", "modules of ring", id="stray-module-in-ring"),
         pytest.param("ring/address.py", "import time", "never reach the world", id="clock-in-pure"),
         pytest.param(
-            "weaveipam/gossip/probe.py", "import socket", "never reach the world", id="socket-in-pure"
+            "weaveipam/core/gossip/probe.py", "import socket", "never reach the world", id="socket-in-pure"
         ),
         pytest.param("weaveipam/errors.py", "import os", "never reach the world", id="world-by-a-detour"),
         pytest.param(
@@ -67,13 +67,21 @@ def test_rules_hold(copy: Path) -> None:
         ),
         pytest.param("cni/plugin.py", "import simulations", "simulations > cni", id="door-knows-simulations"),
         pytest.param(
-            "weaveipam/node.py", "import weaveipam.daemon", "modules of weaveipam", id="node-knows-daemon"
+            "weaveipam/core/node/node.py",
+            "import weaveipam.daemon",
+            "modules of weaveipam",
+            id="node-knows-daemon",
         ),
         pytest.param(
-            "weaveipam/gossip/probe.py", "import weaveipam.state", "modules of weaveipam", id="siblings"
+            "weaveipam/core/gossip/probe.py",
+            "import weaveipam.core.state",
+            "packages of the core",
+            id="siblings",
         ),
         pytest.param("weaveipam/config/config.py", "import netaddr", "netaddr lives", id="second-netaddr"),
-        pytest.param("weaveipam/api/http.py", "import msgpack", "msgpack lives", id="second-msgpack"),
+        pytest.param(
+            "weaveipam/daemon/http/application.py", "import msgpack", "msgpack lives", id="second-msgpack"
+        ),
         pytest.param("cni/server.py", "import asyncio_dgram", "asyncio_dgram lives", id="second-dgram"),
         pytest.param(
             "weaveipam/daemon/driver.py", "import structlog", "structlog lives", id="second-structlog"

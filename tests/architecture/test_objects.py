@@ -10,8 +10,8 @@ import pytest
 import yaml
 
 from weaveipam.config import pools, ranges
-from weaveipam.controller.pool_spec import camel
-from weaveipam.controller.pool_status import COUNTS, SHOWN
+from weaveipam.controller.pools.spec import camel
+from weaveipam.controller.pools.status import COUNTS, SHOWN
 
 FILE = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes" / "objects.yaml"
 

@@ -24,7 +24,7 @@ import pytest
 
 from cni.install import program_path
 from support.patience import PATIENCE_S
-from weaveipam.api.client import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError
 
 HOME = Path(__file__).parents[2]
 SERVES = "STATUS=ready"

@@ -16,7 +16,7 @@ from weaveipam.cli.claiming import Outcome
 
 HOME = Path(__file__).parents[2]
 TAKEN = "10.32.0.200"
-STORE = HOME / "tests" / "migration" / "weave-netdata.db.gz"
+STORE = HOME / "tests" / "integrations" / "migration" / "weave-netdata.db.gz"
 
 pytestmark = pytest.mark.slow
 

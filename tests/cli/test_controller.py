@@ -20,8 +20,8 @@ from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.installation import install_controller
 from support.loopback import own_place
-from weaveipam.controller.pool_deletion import POOLS
-from weaveipam.controller.process import LEASE
+from weaveipam.controller.main import LEASE
+from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
     CONFIG_MAPS,

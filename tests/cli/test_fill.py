@@ -18,8 +18,8 @@ import yaml
 from click.testing import CliRunner, Result
 
 from support.nesting_cases import document
-from weaveipam.api.client import Client
 from weaveipam.cli.program import program
+from weaveipam.client.blocking import Client
 
 pytestmark = pytest.mark.slow
 

@@ -16,9 +16,9 @@ import pytest
 
 from support.patience import PATIENCE_S
 from weaveipam.errors import ConfigError
-from weaveipam.managers.interface import AbsentError
-from weaveipam.rpc.external import ExternalManager
-from weaveipam.rpc.process import Settings, running
+from weaveipam.integrations.grpc.external import ExternalManager
+from weaveipam.integrations.grpc.main import Settings, running
+from weaveipam.integrations.manager import AbsentError
 
 pytestmark = pytest.mark.slow
 

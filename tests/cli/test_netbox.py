@@ -25,7 +25,7 @@ from simulations.netbox.database import ADDRESSES, PREFIXES
 from simulations.netbox.server import TOKEN, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
-from weaveipam.controller import certificates
+from weaveipam.controller.webhook import certificates
 
 pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]

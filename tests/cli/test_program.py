@@ -47,7 +47,7 @@ def test_help_imports_no_slow_modules() -> None:
     code = (
         "import sys\nfrom weaveipam.cli.program import program\n"
         "try:\n    program.main(['--help'], prog_name='weaveipam')\nexcept SystemExit:\n    pass\n"
-        "slow = ('aiohttp', 'rich', 'yaml', 'asyncio', 'http.client', 'netaddr', 'weaveipam.node')\n"
+        "slow = ('aiohttp', 'rich', 'yaml', 'asyncio', 'http.client', 'netaddr', 'weaveipam.core.node')\n"
         "print([name for name in slow if name in sys.modules], file=sys.stderr)"
     )
     ran = subprocess.run([sys.executable, "-c", code], cwd=HOME, capture_output=True, text=True, check=True)

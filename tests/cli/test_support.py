@@ -15,9 +15,9 @@ import pytest
 
 from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
+from weaveipam.core.protocol.keyring import Key, format_keyring
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.sockets import listen_tcp
-from weaveipam.protocol.keyring import Key, format_keyring
-from weaveipam.protocol.values import Endpoint
 
 SHOWN = (
     ("status",),

@@ -22,9 +22,9 @@ from cni.spool import Spool
 from ring.address import Family, Range
 from ring.ring import Peer
 from support.patience import PATIENCE_S
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Answer, Reason, Refusal, Request
-from weaveipam.protocol.requests.allocation import (
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
     Allocations,
@@ -36,10 +36,10 @@ from weaveipam.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.protocol.requests.conflicts import Check, ReportVanished
-from weaveipam.protocol.requests.pools import GetPools, Pools
-from weaveipam.protocol.requests.status import GetStatus, Status
-from weaveipam.protocol.values import Allocation, Assigned
+from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished
+from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Allocation, Assigned
 
 ROOT = Path(__file__).resolve().parents[2]
 

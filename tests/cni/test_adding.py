@@ -10,12 +10,12 @@ from cni.adding import annotated, read_request
 from cni.annotations import read_annotations
 from cni.codes import CniError
 from ring.address import format_range, parse_cidr
-from weaveipam.kube.pods import Found, Pod
-from weaveipam.protocol.requests import Refusal
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.values import Pool, PoolRange
-from weaveipam.requests.resolve import resolve
-from weaveipam.state.pools import Pools
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import Pool, PoolRange
+from weaveipam.core.requests.resolve import resolve
+from weaveipam.core.state.pools import Pools
+from weaveipam.daemon.kubernetes.pods import Found, Pod
 
 Conf = Callable[..., bytes]
 

@@ -10,9 +10,9 @@ from typing import Any
 from cni.framing import Call
 from cni.plugin import Plugin
 from cni.pods import Boots, this_boot
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.allocation import Allocate, Collect, Release
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
 
 MakeCall = Callable[..., Call]
 

@@ -13,8 +13,8 @@ from cni.claims import FIRST_NETWORK, MACHINE, NETWORKS, claim_of, wants_again
 from cni.codes import CniError, Code
 from cni.ipam import exactly
 from ring.address import Family, Range
-from weaveipam.kube.pods import Pod
-from weaveipam.protocol.values import Allocation, Assigned
+from weaveipam.core.protocol.values import Allocation, Assigned
+from weaveipam.daemon.kubernetes.pods import Pod
 
 BLUE = {"name": "blue", "ipam-claim-reference": "vm1.blue"}
 

@@ -14,12 +14,12 @@ from cni.codes import CniError, Code
 from ring.address import Family, Range
 from simulations.apiserver import ApiServer
 from simulations.installation import claims_definition
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.keys import claim_name
+from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import IPAM_CLAIMS, Client, NotFoundError
 from weaveipam.kube.objects import DEFINITIONS
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.keys import claim_name
-from weaveipam.protocol.values import Allocation, Assigned
 
 KEY = "default", "vm1.blue"
 FULL = CniError(Code.EXHAUSTED, "there is no free address")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cni.codes import Code, refused
-from weaveipam.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal
 
 
 @pytest.mark.parametrize("reason", list(Reason))

@@ -13,7 +13,7 @@ from cni.gateways import link_settings, refuse_without_gateway, used_gateways
 from cni.ipam import Ipam, read_ipam
 from cni.netconf import read_network
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.protocol.values import Allocation, Assigned
+from weaveipam.core.protocol.values import Allocation, Assigned
 
 Conf = Callable[..., bytes]
 

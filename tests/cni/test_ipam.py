@@ -14,8 +14,8 @@ from cni.fields import Block
 from cni.ipam import Ipam, Route, read_ipam
 from cni.netconf import Network, read_network
 from ring.address import Family, Range, parse_address
-from weaveipam.protocol.requests.allocation import Want
-from weaveipam.protocol.values import Attributes
+from weaveipam.core.protocol.requests.allocation import Want
+from weaveipam.core.protocol.values import Attributes
 
 Conf = Callable[..., bytes]
 RANGES = [[{"subnet": "10.0.0.0/29"}], [{"subnet": "fd00::/126"}]]

@@ -9,7 +9,7 @@ import pytest
 from cni.framing import Call
 from cni.keys import attachment_key
 from cni.plugin import Plugin
-from weaveipam.protocol.requests.allocation import Release
+from weaveipam.core.protocol.requests.allocation import Release
 
 
 async def test_a_key_is_the_one_that_a_deletion_releases(

@@ -13,9 +13,9 @@ from cni.framing import Call
 from cni.netconf import VERSIONS
 from cni.plugin import Plugin
 from ring.address import parse_address
-from weaveipam.kube.pods import Found, Namespace, Pod
-from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.allocation import Allocate, Collect, Gateways, Subject
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Gateways, Subject
+from weaveipam.daemon.kubernetes.pods import Found, Namespace, Pod
 
 MakeCall = Callable[..., Call]
 Conf = Callable[..., bytes]

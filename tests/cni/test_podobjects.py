@@ -14,9 +14,9 @@ from cni.framing import Call
 from simulations.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from support.traces import Host
+from weaveipam.daemon.kubernetes.pods import Directory
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import PODS, Client
-from weaveipam.kube.pods import Directory
 
 pytestmark = pytest.mark.slow
 

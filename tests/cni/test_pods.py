@@ -9,9 +9,9 @@ from typing import Any
 
 from cni.framing import Call
 from cni.pods import plugin_of_host, this_boot
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations
 from weaveipam.errors import StorageError
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests.allocation import Allocate, Collect, GetAllocations
 
 Until = Callable[[Callable[[], bool]], Awaitable[None]]
 

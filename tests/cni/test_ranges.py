@@ -16,9 +16,9 @@ from cni.framing import Call
 from cni.plugin import Plugin
 from cni.ranges import read_range_sets
 from ring.address import Family, Range, parse_address
-from weaveipam.protocol.requests import Answer, Request
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Release, Released
-from weaveipam.protocol.values import Allocation, Assigned
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released
+from weaveipam.core.protocol.values import Allocation, Assigned
 
 MakeCall = Callable[..., Call]
 Conf = Callable[..., bytes]

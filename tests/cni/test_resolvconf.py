@@ -9,7 +9,7 @@ import pytest
 
 from cni.codes import CniError, Code
 from cni.resolvconf import read_resolv_conf
-from weaveipam.protocol.values import Attributes
+from weaveipam.core.protocol.values import Attributes
 
 
 def test_resolv_conf_is_read_as_host_local_reads_it(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from cni.ipam import read_ipam
 from cni.netconf import VERSIONS, Network
 from cni.result import added, failed
 from ring.address import Family, Range
-from weaveipam.protocol.values import Allocation, Assigned, Attributes, Route
+from weaveipam.core.protocol.values import Allocation, Assigned, Attributes, Route
 
 ALLOCATION = Allocation(
     "cni/net/c1/eth0",

@@ -11,7 +11,7 @@ from cni.fields import Block
 from cni.gateways import refuse_unrouted
 from cni.netconf import Network
 from ring.address import Family, Range
-from weaveipam.protocol.values import Allocation, Assigned
+from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.routing.state import State, StateFile
 
 PODS = Assigned("pods", Family.V4, Range(0x0A000005, 0x0A000006), 24, None)

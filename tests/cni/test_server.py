@@ -15,9 +15,9 @@ import pytest
 from cni.framing import AGAIN, HEAD, INPUT_BYTES_MAX, Call, encode_request
 from cni.server import CniServer
 from cni.spool import Spool
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.allocation import Allocate, Release
 
 MakeCall = Callable[..., Call]
 Until = Callable[[Callable[[], bool]], Awaitable[None]]

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from cni.framing import AGAIN, HEAD, INPUT_BYTES_MAX, decode_request, encode_reply
 from cni.install import program_path
 from cni.netconf import VERSIONS
-from weaveipam.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal
 
 Conf = Callable[..., bytes]
 Until = Callable[[Callable[[], bool]], Awaitable[None]]

@@ -12,9 +12,9 @@ import pytest
 from cni.framing import REQUEST_BYTES_MAX, Call, encode_request
 from cni.plugin import Plugin
 from cni.spool import Spool
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.allocation import Release
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Release
 
 MakeCall = Callable[..., Call]
 

@@ -13,7 +13,7 @@ import pytest
 
 from cni.framing import Call
 from support.traces import Host
-from weaveipam.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal
 
 MakeCall = Callable[..., Call]
 

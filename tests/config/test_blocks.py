@@ -9,7 +9,7 @@ import pytest
 from ring.address import Family
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.values import BlockSize, NodeBlock
+from weaveipam.core.protocol.values import BlockSize, NodeBlock
 
 DUAL = ["10.244.0.0/16", "fd00::/48"]
 

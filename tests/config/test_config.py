@@ -11,10 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from weaveipam.config.config import FIRST_WAIT, Config, load, parse_endpoint
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.errors import ConfigError
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.protocol.values import Endpoint
-from weaveipam.state.settings import AllocationSettings
 
 
 def config(**flags: object) -> Config:

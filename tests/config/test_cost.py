@@ -12,7 +12,7 @@ from weaveipam.config.ordering import in_order
 from weaveipam.config.patching import patched
 from weaveipam.config.pools import parse_pool, parse_pools
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 Steps = Callable[[Callable[[], object]], int]
 

@@ -16,7 +16,7 @@ from weaveipam.config.drafts import cidr_length
 from weaveipam.config.patching import patched, replaced
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.values import Pool, is_default
+from weaveipam.core.protocol.values import Pool, is_default
 
 
 def pool(*ranges: str | dict[str, Any], **more: Any) -> Pool:

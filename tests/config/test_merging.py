@@ -12,7 +12,7 @@ from weaveipam.config.merging import merged
 from weaveipam.config.patching import patched
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 P = {"name": "p", "ranges": ["10.0.0.0/24"]}
 BY_HAND: dict[str, Any] = {

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from weaveipam.config.ordering import in_order
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 
 def pool(name: str, *ranges: str, kind: str = "") -> Pool:

@@ -12,7 +12,7 @@ from ring.address import format_range, subtract
 from weaveipam.config.patching import patched, replaced
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 HELD = parse_pool(
     {

@@ -11,7 +11,7 @@ from weaveipam.config.blocks import read_per_node
 from weaveipam.config.drafts import draft_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.tables import Table
-from weaveipam.protocol.values import NodeBlock
+from weaveipam.core.protocol.values import NodeBlock
 
 V4, V6 = "10.244.0.0/16", "fd00::/48"
 

@@ -14,8 +14,8 @@ from ring.address import Family, Range, format_range, parse_address, parse_range
 from weaveipam.config.drafts import draft_of
 from weaveipam.config.pools import parse_pool, parse_pools
 from weaveipam.config.printing import pool_table
-from weaveipam.decisions.pool_change import POOLS_MAX, RANGES_MAX
-from weaveipam.protocol.values import Attributes, Pool, Route
+from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX
+from weaveipam.core.protocol.values import Attributes, Pool, Route
 
 
 def pool(ranges: list[Any], **more: Any) -> Pool:

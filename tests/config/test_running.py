@@ -21,7 +21,7 @@ from weaveipam.config.running import (
     with_former,
 )
 from weaveipam.config.writing import toml_text
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 
 def config(*tables: dict[str, Any], **flags: object) -> Config:

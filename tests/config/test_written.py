@@ -17,10 +17,10 @@ from weaveipam.config.merging import merged
 from weaveipam.config.patching import patched, replaced
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.codec import decode_record, encode_record
-from weaveipam.protocol.decisions import ClusterConfig
-from weaveipam.protocol.records import ConfigRecord
-from weaveipam.protocol.values import Pool, is_default, is_identical
+from weaveipam.core.protocol.codec import decode_record, encode_record
+from weaveipam.core.protocol.decisions import ClusterConfig
+from weaveipam.core.protocol.records import ConfigRecord
+from weaveipam.core.protocol.values import Pool, is_default, is_identical
 
 RANGES = (
     ["10.0.0.0/29"],

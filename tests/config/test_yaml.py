@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from weaveipam.config.yaml import load
-from weaveipam.filling.tree import parse
+from weaveipam.integrations.nephio.fill.tree import parse
 from weaveipam.kube.manifests import read_objects
 
 READERS = [load, lambda text: read_objects(text.encode())[0], lambda text: parse(text)[0].value]

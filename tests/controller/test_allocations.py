@@ -10,16 +10,16 @@ import pytest
 
 from simulations.hosts.processes import Daemon
 from support.management import until
-from weaveipam.api.client import Client, RefusedError
+from weaveipam.client.blocking import Client, RefusedError
 from weaveipam.controller.allocations import (
     ANSWER_S,
     Allocations,
     AwayError,
     TakenError,
 )
-from weaveipam.controller.book import Place
-from weaveipam.controller.claims.contract import claim_for, key_for
-from weaveipam.controller.pool_spec import Places, places_of, without
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.machine_claims.contract import claim_for, key_for
+from weaveipam.controller.pools.spec import Places, places_of, without
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
 

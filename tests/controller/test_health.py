@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import aiohttp
 
-from weaveipam.controller.diary import Diary
-from weaveipam.controller.election import Election
 from weaveipam.controller.health import STUCK_S, serving
+from weaveipam.controller.leader_election import Election
+from weaveipam.controller.log import Diary
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
 

@@ -8,8 +8,8 @@ import pytest
 
 from simulations.apiserver import ApiServer
 from support.patience import PATIENCE_S
-from weaveipam.controller.diary import Diary
 from weaveipam.controller.installed import Found, Installed
+from weaveipam.controller.log import Diary
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.objects import DEFINITIONS

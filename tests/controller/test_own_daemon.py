@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from weaveipam.api.client import Client
-from weaveipam.controller.diary import Diary
+from weaveipam.client.blocking import Client
+from weaveipam.controller.log import Diary
 from weaveipam.controller.own_daemon import until_useless
-from weaveipam.protocol.effects import Report
+from weaveipam.core.protocol.effects import Report
 
 
 async def test_another_one_leads_if_the_daemon_does_not_answer(tmp_path: Path) -> None:

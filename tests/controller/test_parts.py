@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from weaveipam.controller import parts
-from weaveipam.controller.diary import Diary
-from weaveipam.protocol.effects import Report
+from weaveipam.controller.log import Diary
+from weaveipam.core.protocol.effects import Report
 
 
 async def test_a_failure_stops_only_its_part() -> None:

@@ -1,9 +1,9 @@
 """The latest changes of allocations."""
 
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.values import Allocation
 from weaveipam.daemon.changes import Change, RecentChanges
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.records import Leased
-from weaveipam.protocol.values import Allocation
 
 A, B = (Allocation(key, "default", (), durable=False) for key in ("a/1", "b"))
 GIVE_A = Persist((Leased(A),), (), Durability.PROCESS)

@@ -17,10 +17,7 @@ import pytest
 
 from ring.ring import Peer
 from support.patience import PATIENCE_S
-from weaveipam.daemon import driver as module
-from weaveipam.daemon.driver import Driver, Inbox
-from weaveipam.errors import DiskFullError, StorageError
-from weaveipam.protocol.effects import (
+from weaveipam.core.protocol.effects import (
     Channel,
     Durability,
     Effect,
@@ -32,12 +29,15 @@ from weaveipam.protocol.effects import (
     Restart,
     Send,
 )
-from weaveipam.protocol.keyring import UNSEALED
-from weaveipam.protocol.records import KnownPeer
-from weaveipam.protocol.requests import Answer, Reason, Refusal
-from weaveipam.protocol.requests.allocation import Lookup
-from weaveipam.protocol.requests.pools import GetPools, Pools
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.keyring import UNSEALED
+from weaveipam.core.protocol.records import KnownPeer
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Lookup
+from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon import driver as module
+from weaveipam.daemon.driver import Driver, Inbox
+from weaveipam.errors import DiskFullError, StorageError
 
 SOURCE = Endpoint("192.0.2.1", 6783)
 ANSWER = Pools(())

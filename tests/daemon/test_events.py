@@ -8,11 +8,11 @@ import re
 import pytest
 
 from support.cluster import Cluster, pool
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
+from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.daemon.events import CHARACTERS_MAX, EVENTS_MAX, SENTENCES, RecentEvents, sentences
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.requests.membership import Leave, RemovePeers
-from weaveipam.protocol.requests.pools import ChangePool
 
 
 @pytest.fixture

@@ -12,10 +12,10 @@ from collections.abc import Callable, Sequence
 import pytest
 
 from support.patience import PATIENCE_S
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import flood
 from weaveipam.daemon.flood import Gate, shut_out
 from weaveipam.daemon.udp import Datagrams, kernel_drops_count
-from weaveipam.protocol.values import Endpoint
 
 
 class _Timer:

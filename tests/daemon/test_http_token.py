@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from weaveipam.cli.listeners import read_or_make
+from weaveipam.daemon.listeners import read_or_make
 from weaveipam.errors import ConfigError
 
 

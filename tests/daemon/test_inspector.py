@@ -9,13 +9,13 @@ from typing import Any
 
 from support.patience import PATIENCE_S
 from weaveipam.config.options import ROUTES_SOCKET_NAME
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.conflicts import Check, Problem
+from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
+from weaveipam.core.state.inspections import Inspections
 from weaveipam.daemon.inspector import Inspector
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Answer, Request
-from weaveipam.protocol.requests.conflicts import Check, Problem
-from weaveipam.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
-from weaveipam.routing.server import remove_socket, serve
-from weaveipam.state.inspections import Inspections
+from weaveipam.routing.check.server import remove_socket, serve
 
 
 async def inspected(api: Path) -> NodeNetwork:

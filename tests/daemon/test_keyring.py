@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.settings import Keyring, SetKeyring
 from weaveipam.daemon.keyring import FILE_BYTES_MAX, Keeper, KeyringFile
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.keyring import PLAIN, Key, KeyRing
-from weaveipam.protocol.requests import Answer, Reason, Refusal, Request
-from weaveipam.protocol.requests.settings import Keyring, SetKeyring
 
 OLD, NEW = Key(bytes(range(16))), Key(bytes(range(32)))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 
-from weaveipam.cli.lean import lasting
+from weaveipam.daemon.lazy_imports import lasting
 
 
 def test_what_lasts_is_not_looked_at() -> None:

@@ -12,14 +12,14 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ring.address import Family, Range
 from ring.ring import Peer
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.pools import Pools, PoolUse
+from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.daemon import driver, transport
 from weaveipam.daemon.metrics import RESULTS, STATES, Metrics
-from weaveipam.protocol.requests import Answer, Reason, Refusal, Request
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.requests.pools import Pools, PoolUse
-from weaveipam.protocol.requests.remote import GetReport, MemberReport, PoolCount
-from weaveipam.protocol.requests.status import GetStatus, Status
-from weaveipam.protocol.values import Pool, PoolRange
 
 POOL = Pool("web", "default", (PoolRange(Family.V4, Range(0, 256), 24),))
 STATUS = Status(

@@ -22,10 +22,7 @@ from simulations.network import Network, Quality
 from simulations.timeline import Timeline
 from simulations.trace import Trace
 from support.patience import PATIENCE_S
-from weaveipam.daemon.driver import PACKETS_PER_BATCH_MAX, REQUESTS_PER_BATCH_MAX, Driver, Inbox
-from weaveipam.errors import StorageError
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.effects import (
+from weaveipam.core.protocol.effects import (
     Channel,
     Durability,
     Effect,
@@ -37,12 +34,15 @@ from weaveipam.protocol.effects import (
     Send,
     Stop,
 )
-from weaveipam.protocol.keyring import UNSEALED
-from weaveipam.protocol.records import Identity, KnownPeer
-from weaveipam.protocol.requests import Answer, Reason, Refusal
-from weaveipam.protocol.requests.allocation import Release
-from weaveipam.protocol.requests.pools import Pools
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.keyring import UNSEALED
+from weaveipam.core.protocol.records import Identity, KnownPeer
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Release
+from weaveipam.core.protocol.requests.pools import Pools
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
+from weaveipam.daemon.driver import PACKETS_PER_BATCH_MAX, REQUESTS_PER_BATCH_MAX, Driver, Inbox
+from weaveipam.errors import StorageError
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)
 REQUEST = Release("k")

@@ -11,9 +11,9 @@ from typing import Literal
 
 import pytest
 
+from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.daemon import report as module
 from weaveipam.daemon.report import Reporter
-from weaveipam.protocol.effects import Level, Report
 
 DEAD = Report(Level.WARNING, "member-dead", (("member", "b#1"), ("seconds", 12)))
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.sockets import bind, listen_tcp, listen_unix, reachable, unlink_unix
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.values import Endpoint
 
 
 def test_a_unix_socket_is_made_with_its_directory(tmp_path: Path) -> None:

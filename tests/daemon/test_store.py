@@ -22,12 +22,12 @@ import pytest
 import simulations.disk
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Cooling, Identity, KnownPeer, Leased, Owned, PendingGrant, Record
+from weaveipam.core.protocol.values import Allocation, Assigned, Endpoint, RingId
 from weaveipam.daemon.store import Store
 from weaveipam.errors import OtherReleaseError, StorageError
-from weaveipam.protocol import codec
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.records import Cooling, Identity, KnownPeer, Leased, Owned, PendingGrant, Record
-from weaveipam.protocol.values import Allocation, Assigned, Endpoint, RingId
 
 NAME = "weaveipam.db"
 ME = Peer("node-1", 7)
@@ -733,7 +733,7 @@ from pathlib import Path
 sys.path.insert(0, sys.argv[3])
 from test_store import many
 from weaveipam.daemon.store import Store
-from weaveipam.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.effects import Durability, Persist
 opened = Store.open(Path(sys.argv[1]))
 assert opened.set_aside is None, opened.damage
 number = len(opened.records) // 8

@@ -14,9 +14,9 @@ from contextlib import ExitStack
 import pytest
 
 from support.patience import PATIENCE_S
+from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.streams import LENGTH_BYTES, READ_AHEAD_BYTES, StreamLimits, Streams
-from weaveipam.protocol.effects import STREAM_BYTES_MAX
-from weaveipam.protocol.values import Endpoint
 
 BRIEF_S = 0.05
 

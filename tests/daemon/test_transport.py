@@ -19,13 +19,13 @@ import pytest
 from simulations import network as simulated
 from simulations.timeline import Timeline
 from support.patience import PATIENCE_S
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Channel, Send
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import transport as module
 from weaveipam.daemon.driver import Inbox
 from weaveipam.daemon.resolve import Lookup, system_lookup
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Channel, Send
-from weaveipam.protocol.values import Endpoint
 
 BOTH = pytest.mark.parametrize("channel", list(Channel))
 

@@ -13,10 +13,10 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 import pytest
 
 from support.patience import PATIENCE_S
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import udp
 from weaveipam.daemon.udp import Datagrams
-from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX
-from weaveipam.protocol.values import Endpoint
 
 IP_RECVERR = 11
 """From linux/in.h. The kernel then reports ICMP errors to unconnected sockets. The daemon never sets it."""

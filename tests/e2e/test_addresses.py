@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from simulations.hosts.namespaces import why_unavailable
-from weaveipam.api.client import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError
 
 HOME = Path(__file__).parents[2]
 PATIENCE_S = 40.0

@@ -15,10 +15,10 @@ from simulations.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.hosts.announcing import OTHER_PORT, AnnouncingCluster
 from simulations.hosts.namespaces import why_unavailable
 from simulations.hosts.place import within
+from weaveipam.daemon.kubernetes.candidates import EXCLUDED
+from weaveipam.daemon.kubernetes.services import FILE_NAME
 from weaveipam.kube.announced import SERVICES, Announced
-from weaveipam.kube.candidates import EXCLUDED
 from weaveipam.kube.client import NODES
-from weaveipam.kube.services import FILE_NAME
 
 pytestmark = pytest.mark.root
 

@@ -25,15 +25,15 @@ import pytest
 from cni.install import program_path
 from simulations.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.installation import NAMESPACE, install, install_controller
-from weaveipam.api.client import Client as ApiClient
-from weaveipam.controller.bindings import NAME as BINDINGS
+from weaveipam.client.blocking import Client as ApiClient
+from weaveipam.controller.nodes.bindings import NAME as BINDINGS
+from weaveipam.core.protocol.keyring import parse_keyring
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, PODS, Client, NotFoundError
 from weaveipam.kube.client import NODES as OF_NODES
 from weaveipam.kube.discovery import OBJECT
 from weaveipam.kube.keys import SECRET, SECRETS
 from weaveipam.kube.node import FILE_NAME
-from weaveipam.protocol.keyring import parse_keyring
 
 NODES = {f"node-{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
 READY_S = 60.0

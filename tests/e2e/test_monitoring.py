@@ -18,8 +18,8 @@ import yaml
 
 from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.sockets import listen_tcp
-from weaveipam.protocol.values import Endpoint
 
 MONITORING = Path(__file__).resolve().parents[2] / "deploy" / "monitoring"
 PATIENCE_S = 40.0

@@ -21,7 +21,7 @@ from support.loopback import own_place
 from support.management import Kubectl, until
 from support.nesting_cases import VERSION, Case, Document, cases, document
 from support.patience import PATIENCE_S
-from weaveipam.rpc import schemas
+from weaveipam.integrations.grpc import schemas
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 GROUP = VERSION.partition("/")[0]

@@ -30,9 +30,9 @@ from simulations.installation import (
     install,
     install_controller,
 )
-from weaveipam.api.client import Client as ApiClient
-from weaveipam.api.client import UnreachableError
-from weaveipam.controller.pool_deletion import POOLS
+from weaveipam.client.blocking import Client as ApiClient
+from weaveipam.client.blocking import UnreachableError
+from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import IPAM_CLAIMS, NODES, PODS, Client, Object
 from weaveipam.kube.objects import DEFINITIONS

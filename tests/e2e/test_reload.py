@@ -18,7 +18,7 @@ import pytest
 from simulations.hosts.cluster import Cluster, plan_cluster
 from simulations.hosts.processes import Daemon
 from simulations.hosts.relay import Relay
-from weaveipam.protocol.keyring import Key
+from weaveipam.core.protocol.keyring import Key
 
 HOME = Path(__file__).parents[2]
 POD = '[[pool]]\nname = "pods"\nranges = ["10.32.0.0/24"]\n'

@@ -14,7 +14,7 @@ import pytest
 from simulations.hosts.cluster import plan_cluster
 from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.hosts.relay import Relay
-from weaveipam.cli.compose import STORE_NAME
+from weaveipam.daemon.main import STORE_NAME
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ import pytest
 
 from simulations.hosts.place import Place
 from simulations.hosts.processes import Daemon, DaemonPlan
-from weaveipam.protocol.keyring import Key
+from weaveipam.core.protocol.keyring import Key
 
 pytestmark = pytest.mark.slow
 

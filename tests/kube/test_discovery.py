@@ -13,11 +13,11 @@ import yaml
 
 from simulations.apiserver import ApiServer
 from simulations.installation import NAMESPACE, install, schedule
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind
 from weaveipam.kube.discovery import DAEMON_SET, OBJECT, Discovery, agents_of
 from weaveipam.kube.formation import Agent
-from weaveipam.protocol.values import Endpoint
 
 HERE = Endpoint("192.0.2.1", 6783)
 NODES = {"node-2": "192.0.2.2", "node-1": "192.0.2.1"}

@@ -8,6 +8,8 @@ from random import Random
 import pytest
 
 from ring.ring import Peer
+from weaveipam.core.protocol.requests.status import Forming, UnformedPeer
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.kube.formation import (
     ALONE_S,
     COMPLETE_S,
@@ -26,8 +28,6 @@ from weaveipam.kube.formation import (
     Step,
     WriteEntry,
 )
-from weaveipam.protocol.requests.status import Forming, UnformedPeer
-from weaveipam.protocol.values import Endpoint
 
 ME, OTHER = Peer("node-1", 7), Peer("node-2", 1)
 HERE, THERE = Endpoint("192.0.2.1", 6783), Endpoint("192.0.2.2", 6783)

@@ -15,17 +15,17 @@ import pytest_asyncio
 from ring.ring import Peer
 from simulations.apiserver import ApiServer
 from simulations.installation import MANIFESTS, NAMESPACE, apply, install
-from weaveipam.cli.shared_keys import SharedKeys
 from weaveipam.config.config import load
+from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
+from weaveipam.core.protocol.records import Born, Record
+from weaveipam.core.protocol.values import Birth
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT
 from weaveipam.kube.keys import SECRET, SECRETS, KeySecret, Shared
-from weaveipam.protocol.keyring import PLAIN, UNSEALED, KeyRing
-from weaveipam.protocol.records import Born, Record
-from weaveipam.protocol.values import Birth
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 

@@ -8,15 +8,15 @@ import pytest
 
 from ring.address import parse_cidr
 from simulations.apiserver import ApiServer
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocations
+from weaveipam.core.protocol.requests.settings import Join, SetNodeLabels, SetPodCidrs
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NODES, Client
 from weaveipam.kube.node import learn_pod_cidrs, notice_new_node, tell, with_pod_cidrs
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Answer, Reason, Refusal, Request
-from weaveipam.protocol.requests.allocation import Allocations
-from weaveipam.protocol.requests.settings import Join, SetNodeLabels, SetPodCidrs
-from weaveipam.protocol.values import Endpoint
 
 pytestmark = pytest.mark.slow
 

@@ -16,11 +16,11 @@ import pytest
 from simulations.hosts.namespaces import ping
 from simulations.hosts.place import within
 from simulations.hosts.segments import Segments, set_sysctl
-from weaveipam.protocol.reports import Level
+from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods, Port
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables
-from weaveipam.routing.log import Log
+from weaveipam.system.log import Log
 
 pytestmark = [
     pytest.mark.root,

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from simulations.hosts.place import within
-from weaveipam.protocol.reports import Level
+from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import masquerade_chain
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables, of_host
-from weaveipam.routing.log import Log
+from weaveipam.system.log import Log
 
 pytestmark = [
     pytest.mark.root,

@@ -12,9 +12,9 @@ import pytest
 from simulations.hosts.place import within
 from simulations.hosts.segments import UPLINK, Segments, set_sysctl
 from support.advertisements import advertise, advertised
-from weaveipam.protocol.reports import Level
+from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.forwarding import keep_forwarding
-from weaveipam.routing.log import Log
+from weaveipam.system.log import Log
 
 pytestmark = pytest.mark.root
 

@@ -16,16 +16,16 @@ import pytest
 from ring.address import Family, parse_cidr
 from simulations.hosts.place import within
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.protocol.reports import Level
+from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods
+from weaveipam.routing.cleanup import undo
 from weaveipam.routing.host import Host
-from weaveipam.routing.kernel import MAIN_TABLE, Mark, read_routes
-from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Piece, Pool, View
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.remotes import mac_of
+from weaveipam.routing.route_table import MAIN_TABLE, Mark, read_routes
 from weaveipam.routing.tunnel import find_device
-from weaveipam.routing.undoing import undo
+from weaveipam.routing.tunnel_peers import mac_of
+from weaveipam.system.log import Log
 
 pytestmark = pytest.mark.root
 

@@ -9,11 +9,11 @@ from ipaddress import ip_address, ip_network
 import pytest
 
 from simulations.hosts.place import within
-from weaveipam.protocol.reports import Level
-from weaveipam.routing.kernel import Hop, Installed, Mark, Table
-from weaveipam.routing.log import Log
+from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.model import Route
 from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.route_table import Hop, Installed, Mark, Table
+from weaveipam.system.log import Log
 
 pytestmark = pytest.mark.root
 

@@ -9,10 +9,9 @@ from ipaddress import ip_address, ip_network
 import pytest
 
 from simulations.hosts.place import within
-from weaveipam.routing.kernel import MAIN_TABLE, Installed, Mark, read_routes, set_route
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.remotes import Remotes, hop_through, mac_of
+from weaveipam.routing.route_table import MAIN_TABLE, Installed, Mark, read_routes, set_route
 from weaveipam.routing.tunnel import (
     TunnelPlan,
     delete_device,
@@ -21,6 +20,7 @@ from weaveipam.routing.tunnel import (
     keep_device,
     tunnel_addresses,
 )
+from weaveipam.routing.tunnel_peers import Remotes, hop_through, mac_of
 
 pytestmark = pytest.mark.root
 

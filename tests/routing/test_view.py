@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from ring.address import Family, Range
-from weaveipam.routing.daemon import names, read
 from weaveipam.routing.model import Piece, Pool
+from weaveipam.routing.owners import names, read
 
 V4, V6 = Family
 FIRST = 10 << 24

@@ -14,7 +14,7 @@ from simulations.checkers.together import AllCheckers, all_checkers
 from simulations.run import pools_of
 from simulations.simulated import SimulatedStage
 from simulations.world import Layout, World
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from simulations.addresses import readdress
 from simulations.simulated import SimulatedStage
-from weaveipam.protocol.requests.status import GetMembers, Members
+from weaveipam.core.protocol.requests.status import GetMembers, Members
 
 
 def test_others_find_a_machine_at_its_new_address(stage_of: Callable[..., SimulatedStage]) -> None:

@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from simulations.disk import Disk, Opened
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Cooling, Owned, Record, RecordKey
+from weaveipam.core.protocol.values import RingId
 from weaveipam.errors import StorageError
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.records import Cooling, Owned, Record, RecordKey
-from weaveipam.protocol.values import RingId
 
 ME = Peer("node-1", 7)
 RING = RingId("default", Family.V4)

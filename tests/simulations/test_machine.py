@@ -20,14 +20,14 @@ from simulations.network import Network, Quality
 from simulations.timeline import Timeline
 from simulations.trace import Trace
 from weaveipam.config.pools import parse_pool
-from weaveipam.node import Node
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.effects import Channel, Durability, Effect, Level, Persist, Reply, Report, Send
-from weaveipam.protocol.records import KnownPeer, Owned, Record
-from weaveipam.protocol.requests.allocation import Release
-from weaveipam.protocol.requests.pools import Pools
-from weaveipam.protocol.requests.status import GetStatus, Status
-from weaveipam.protocol.values import Endpoint, RingId
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol.effects import Channel, Durability, Effect, Level, Persist, Reply, Report, Send
+from weaveipam.core.protocol.records import KnownPeer, Owned, Record
+from weaveipam.core.protocol.requests.allocation import Release
+from weaveipam.core.protocol.requests.pools import Pools
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Endpoint, RingId
+from weaveipam.core.settings import NodeSettings
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)
 REQUEST, ANSWER = Release("k"), Pools(())

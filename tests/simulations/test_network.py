@@ -13,9 +13,9 @@ from simulations.datagrams import QUEUE_BYTES_MAX
 from simulations.network import COUNTERS, Network, Port, Quality
 from simulations.streams import Streams
 from simulations.timeline import Timeline
+from weaveipam.core.protocol.effects import Channel, Send
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.streams import StreamLimits
-from weaveipam.protocol.effects import Channel, Send
-from weaveipam.protocol.values import Endpoint
 
 LIMITS = StreamLimits()
 PLAIN = Quality(delay_s=0.01, jitter_s=0.0)

@@ -8,8 +8,8 @@ import pytest
 
 from simulations.nodepool import NodePool
 from simulations.simulated import SimulatedStage
-from weaveipam.protocol.requests.membership import DecisionProgress, GetDecisionProgress
-from weaveipam.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
+from weaveipam.core.protocol.requests.status import GetStatus, Status
 
 
 @pytest.mark.slow

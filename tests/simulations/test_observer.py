@@ -14,8 +14,8 @@ from simulations.outcome import BAND_CELLS
 from simulations.run import pools_of
 from simulations.simulated import SimulatedStage
 from simulations.views import free_for, is_ready, owned_by, runs_of, view_of
-from weaveipam.protocol.requests.allocation import Allocate, Want
-from weaveipam.protocol.values import Order
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.values import Order
 
 StageOf = Callable[..., SimulatedStage]
 CHURN = Habits(adds_per_s=20.0, hold_s=1.0, repeat=0.2, vanish=0.2, cross=0.2)

@@ -20,9 +20,9 @@ from simulations.pools import size_of
 from simulations.run import pools_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.protocol.requests import Reason, Refusal
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Want
-from weaveipam.protocol.values import Allocation, Assigned, Order, Pool
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Want
+from weaveipam.core.protocol.values import Allocation, Assigned, Order, Pool
 
 FIRST = pools_of([("blue", "10.32.0.0/26"), ("green", "10.40.0.16-10.40.0.47"), ("violet", "fd00:1::/122")])
 

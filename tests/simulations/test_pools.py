@@ -9,7 +9,7 @@ from ring.address import Family, Range, parse_range
 from simulations.pools import domains_of, hulls_of, is_mixed, pools_at, rings_of, shown_pools, size_of
 from simulations.simulated import SimulatedStage
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 V4, V6 = RingId("default", Family.V4), RingId("default", Family.V6)
 POOL = parse_pool({"name": "default", "ranges": ["10.32.0.0/26"]})

@@ -12,11 +12,11 @@ from simulations.poolwork import NAMES, RINGS, drawn_block, drawn_change, pool_o
 from simulations.run import pools_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.printing import pool_table
-from weaveipam.decisions.pool_change import clashes, request_for
-from weaveipam.protocol.decisions import ClusterConfig
-from weaveipam.protocol.requests import Refusal
-from weaveipam.protocol.values import Allocation, Assigned, Order, Pool, RingId
-from weaveipam.state.nesting import nest
+from weaveipam.core.decisions.pool_change import clashes, request_for
+from weaveipam.core.protocol.decisions import ClusterConfig
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.values import Allocation, Assigned, Order, Pool, RingId
+from weaveipam.core.state.nesting import nest
 
 FIRST = pools_of([("blue", "10.32.0.0/28")])
 

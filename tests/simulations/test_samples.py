@@ -11,7 +11,7 @@ from simulations.outcome import BAND_CELLS, Mark, Sample
 from simulations.pools import hulls_of
 from simulations.samples import NOBODY, Samples
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 RING = RingId("default", Family.V4)
 POOL = parse_pool({"name": "default", "ranges": ["10.32.0.0/26"]})

@@ -13,7 +13,7 @@ from simulations.plan import Plan
 from simulations.releases import RELEASES, Release
 from simulations.run import run
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.keyring import Key, KeyRing
+from weaveipam.core.protocol.keyring import Key, KeyRing
 
 DEMANDED = [
     "idle",

@@ -13,9 +13,9 @@ from simulations.run import pools_of
 from simulations.seasoned import season
 from simulations.views import runs_of, view_of
 from simulations.world import Layout, World
-from weaveipam.protocol.keyring import UNSEALED, Key, KeyRing
-from weaveipam.protocol.requests import Answer
-from weaveipam.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
+from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
 NAMES = [f"n{number}" for number in range(1, 13)]
 

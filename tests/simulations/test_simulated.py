@@ -10,8 +10,8 @@ from simulations.facts import Fact, Observed
 from simulations.simulated import SimulatedStage
 from simulations.views import is_ready, view_of
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.keyring import PLAIN, Key, KeyRing
-from weaveipam.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
+from weaveipam.core.protocol.requests.allocation import GetAllocations
 
 StageOf = Callable[..., SimulatedStage]
 

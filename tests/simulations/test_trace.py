@@ -7,12 +7,12 @@ import pytest
 from ring.ring import Peer
 from simulations.timeline import Timeline
 from simulations.trace import TAIL_EVENTS, Trace
-from weaveipam.gossip.seal import Seal
-from weaveipam.protocol import codec
-from weaveipam.protocol.keyring import Key, KeyRing
-from weaveipam.protocol.messages import UNFORMED, Header
-from weaveipam.protocol.messages.transfer import GrantAck
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.gossip.seal import Seal
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.keyring import Key, KeyRing
+from weaveipam.core.protocol.messages import UNFORMED, Header
+from weaveipam.core.protocol.messages.transfer import GrantAck
+from weaveipam.core.protocol.values import Endpoint
 
 Event = tuple[float, str, str, object]
 STORY: list[Event] = [(0.0, "n1", "start", "x"), (0.1 + 0.2, "n1", "send", b"bytes"), (1.0, "n2", "wake", "")]

@@ -13,8 +13,8 @@ from simulations.run import pools_of
 from simulations.simulated import SimulatedStage
 from simulations.views import runs_of
 from simulations.world import WATCH_CLOSELY_MAX, Layout, World
-from weaveipam.protocol.requests import Answer
-from weaveipam.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
+from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
 
 StageOf = Callable[..., SimulatedStage]
 WANT = (Want(pools=("default",)),)

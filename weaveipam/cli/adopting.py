@@ -7,14 +7,14 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.api.client import path_of, query_of
 from weaveipam.cli.claiming import ImportOptions, Outcome, claim_all, show
 from weaveipam.cli.common import Refused, ask, ask_entries
 from weaveipam.cli.sourcepools import PoolAdopter
-from weaveipam.migration.cluster import Cluster
-from weaveipam.migration.entries import Address, Attachment, Entry, Findings
-from weaveipam.protocol.requests import Reason
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.client.blocking import path_of, query_of
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.integrations.migration.cluster import Cluster
+from weaveipam.integrations.migration.entries import Address, Attachment, Entry, Findings
 
 LOOP = """\
   for pod in $(kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name); do

@@ -13,10 +13,10 @@ from typing import Any, TypeVar
 import click
 
 from weaveipam.cli.common import Failure, common, configured, socket_flag
-from weaveipam.cli.lean import lean_imports
 from weaveipam.config.config import Config, load
 from weaveipam.config.options import OPTIONS
 from weaveipam.daemon.keyring import KeyringFile
+from weaveipam.daemon.lazy_imports import lean_imports
 from weaveipam.errors import ConfigError, WeaveipamError
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -80,7 +80,7 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
         print("OK")
         return
     with lean_imports():
-        from weaveipam.cli.compose import run  # noqa: PLC0415 - not needed to check a configuration
+        from weaveipam.daemon.main import run  # noqa: PLC0415 - not needed to check a configuration
 
     try:
         run(loaded, read)

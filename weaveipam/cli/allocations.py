@@ -8,12 +8,12 @@ from typing import Any
 import click
 
 from ring.address import Family, format_address, parse_address, parse_range
-from weaveipam.api.client import path_of, query_of
 from weaveipam.cli.cluster import ask_cluster
 from weaveipam.cli.common import Failure, ask, common, filled
 from weaveipam.cli.completing import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.repeating import watchable
+from weaveipam.client.blocking import path_of, query_of
 
 ALLOCATION_COLUMNS = (
     "key range pool network prefix_length gateway node? durable+ ttl+ expires_at+ since+ labels?"

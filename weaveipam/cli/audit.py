@@ -16,8 +16,8 @@ from itertools import islice
 from typing import Any, NamedTuple, TypeAlias
 
 from ring.address import parse_range
-from weaveipam.api.unanswered import advice_for, name_of
 from weaveipam.cli.cluster import short_names, state_of
+from weaveipam.client.unanswered import advice_for, name_of
 
 Problem: TypeAlias = dict[str, Any]
 

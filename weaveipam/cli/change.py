@@ -9,14 +9,14 @@ from typing import Any
 
 import click
 
-from weaveipam.api.client import path_of, query_of
-from weaveipam.api.unanswered import advice_for
 from weaveipam.cli.allocations import allocation_table, user_of
 from weaveipam.cli.cluster import ask_cluster, names_of
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common, duration, filled
 from weaveipam.cli.completing import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import emit
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.unanswered import advice_for
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _key = click.option(
     "--key", metavar="KEY", required=True, help="Names the user of the address: 1 to 512 bytes of UTF-8."

@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 
 from cni.keys import attachment_key
 from ring.address import Family, Range, format_address, parse_address, parse_range
-from weaveipam.api.client import path_of, query_of
 from weaveipam.cli.common import Failure, Refused, ask
 from weaveipam.cli.output import Table, emit
-from weaveipam.migration.entries import Address, Attachment, Claim, Findings, claims_of
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.client.blocking import path_of, query_of
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.integrations.migration.entries import Address, Attachment, Claim, Findings, claims_of
 
 PROGRESS_S = 2.0
 """Seconds between two messages about the progress."""

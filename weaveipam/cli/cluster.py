@@ -6,9 +6,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from weaveipam.api.client import query_of
-from weaveipam.api.unanswered import name_of
 from weaveipam.cli.common import SECONDS, ask
+from weaveipam.client.blocking import query_of
+from weaveipam.client.unanswered import name_of
 
 NAMED_MAX = 10
 """Most members that a sentence names."""

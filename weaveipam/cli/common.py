@@ -16,7 +16,7 @@ import click
 from weaveipam.cli.flags import BUNDLE, FORMAT, FORMATS, HOST, SOCKET, TOKEN_FILE, common_options
 
 if TYPE_CHECKING:
-    from weaveipam.api.client import Client
+    from weaveipam.client.blocking import Client
 
 C = TypeVar("C", bound=click.Command)
 T = TypeVar("T")
@@ -143,7 +143,7 @@ def client() -> Client:
         Failure: the file with the token cannot be read.
     """
     # Imported here because it is slow, and help must be quick.
-    from weaveipam.api.client import Client  # noqa: PLC0415 - see above
+    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
 
     host, file = _flag(HOST), _flag(TOKEN_FILE)
     if host is None:
@@ -195,7 +195,7 @@ def ask_entries(target: str) -> Iterator[tuple[str, Any]]:
 @contextmanager
 def _failures() -> Iterator[None]:
     """Converts errors of the client to messages for users."""
-    from weaveipam.api.client import RefusedError, UnreachableError  # noqa: PLC0415 - as above
+    from weaveipam.client.blocking import RefusedError, UnreachableError  # noqa: PLC0415 - as above
 
     try:
         yield
@@ -210,7 +210,7 @@ def _failures() -> Iterator[None]:
 
 def _ask_bundle(file: str, method: str, target: str) -> Any:
     """The answer in a support bundle."""
-    from weaveipam.api.bundle import BundleError, read_bundle  # noqa: PLC0415 - as above
+    from weaveipam.client.bundle import BundleError, read_bundle  # noqa: PLC0415 - as above
 
     try:
         return read_bundle(file).ask(method, target)
@@ -226,7 +226,7 @@ def ask_members(
 
     Says on standard error if the decision waits for a dead member.
     """
-    from weaveipam.api.client import query_of  # noqa: PLC0415 - as above
+    from weaveipam.client.blocking import query_of  # noqa: PLC0415 - as above
 
     answered = threading.Event()
     threading.Thread(target=_tell_if_stalled, args=(client(), timeout_s, answered), daemon=True).start()
@@ -238,7 +238,7 @@ def ask_members(
 
 def _tell_if_stalled(daemon: Client, timeout_s: float, answered: threading.Event) -> None:
     """Prints each new reason for which changes wait, until the request is answered."""
-    from weaveipam.api.client import RefusedError, UnreachableError  # noqa: PLC0415 - as above
+    from weaveipam.client.blocking import RefusedError, UnreachableError  # noqa: PLC0415 - as above
 
     goes_on = f"the command goes on by itself if the answer comes within {timeout_s:g} s"
     told: set[str] = set()

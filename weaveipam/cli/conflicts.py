@@ -10,7 +10,6 @@ from typing import Any
 
 import click
 
-from weaveipam.api.client import query_of
 from weaveipam.cli.audit import Use, full_pools, member_problems, silent_problem, twice_problem, used_twice
 from weaveipam.cli.common import Failure, ask, ask_entries, common
 from weaveipam.cli.completing import complete_member
@@ -18,8 +17,9 @@ from weaveipam.cli.notices import notices
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.repeating import repeat_until, waiting, watchable
+from weaveipam.client.blocking import query_of
+from weaveipam.core.protocol.name_pools import are_names
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.name_pools import are_names
 
 EXIT_PROBLEMS = 4
 """A check found problems."""

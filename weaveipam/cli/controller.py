@@ -96,11 +96,11 @@ def controller(  # noqa: PLR0913 - one for each option
     daemon was silent for --grace. So delete only nodes whose hosts are off.
     """
     # Imported here because they are slow, and help must be quick.
-    from weaveipam.api.client import Client  # noqa: PLC0415 - see above
-    from weaveipam.controller.process import Settings, run  # noqa: PLC0415 - see above
+    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
+    from weaveipam.controller.main import Settings, run  # noqa: PLC0415 - see above
+    from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
     from weaveipam.daemon.report import Reporter  # noqa: PLC0415 - see above
     from weaveipam.kube.access import from_environment  # noqa: PLC0415 - see above
-    from weaveipam.protocol.effects import Level  # noqa: PLC0415 - see above
 
     if log_format is None:
         log_format = "console" if sys.stderr.isatty() else "json"

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from weaveipam.api.client import query_of
 from weaveipam.cli.common import Refused, Unreachable, ask, common, output_format
 from weaveipam.cli.output import Table, emit, print_progress, printable
+from weaveipam.client.blocking import query_of
 
 COLUMNS = "at level+ event+ text"
 WAIT_S = 60.0

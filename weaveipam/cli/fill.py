@@ -12,7 +12,7 @@ from weaveipam.cli.common import Failure, ask, common, filled, format_flag, sock
 from weaveipam.cli.output import Table, emit, printable
 
 if TYPE_CHECKING:
-    from weaveipam.filling.resources import Checkout, Resource
+    from weaveipam.integrations.nephio.fill.resources import Checkout, Resource
 
 COLUMNS = "where kind namespace+ name prefix gateway? outcome"
 
@@ -63,10 +63,10 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
     # Imported here because they are slow, and help must be quick.
     import asyncio  # noqa: PLC0415 - see above
 
-    from weaveipam.api.client import Client  # noqa: PLC0415 - see above
-    from weaveipam.filling.process import Settings, run  # noqa: PLC0415 - see above
-    from weaveipam.filling.resources import PIPE, Checkout  # noqa: PLC0415 - see above
-    from weaveipam.filling.takeover import read_config_maps  # noqa: PLC0415 - see above
+    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
+    from weaveipam.integrations.nephio.fill.main import Settings, run  # noqa: PLC0415 - see above
+    from weaveipam.integrations.nephio.fill.resources import PIPE, Checkout  # noqa: PLC0415 - see above
+    from weaveipam.integrations.nephio.fill.takeover import read_config_maps  # noqa: PLC0415 - see above
 
     settings = Settings(**options)
     if settings.from_k8s_ipam and sum(options.values()) > 1:

@@ -17,8 +17,8 @@ from weaveipam.errors import ConfigError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from weaveipam.protocol.values import Endpoint
-    from weaveipam.rpc.process import Settings
+    from weaveipam.core.protocol.values import Endpoint
+    from weaveipam.integrations.grpc.main import Settings
 
 GROUP_MAX = (1 << 32) - 2
 PURELB_SOCKET = Path("/var/run/purelb/ipam.sock")
@@ -107,11 +107,11 @@ def grpc(*, log_format: Literal["json", "console"] | None, **options: Any) -> No
     extra weaveipam[grpc]. Logs go to standard error.
     """
     # Imported here because they are slow, and help must be quick.
+    from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
     from weaveipam.daemon.report import Reporter  # noqa: PLC0415 - see above
-    from weaveipam.protocol.effects import Level  # noqa: PLC0415 - see above
 
     try:
-        from weaveipam.rpc.process import run  # noqa: PLC0415 - see above
+        from weaveipam.integrations.grpc.main import run  # noqa: PLC0415 - see above
     except ImportError as error:
         raise Failure(
             f"this command needs the extra weaveipam[grpc] ({error}). "
@@ -127,9 +127,9 @@ def grpc(*, log_format: Literal["json", "console"] | None, **options: Any) -> No
 
 def _settings(options: Mapping[str, Any]) -> Settings:
     """Refuses options that contradict each other."""
-    from weaveipam.api.client import Client  # noqa: PLC0415 - help must be quick
-    from weaveipam.rpc.process import Settings  # noqa: PLC0415 - it needs the extra
-    from weaveipam.rpc.tls import TlsPort  # noqa: PLC0415 - it needs the extra
+    from weaveipam.client.blocking import Client  # noqa: PLC0415 - help must be quick
+    from weaveipam.integrations.grpc.main import Settings  # noqa: PLC0415 - it needs the extra
+    from weaveipam.integrations.grpc.tls import TlsPort  # noqa: PLC0415 - it needs the extra
 
     tcp, listen, plain = None, options["listen"], options["insecure_nephio"]
     files = [options[name] for name in ("tls_cert", "tls_key", "client_ca", "client_token")]

@@ -71,8 +71,8 @@ def host_local(*, directory: Path, cni_network: str | None, ifname: str, **optio
     DIRECTORY is that of one network. The keys are those that the CNI program uses for the same containers, so
     deleting the containers releases the addresses.
     """
-    from weaveipam.migration.hostlocal import FILE_BYTES_MAX as SIZE_MAX  # noqa: PLC0415 - help is quick
-    from weaveipam.migration.hostlocal import read_directory  # noqa: PLC0415 - as above
+    from weaveipam.integrations.migration.hostlocal import FILE_BYTES_MAX as SIZE_MAX  # noqa: PLC0415 - help is quick
+    from weaveipam.integrations.migration.hostlocal import read_directory  # noqa: PLC0415 - as above
 
     heads = ((path, _head(path, SIZE_MAX + 1)) for path in _files(directory))
     found = read_directory((path.name, str(path), head) for path, head in heads if head is not None)
@@ -98,8 +98,8 @@ def weave(*, file: Any, cni_network: str, ifname: str, **options: Any) -> None:
     their addresses. With the store or the JSON of `weave report`, the command also prints the range to
     configure.
     """
-    from weaveipam.migration.entries import FormatError  # noqa: PLC0415 - help is quick
-    from weaveipam.migration.weave import read_weave  # noqa: PLC0415 - as above
+    from weaveipam.integrations.migration.entries import FormatError  # noqa: PLC0415 - help is quick
+    from weaveipam.integrations.migration.weave import read_weave  # noqa: PLC0415 - as above
 
     try:
         found = read_weave(_whole(file), file.name)
@@ -125,7 +125,7 @@ def addresses(*, file: Any, **options: Any) -> None:
     spreadsheets work too: a first line such as ip,name,comment names the columns. FILE may be - for standard
     input.
     """
-    from weaveipam.migration.listing import read_list  # noqa: PLC0415 - help is quick
+    from weaveipam.integrations.migration.listing import read_list  # noqa: PLC0415 - help is quick
 
     _take(read_list(_whole(file), file.name), "", "", **options)
 
@@ -156,7 +156,7 @@ def calico(*, files: tuple[Any, ...], **options: Any) -> None:
     file, the command reads them from the API server that $KUBECONFIG names, or from that of the pod.
     """
     from weaveipam.cli.objects import from_files, from_server  # noqa: PLC0415 - help is quick
-    from weaveipam.migration.calico import KINDS, PLACES, read_calico  # noqa: PLC0415 - as above
+    from weaveipam.integrations.migration.calico import KINDS, PLACES, read_calico  # noqa: PLC0415 - as above
 
     found = from_files(files, _whole) if files else from_server(dict.fromkeys(KINDS, PLACES))
     _adopt("calico", functools.partial(read_calico, found), **options)
@@ -188,7 +188,7 @@ def whereabouts(*, files: tuple[Any, ...], node: str | None, cni_network: str | 
     $KUBECONFIG names, or from that of the pod.
     """
     from weaveipam.cli.objects import from_files, from_server  # noqa: PLC0415 - help is quick
-    from weaveipam.migration.whereabouts import PLACES, read_whereabouts, shortened  # noqa: PLC0415 - as above
+    from weaveipam.integrations.migration.whereabouts import PLACES, read_whereabouts, shortened  # noqa: PLC0415 - as above
 
     node = node or ask("GET", "/v1/status")["name"]
     found = from_files(files, _whole) if files else from_server(PLACES, shortened, pods_of=node)
@@ -215,7 +215,7 @@ def metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
     """
     from weaveipam.cli.objects import from_files, from_server  # noqa: PLC0415 - help is quick
     from weaveipam.cli.servicepools import create_pools  # noqa: PLC0415 - as above
-    from weaveipam.migration.metallb import KINDS, VERSIONS, read_metallb  # noqa: PLC0415 - as above
+    from weaveipam.integrations.migration.metallb import KINDS, VERSIONS, read_metallb  # noqa: PLC0415 - as above
 
     found = from_files(files, _whole) if files else from_server(dict.fromkeys(KINDS, VERSIONS))
     create_pools(_read("metallb", functools.partial(read_metallb, found)), dry_run=dry_run)
@@ -231,7 +231,7 @@ def _adopt(what: str, read: Callable[[], Any], *, node: str | None, **options: A
 
 def _read(what: str, read: Callable[[], Any]) -> Any:
     """The result of a reader of objects. Raises Failure."""
-    from weaveipam.migration.entries import FormatError  # noqa: PLC0415 - help is quick
+    from weaveipam.integrations.migration.entries import FormatError  # noqa: PLC0415 - help is quick
 
     try:
         return read()

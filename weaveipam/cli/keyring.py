@@ -8,12 +8,12 @@ from typing import IO
 
 import click
 
-from weaveipam.api.client import path_of
 from weaveipam.cli.cluster import short_names
 from weaveipam.cli.common import Failure, ask, common
 from weaveipam.cli.output import Table, emit
-from weaveipam.protocol.keyring import KEY_BYTES, Key, format_keyring
-from weaveipam.protocol.text import decode_text
+from weaveipam.client.blocking import path_of
+from weaveipam.core.protocol.keyring import KEY_BYTES, Key, format_keyring
+from weaveipam.core.protocol.text import decode_text
 
 FILE_BYTES_MAX = 1 << 16
 """Most bytes of a file with keys. A full key ring is far smaller."""

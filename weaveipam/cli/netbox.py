@@ -18,7 +18,7 @@ from weaveipam.cli.output import Table, emit, printable
 
 if TYPE_CHECKING:
     from weaveipam.config.netbox import NetBoxConfig
-    from weaveipam.netbox.process import Synchroniser
+    from weaveipam.integrations.netbox.main import Synchroniser
 
 T = TypeVar("T")
 
@@ -139,7 +139,7 @@ async def _once(synchroniser: Synchroniser) -> None:
 async def _follow(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
     import asyncio  # noqa: PLC0415 - as above
 
-    from weaveipam.netbox.metrics import serving  # noqa: PLC0415 - as above
+    from weaveipam.integrations.netbox.metrics import serving  # noqa: PLC0415 - as above
 
     async with AsyncExitStack() as stack:
         if config.http is not None:
@@ -156,12 +156,12 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     """Calls `work` with a synchroniser, and converts errors to messages for users."""
     import asyncio  # noqa: PLC0415 - as above
 
-    from weaveipam.api.client import Client, UnreachableError  # noqa: PLC0415 - as above
-    from weaveipam.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
-    from weaveipam.netbox.cluster import Cluster  # noqa: PLC0415 - as above
-    from weaveipam.netbox.process import FAILURES, Synchroniser  # noqa: PLC0415 - as above
-    from weaveipam.protocol.reports import Level  # noqa: PLC0415 - as above
-    from weaveipam.routing.log import Log  # noqa: PLC0415 - as above
+    from weaveipam.client.blocking import Client, UnreachableError  # noqa: PLC0415 - as above
+    from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
+    from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
+    from weaveipam.integrations.netbox.cluster import Cluster  # noqa: PLC0415 - as above
+    from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - as above
+    from weaveipam.system.log import Log  # noqa: PLC0415 - as above
 
     token = token_reader(config.token_file, os.environ)
     client = configured(lambda: NetBox(config.url, token, config.ca_file, config.timeout))

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from weaveipam.api.client import path_of
 from weaveipam.cli.common import ask, ask_members, common, until_agreed
 from weaveipam.cli.completing import complete_network
 from weaveipam.cli.output import Table, emit
+from weaveipam.client.blocking import path_of
 
 COLUMNS = "name pools families size owned used"
 CHANGED_COLUMNS = "name exists"

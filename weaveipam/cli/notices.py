@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from weaveipam.cli.common import Failure, ask
-from weaveipam.protocol.suggesting import listed
+from weaveipam.core.protocol.wording import listed
 
 UNSEALED = (
     "this daemon accepts packets without a key, so any host that reaches it can change the owners of "

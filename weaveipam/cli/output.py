@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from weaveipam.cli.common import Failure, output_format
 from weaveipam.cli.flags import JSONPATH
-from weaveipam.protocol.suggesting import short_count
+from weaveipam.core.protocol.wording import short_count
 
 _UNBROKEN = re.compile(r"(?=.*[.:])[0-9a-fTZ.:/,-]+")
 """Addresses, ranges, lists of them, and times."""

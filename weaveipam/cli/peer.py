@@ -9,10 +9,10 @@ from typing import Any
 
 import click
 
-from weaveipam.api.client import path_of
 from weaveipam.cli.common import Failure, ask, common
 from weaveipam.cli.completing import complete_member
 from weaveipam.cli.output import Table, emit, print_progress
+from weaveipam.client.blocking import path_of
 
 POLL_S = 0.5
 """Seconds between two requests for the progress."""

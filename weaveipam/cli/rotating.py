@@ -8,16 +8,16 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
-from weaveipam.api.unanswered import advice_for
 from weaveipam.cli.cluster import short_names
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.output import print_progress
+from weaveipam.client.unanswered import advice_for
+from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.daemon.keyring import new_key
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import ApiError, Client, ConflictError
 from weaveipam.kube.keys import KeySecret, Shared
-from weaveipam.protocol.keyring import UNSEALED, KeyRing
 
 PAUSE_S = 2.0
 """Seconds between two questions to all members."""

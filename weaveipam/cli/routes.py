@@ -16,8 +16,8 @@ from weaveipam.cli.common import Failure, common, configured, socket_flag
 from weaveipam.config.routes import RoutesConfig, load_routes
 
 if TYPE_CHECKING:
-    from weaveipam.protocol.reports import Report
-    from weaveipam.routing.log import Log
+    from weaveipam.core.protocol.reports import Report
+    from weaveipam.system.log import Log
 
 
 @common(
@@ -114,9 +114,9 @@ def _check(config: RoutesConfig) -> None:
 
 
 def _remove(config: RoutesConfig) -> None:
-    from weaveipam.routing.server import remove_socket  # noqa: PLC0415 - as above
+    from weaveipam.routing.check.server import remove_socket  # noqa: PLC0415 - as above
+    from weaveipam.routing.cleanup import undo  # noqa: PLC0415 - as above
     from weaveipam.routing.state import StateFile  # noqa: PLC0415 - as above
-    from weaveipam.routing.undoing import undo  # noqa: PLC0415 - as above
 
     try:
         if not StateFile(config.socket).lock():
@@ -129,12 +129,12 @@ def _remove(config: RoutesConfig) -> None:
 
 
 def _follow(config: RoutesConfig, conf_dir: Path, *, installs: bool) -> None:
-    from weaveipam.routing.lean import import_messages_only  # noqa: PLC0415 - has to come before the others
+    from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - has to come before the others
 
     import_messages_only()
-    from weaveipam.protocol.reports import Level  # noqa: PLC0415 - as above
-    from weaveipam.routing.follower import Follower, end_with_threads  # noqa: PLC0415 - slow to import
-    from weaveipam.routing.log import Log  # noqa: PLC0415 - as above
+    from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
+    from weaveipam.routing.main import Follower, end_with_threads  # noqa: PLC0415 - slow to import
+    from weaveipam.system.log import Log  # noqa: PLC0415 - as above
 
     style = config.log_format or ("console" if sys.stderr.isatty() else "json")
     log = Log(style, Level[config.log_level.upper()], sys.stderr)
@@ -150,7 +150,7 @@ def _follow(config: RoutesConfig, conf_dir: Path, *, installs: bool) -> None:
 
 
 def _cni_findings(conf_dir: Path) -> list[Report]:
-    from weaveipam.protocol.reports import Report  # noqa: PLC0415 - slow to import
+    from weaveipam.core.protocol.reports import Report  # noqa: PLC0415 - slow to import
 
     why = why_unused(conf_dir)
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
@@ -158,7 +158,7 @@ def _cni_findings(conf_dir: Path) -> list[Report]:
 
 def _install(socket: Path, conf_dir: Path, log: Log, mtu: int) -> None:
     """Writes the runtime's network configuration unless it exists."""
-    from weaveipam.protocol.reports import Report  # noqa: PLC0415 - slow to import
+    from weaveipam.core.protocol.reports import Report  # noqa: PLC0415 - slow to import
 
     try:
         path = place_routed(conf_dir, socket, mtu)

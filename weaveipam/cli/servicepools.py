@@ -12,9 +12,9 @@ from weaveipam.cli.common import Failure, Refused, ask, ask_members
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.sourcepools import AGREED_S, CREATED, EXISTS
 from weaveipam.config.pools import parse_pool
-from weaveipam.decisions.pool_change import clashes
-from weaveipam.migration.metallb import Setup
-from weaveipam.protocol.values import Pool
+from weaveipam.core.decisions.pool_change import clashes
+from weaveipam.core.protocol.values import Pool
+from weaveipam.integrations.migration.metallb import Setup
 
 GAP_COLUMNS = "object setting detail"
 _SETTINGS = {

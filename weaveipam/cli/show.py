@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from weaveipam.api.client import query_of
 from weaveipam.cli.cluster import ask_cluster, short_names
 from weaveipam.cli.common import Failure, Refused, ask, common, output_format
 from weaveipam.cli.completing import complete_network
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.repeating import repeat_until, waiting, watchable
-from weaveipam.protocol.name_pools import are_names
+from weaveipam.client.blocking import query_of
+from weaveipam.core.protocol.name_pools import are_names
 
 POOL_COLUMNS = (
     "name ranges size owned used cooling free unreachable network+ withheld+ kind+ parent+ gateways+ "

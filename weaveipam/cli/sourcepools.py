@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ring.address import Family, Range, meeting, parse_range, subtract, union
-from weaveipam.api.client import path_of
 from weaveipam.cli.claiming import ImportOptions, Outcome
 from weaveipam.cli.common import Refused, ask, ask_members
-from weaveipam.migration.cluster import SourcePool, texts
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.client.blocking import path_of
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.integrations.migration.cluster import SourcePool, texts
 
 AGREED_S = 15.0
 """Seconds in which the members must agree to a pool."""

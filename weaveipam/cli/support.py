@@ -21,10 +21,10 @@ from typing import Any
 import click
 
 from weaveipam import __version__
-from weaveipam.api.bundle import NOTES
-from weaveipam.api.client import Client, RefusedError, UnreachableError
 from weaveipam.cli.common import Failure, common, socket_flag
 from weaveipam.cli.output import Table, emit
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.bundle import NOTES
 
 ANSWERS: Mapping[str, str] = {
     "/v1/status": "the state of this daemon",
@@ -132,8 +132,8 @@ def _ask_daemon(contents: _Contents) -> str:
 def _read_disk(contents: _Contents, file: Path | None, trouble: str) -> None:
     """Adds what is on the disk of a daemon that does not run, or that refuses because the disk is full."""
     # Only now, because these take long.
-    from weaveipam.cli.stopped import stored_answers  # noqa: PLC0415 - see above
     from weaveipam.config.config import load  # noqa: PLC0415 - as above
+    from weaveipam.daemon.offline import stored_answers  # noqa: PLC0415 - see above
     from weaveipam.errors import WeaveipamError  # noqa: PLC0415 - as above
 
     why = trouble

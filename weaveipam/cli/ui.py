@@ -38,10 +38,10 @@ def ui(*, port: int) -> None:
 async def _serve(listening: socket.socket) -> None:
     """Serves the page until the process is asked to end."""
     # Imported here because they are slow, and help must be quick.
-    from weaveipam.api.client import Client  # noqa: PLC0415 - see above
-    from weaveipam.api.http import serve  # noqa: PLC0415 - see above
-    from weaveipam.api.page import Door  # noqa: PLC0415 - see above
-    from weaveipam.api.proxy import application  # noqa: PLC0415 - see above
+    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
+    from weaveipam.daemon.http.application import serve  # noqa: PLC0415 - see above
+    from weaveipam.daemon.http.page import Door  # noqa: PLC0415 - see above
+    from weaveipam.daemon.http.proxy import application  # noqa: PLC0415 - see above
 
     token = secrets.token_urlsafe(24)
     daemon = Client.of(socket_flag(), os.environ)

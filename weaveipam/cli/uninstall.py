@@ -9,9 +9,9 @@ from pathlib import Path
 
 import click
 
-from weaveipam.api.client import Client, RefusedError, UnreachableError
 from weaveipam.cli.common import Failure, common
 from weaveipam.cli.output import print_progress
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
 
 PLACES = (
@@ -104,7 +104,7 @@ def _remove_all(root: Path, *, force: bool) -> Iterator[str]:
     """Removes everything, and yields a sentence about each part."""
     from cni.install import uninstall as remove  # noqa: PLC0415 - as above
     from weaveipam.config.routes import RoutesConfig  # noqa: PLC0415 - as above
-    from weaveipam.routing.undoing import undo_kernel  # noqa: PLC0415 - as above
+    from weaveipam.routing.cleanup import undo_kernel  # noqa: PLC0415 - as above
 
     for programs, networks in PLACES:
         removed, kept = remove(root / programs, root / networks, force=force)

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from ring.address import Family, format_address, format_range
 from weaveipam.config.tables import Table
-from weaveipam.protocol.requests.allocation import first_of_link
-from weaveipam.protocol.values import BlockSize, NodeBlock, PoolRange
+from weaveipam.core.protocol.requests.allocation import first_of_link
+from weaveipam.core.protocol.values import BlockSize, NodeBlock, PoolRange
 
 POD_CIDR_LENGTHS = {Family.V4: 24, Family.V6: 64}
 """The prefix lengths of `podCIDRs`, unless Kubernetes is configured otherwise."""

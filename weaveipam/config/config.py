@@ -26,14 +26,14 @@ from weaveipam.config.options import (
 )
 from weaveipam.config.pools import name_problem, parse_pools
 from weaveipam.config.routes import routes_problems
+from weaveipam.core.forming.election import CONSENSUS_MAX
+from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.protocol.selectors import labels_problems, value_problem
+from weaveipam.core.protocol.values import Endpoint, Pool
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.errors import ConfigError
-from weaveipam.forming.election import CONSENSUS_MAX
-from weaveipam.forming.other_daemons import NOT_TO_FORM, Init
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.selectors import labels_problems, value_problem
-from weaveipam.protocol.values import Endpoint, Pool
-from weaveipam.state.settings import AllocationSettings
 
 T = TypeVar("T")
 
@@ -79,7 +79,7 @@ class Config:
     sync_wait_s: float | None
     """How long a daemon waits for members after a restart before it allocates alone. None: see `preset`."""
     keyring: Path | None
-    """The file with the keys, as `weaveipam.protocol.keyring` describes it. None: no file."""
+    """The file with the keys, as `weaveipam.core.protocol.keyring` describes it. None: no file."""
     http: Endpoint | None
     http_public: bool
     log_format: str

@@ -8,7 +8,7 @@ import tomllib
 from collections.abc import Iterator
 from typing import Any
 
-from weaveipam.protocol.text import decode_utf8
+from weaveipam.core.protocol.text import decode_utf8
 
 _YAML_START = re.compile(r"""(?:---(?:\s|$)|%YAML|-\s|(?:[\w.-]+|"[^"]*"|'[^']*')\s*:(?:\s|$))""")
 """How YAML documents begin, but TOML documents never do."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from ring.address import Family, Range, format_range, parse_cidr, parse_range, subtract, union
-from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange, Written, is_default
+from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange, Written, is_default
 
 # A subnet of this size has no addresses to set aside, because point-to-point links use both (RFC 3021, RFC
 # 6164).

@@ -16,7 +16,7 @@ from typing import Any, TypeAlias
 from ring.address import Family, Range, format_address, parse_address
 from weaveipam.config.drafts import Draft, cidr_length, has_edges, link_of, overlapping, written_of
 from weaveipam.config.tables import Table
-from weaveipam.protocol.values import NAMES, Pool, PoolRange, is_default
+from weaveipam.core.protocol.values import NAMES, Pool, PoolRange, is_default
 
 NO_GATEWAY = "none"
 """Value of a table for no gateway. JSON may also use null."""

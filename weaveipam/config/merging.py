@@ -17,7 +17,7 @@ from weaveipam.config.patching import MERGED_KEYS
 from weaveipam.config.pools import has_subnets, parse_pool
 from weaveipam.config.printing import attributes_table, pool_table
 from weaveipam.config.ranges import LINK_KEYS
-from weaveipam.protocol.values import Pool, PoolRange
+from weaveipam.core.protocol.values import Pool, PoolRange
 
 Table: TypeAlias = Mapping[str, Any]
 _Place: TypeAlias = tuple[Family, Range]

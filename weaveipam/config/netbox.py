@@ -14,8 +14,8 @@ from typing import Any, TypeAlias
 from weaveipam.config.options import DEFAULT_SOCKET, NETBOX_TABLE, check_keys, normal, one_of
 from weaveipam.config.pools import name_problem
 from weaveipam.config.sections import Section, parsed
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.values import DEFAULT_NETWORK
 
 Network: TypeAlias = IPv4Network | IPv6Network
 _BLOCK = {4: 24, 6: 64}

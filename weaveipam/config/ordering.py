@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from graphlib import CycleError, TopologicalSorter
 
-from weaveipam.protocol.values import Pool, RingId
+from weaveipam.core.protocol.values import Pool, RingId
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from weaveipam.config.drafts import range_tables
 from weaveipam.config.pools import WHOLE_KINDS, parse_pool
 from weaveipam.config.printing import pool_table
 from weaveipam.config.ranges import LINK_KEYS
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.values import Pool
 
 MERGED_KEYS = ("labels", "preallocate")
 """Tables that are merged with the present one, not replaced."""

@@ -12,11 +12,11 @@ from weaveipam.config.drafts import overlapping
 from weaveipam.config.gateways import Address
 from weaveipam.config.ranges import LINK_KEYS, read_ranges
 from weaveipam.config.tables import Table
-from weaveipam.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes
-from weaveipam.protocol.fields import codec_of
-from weaveipam.protocol.nesting import Kind
-from weaveipam.protocol.selectors import labels_problems, parse_selector
-from weaveipam.protocol.values import (
+from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes
+from weaveipam.core.protocol.fields import codec_of
+from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.selectors import labels_problems, parse_selector
+from weaveipam.core.protocol.values import (
     ANNOUNCERS_LABEL,
     DEFAULT_NETWORK,
     INTERFACES_LABEL,

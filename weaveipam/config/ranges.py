@@ -24,7 +24,7 @@ from ring.address import (
 from weaveipam.config.drafts import Draft, cidr_length, compact, draft_of, overlapping, range_tables
 from weaveipam.config.gateways import Address, gateways_in, set_gateways
 from weaveipam.config.tables import Table
-from weaveipam.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
+from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 
 LINK_KEYS = ("gateway", "prefix_length", "set_aside", "exclude", "reserve", "dns", "routes", "vlan")
 """Settings that both pools and ranges can have."""

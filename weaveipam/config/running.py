@@ -12,9 +12,9 @@ from weaveipam.config.merging import merged
 from weaveipam.config.options import OPTIONS
 from weaveipam.config.ordering import PoolStep, in_order
 from weaveipam.config.printing import pool_table
-from weaveipam.forming.other_daemons import Init
-from weaveipam.protocol.requests import Reason
-from weaveipam.protocol.values import Endpoint, Pool, is_identical
+from weaveipam.core.forming.other_daemons import Init
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import Endpoint, Pool, is_identical
 
 AT_RUN_TIME = ("join", "http_public", "log_level")
 """Options that can change while the daemon runs, besides its pools and the keys in the file of `keyring`."""

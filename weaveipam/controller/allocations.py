@@ -18,13 +18,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from weaveipam.api.client import Client as Daemon
-from weaveipam.api.client import RefusedError, path_of, query_of
-from weaveipam.controller.book import Place
-from weaveipam.controller.cluster_pools import ClusterPools
-from weaveipam.controller.pool_spec import Places, Table, places_of, texts_of, without
-from weaveipam.protocol.requests import Reason
-from weaveipam.protocol.values import DEFAULT_NETWORK
+from weaveipam.client.blocking import Client as Daemon
+from weaveipam.client.blocking import RefusedError, path_of, query_of
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.pool_cache import ClusterPools
+from weaveipam.controller.pools.spec import Places, Table, places_of, texts_of, without
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 MANAGED_BY = "weaveipam.io/managed-by"
 """The label by which a part of the controller recognises its pool and its allocations."""

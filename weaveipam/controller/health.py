@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
-from weaveipam.controller.election import Election
+from weaveipam.controller.leader_election import Election
 
 STUCK_S = 60.0
 """

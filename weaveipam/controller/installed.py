@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeAlias, TypeVar
 
-from weaveipam.controller.diary import Diary
+from weaveipam.controller.log import Diary
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind
 from weaveipam.kube.objects import definition_of

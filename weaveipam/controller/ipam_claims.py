@@ -11,17 +11,17 @@ import asyncio
 from typing import Any
 
 from ring.address import Family, format_address, format_range
-from weaveipam.api.client import Client as Daemon
-from weaveipam.api.client import RefusedError, UnreachableError, path_of, query_of
-from weaveipam.controller.deletion import Finding
-from weaveipam.controller.diary import Diary
-from weaveipam.controller.reconciling import Key, Reconciler
+from weaveipam.client.blocking import Client as Daemon
+from weaveipam.client.blocking import RefusedError, UnreachableError, path_of, query_of
+from weaveipam.controller.log import Diary
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.reconciler import Key, Reconciler
+from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
+from weaveipam.core.protocol.values import NAMES
+from weaveipam.core.state.sticky_names import name_address
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import IPAM_CLAIMS, ApiError, Client, NotFoundError, Object
 from weaveipam.kube.objects import definition_of
-from weaveipam.protocol.keys import claim_name, claim_of_name, kept_key
-from weaveipam.protocol.values import NAMES
-from weaveipam.state.sticky_names import name_address
 
 LOOK_S = 300.0
 """Seconds between two comparisons of all claims with all names."""

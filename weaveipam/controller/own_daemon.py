@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 
-from weaveipam.api.client import Client as Daemon
-from weaveipam.api.client import RefusedError, UnreachableError
-from weaveipam.controller.diary import Diary
+from weaveipam.client.blocking import Client as Daemon
+from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.controller.log import Diary
 
 LOOK_S = 5.0
 """Seconds between two checks."""

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, TypeAlias
 
-from weaveipam.controller.diary import Diary
+from weaveipam.controller.log import Diary
 from weaveipam.kube.watch import Backoff
 
 Part: TypeAlias = Callable[[], Coroutine[Any, Any, None]]

@@ -1,1 +1,1 @@
-"""Sockets, disk, clock and log. Performs the effects that a node returns, and decides nothing."""
+"""The process `weaveipam agent`: sockets, disk, clock and log. It performs the effects of the core."""

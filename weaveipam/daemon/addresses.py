@@ -31,7 +31,7 @@ class _Address(NamedTuple):
     is_usable: bool
     """Whether neighbours may reach it."""
     is_of_probe: bool = False
-    """Whether it is like those of `weaveipam.routing.probe`. In IPv4, the kernel never chooses these."""
+    """Whether it is like those of `check --network`. In IPv4, the kernel never chooses these."""
 
 
 def is_here(host: str) -> bool:

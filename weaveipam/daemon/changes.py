@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import NamedTuple
 
-from weaveipam.protocol.effects import Persist
-from weaveipam.protocol.records import Leased
-from weaveipam.protocol.values import Allocation
+from weaveipam.core.protocol.effects import Persist
+from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.values import Allocation
 
 KEPT_MAX = 10_000
 """A client that is further behind must list the allocations again."""

@@ -17,9 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Protocol, assert_never
 
-from weaveipam.daemon.changes import RecentChanges
-from weaveipam.errors import DiskFullError
-from weaveipam.protocol.effects import (
+from weaveipam.core.protocol.effects import (
     STREAM_BYTES_MAX,
     Durability,
     Effect,
@@ -31,9 +29,11 @@ from weaveipam.protocol.effects import (
     Send,
     Stop,
 )
-from weaveipam.protocol.requests import Answer, Reason, Refusal, Request
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon.changes import RecentChanges
+from weaveipam.errors import DiskFullError
 
 PENDING_REQUESTS_MAX = 1024
 """
@@ -76,7 +76,7 @@ COUNTERS = (
 
 
 class StateMachine(Protocol):
-    """What the driver needs of a node. `weaveipam.node.Node` implements it, and describes the methods."""
+    """What the driver needs of a node. The class `Node` implements it, and describes the methods."""
 
     @property
     def wake_at(self) -> float:

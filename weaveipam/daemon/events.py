@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from weaveipam.protocol.effects import Level, Report
-from weaveipam.protocol.name_pools import is_automatic_name
+from weaveipam.core.protocol.effects import Level, Report
+from weaveipam.core.protocol.name_pools import is_automatic_name
 
 EVENTS_MAX = 1000
 """Events that are kept in memory. Together they take about 400 KB."""

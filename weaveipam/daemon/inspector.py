@@ -18,11 +18,10 @@ from typing import Any
 
 from ring.address import Family
 from weaveipam.config.options import ROUTES_SOCKET_NAME
-from weaveipam.daemon.targets import choose, targets_of
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Ask, Refusal
-from weaveipam.protocol.requests.conflicts import Problem
-from weaveipam.protocol.requests.network import (
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask, Refusal
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.network import (
     WANTED_EVENT,
     Depth,
     Inspection,
@@ -30,8 +29,9 @@ from weaveipam.protocol.requests.network import (
     Probe,
     ReportNetwork,
 )
-from weaveipam.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
-from weaveipam.protocol.requests.status import GetMembers, GetStatus, Members, Status
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
+from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, Members, Status
+from weaveipam.daemon.probe_targets import choose, targets_of
 
 INTERVAL_S = 10.0
 """Seconds between two requests for the last findings, which cost the routes process nothing."""

@@ -13,12 +13,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from weaveipam.daemon import durable
+from weaveipam.core.protocol.keyring import KEY_BYTES, Key, KeyRing, format_keyring, parse_key, parse_keyring
+from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.settings import SetKeyring
+from weaveipam.core.protocol.text import decode_text
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.keyring import KEY_BYTES, Key, KeyRing, format_keyring, parse_key, parse_keyring
-from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal
-from weaveipam.protocol.requests.settings import SetKeyring
-from weaveipam.protocol.text import decode_text
+from weaveipam.system import files
 
 FILE_BYTES_MAX = 1 << 16
 """Most bytes of the file. A full key ring with a page of comments is far smaller."""
@@ -34,7 +34,7 @@ def new_key() -> Key:
 
 @dataclass(frozen=True, slots=True)
 class KeyringFile:
-    """A key ring on disk. `weaveipam.protocol.keyring` describes the format."""
+    """A key ring on disk. `weaveipam.core.protocol.keyring` describes the format."""
 
     path: Path
 
@@ -68,7 +68,7 @@ class KeyringFile:
         """
         path = self.path.resolve()
         try:
-            durable.replace(path, format_keyring(ring.keys).encode(), 0o600)
+            files.replace(path, format_keyring(ring.keys).encode(), 0o600)
         except OSError as error:
             raise ConfigError(
                 f"cannot write the key ring {path}: {_reason(error)}. Change the file by hand, "

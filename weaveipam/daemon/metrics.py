@@ -17,15 +17,15 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
+from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
+from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.report import Reporter
 from weaveipam.daemon.transport import Transport
-from weaveipam.protocol.name_pools import is_for_names
-from weaveipam.protocol.requests import Answer, Ask, Reason, Refusal, Request
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.requests.network import Inspection, NodeNetwork
-from weaveipam.protocol.requests.remote import GetReport, MemberReport, PoolCount
-from weaveipam.protocol.requests.status import GetStatus, Status
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 """The HTTP content type of `Metrics.exposition`."""

@@ -17,8 +17,8 @@ from typing import Literal, TextIO
 import structlog
 from structlog.typing import FilteringBoundLogger
 
+from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.daemon.events import RecentEvents
-from weaveipam.protocol.effects import Level, Report
 
 WINDOW_S = 10.0
 """Seconds over which repeats of one event are counted."""

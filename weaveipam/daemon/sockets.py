@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.resolve import numeric_family
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.values import Endpoint
 
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
 """Options to bind an address that the host does not have yet (linux/in.h, linux/in6.h)."""

@@ -20,11 +20,11 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from weaveipam.daemon import durable
+from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Identity, Record, RecordKey
 from weaveipam.errors import DiskFullError, OtherReleaseError, StorageError
-from weaveipam.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
-from weaveipam.protocol.effects import Durability, Persist
-from weaveipam.protocol.records import Identity, Record, RecordKey
+from weaveipam.system import files
 
 _APPLICATION_ID = 0x77697061
 """The application id in the file's header, `wipa`, which other programs that use SQLite do not have."""
@@ -411,9 +411,9 @@ def _create(path: Path) -> None:
         connection.execute(_TABLE)
     finally:
         connection.close()
-    durable.sync(fresh)
+    files.sync(fresh)
     fresh.rename(path)
-    durable.sync(path.parent)
+    files.sync(path.parent)
 
 
 def _settle(path: Path) -> None:
@@ -425,7 +425,7 @@ def _settle(path: Path) -> None:
     """
     wal = path.with_name(path.name + "-wal")
     if wal.exists():
-        durable.sync(wal)
+        files.sync(wal)
 
 
 def _set_aside(path: Path) -> Path | None:
@@ -445,7 +445,7 @@ def _set_aside(path: Path) -> Path | None:
     # The database goes first: if the daemon is killed now, no database remains without its WAL.
     for file in present:
         file.rename(file.with_name(aside.name + file.name.removeprefix(path.name)))
-    durable.sync(path.parent)
+    files.sync(path.parent)
     return aside
 
 
@@ -454,7 +454,7 @@ def _make_directory(directory: Path) -> None:
     missing = [parent for parent in (directory, *directory.parents) if not parent.exists()]
     for folder in reversed(missing):
         folder.mkdir(mode=0o700, exist_ok=True)
-        durable.sync(folder.parent)
+        files.sync(folder.parent)
 
 
 def _result_code(error: Exception) -> int:

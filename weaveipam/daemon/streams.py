@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from functools import partial
 from io import BytesIO
 
+from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.flood import Gate, shut_out
-from weaveipam.protocol.effects import STREAM_BYTES_MAX
-from weaveipam.protocol.values import Endpoint
 
 COUNTERS = (
     "packets.in.stream",

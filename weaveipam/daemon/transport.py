@@ -10,13 +10,13 @@ import socket
 from collections import Counter
 from collections.abc import Callable
 
+from weaveipam.core.protocol.effects import Channel, Send
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import sockets, streams, udp
 from weaveipam.daemon.resolve import Lookup, Resolver, system_lookup
 from weaveipam.daemon.streams import StreamLimits, Streams
 from weaveipam.daemon.udp import Datagrams
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.effects import Channel, Send
-from weaveipam.protocol.values import Endpoint
 
 COUNTERS = (*udp.COUNTERS, *streams.COUNTERS, "dropped.unresolved", "dropped.invalid-endpoint")
 """The names that `Transport.counters` always has. `errors.<errno name>` are added when they occur."""

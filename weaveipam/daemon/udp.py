@@ -19,9 +19,9 @@ from collections.abc import Callable
 import asyncio_dgram
 from asyncio_dgram.aio import DatagramServer
 
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.flood import Gate, shut_out
-from weaveipam.protocol.effects import DATAGRAM_BYTES_MAX
-from weaveipam.protocol.values import Endpoint
 
 COUNTERS = (
     "packets.in.datagram",

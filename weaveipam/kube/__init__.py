@@ -1,1 +1,1 @@
-"""Uses the API server of Kubernetes, for daemons and the controller."""
+"""The client of the Kubernetes API server, and the objects that daemons and the controller share."""

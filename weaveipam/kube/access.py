@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from weaveipam.config.documents import read_table
+from weaveipam.core.protocol.wording import misspelling
 from weaveipam.errors import ConfigError
-from weaveipam.protocol.suggesting import misspelling
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """Where the kubelet puts a pod's token, its namespace, and the certificate authority of the API server."""

@@ -15,6 +15,7 @@ import ipaddress
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from weaveipam.core.protocol.values import Endpoint
 from weaveipam.kube.client import (
     CONFIG_MAPS,
     DAEMON_SETS,
@@ -26,7 +27,6 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.formation import Agent, Entry
-from weaveipam.protocol.values import Endpoint
 
 OBJECT = "weaveipam-cluster"
 """The ConfigMap that says how the cluster was formed."""

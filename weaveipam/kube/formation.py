@@ -61,8 +61,8 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import NamedTuple, TypeAlias
 
-from weaveipam.protocol.requests.status import Forming
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.requests.status import Forming
+from weaveipam.core.protocol.values import Endpoint
 
 READ_S = 5.0
 """Most seconds since the founder has read the object. All daemons must have answered after that."""

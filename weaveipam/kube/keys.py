@@ -3,7 +3,7 @@ The Secret `weaveipam-gossip`, from which the daemons on Kubernetes take their k
 
 The manifest creates it without data. Its data has two keys:
 
-- `keyring`: a key ring file, as `weaveipam.protocol.keyring` describes it.
+- `keyring`: a key ring file, as `weaveipam.core.protocol.keyring` describes it.
 - `proposed`: present while no member of a cluster has confirmed the key ring.
 
 The first daemon of a new cluster writes a new key. The API server refuses the writes of others, so all agree.
@@ -22,9 +22,9 @@ import base64
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing, format_keyring, parse_keyring
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Kind, Object
-from weaveipam.protocol.keyring import UNSEALED, Key, KeyRing, format_keyring, parse_keyring
 
 SECRET = "weaveipam-gossip"  # noqa: S105 - a name
 SECRETS = Kind("secrets")

@@ -9,8 +9,8 @@ from typing import Any
 
 from weaveipam.config.documents import no_doubles
 from weaveipam.config.yaml import TextError, documents
+from weaveipam.core.protocol.text import decode_text
 from weaveipam.kube.client import Object
-from weaveipam.protocol.text import decode_text
 
 _BLANKS = re.compile(r"\s*")
 

@@ -9,15 +9,15 @@ from dataclasses import replace
 from pathlib import Path
 
 from ring.address import Family, Range, format_range, parse_cidr
-from weaveipam.daemon import durable
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask, Refusal
+from weaveipam.core.protocol.requests.settings import Join, SetNodeLabels, SetPodCidrs, Setting
+from weaveipam.core.settings import NodeSettings
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import NODES, ApiError, Client, Object, UnreachableError
 from weaveipam.kube.watch import Backoff
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol.effects import Report
-from weaveipam.protocol.requests import Ask, Refusal
-from weaveipam.protocol.requests.settings import Join, SetNodeLabels, SetPodCidrs, Setting
+from weaveipam.system import files
 
 FILE_NAME = "node-uid"
 """Name of the file in the data directory with the UID of the Node."""
@@ -128,7 +128,7 @@ def _read(file: Path) -> str:
 
 async def _store(file: Path, text: str) -> None:
     with contextlib.suppress(OSError):  # of a full disk: the next start asks the API server
-        await asyncio.to_thread(durable.replace, file, text.encode(), 0o600)
+        await asyncio.to_thread(files.replace, file, text.encode(), 0o600)
 
 
 async def _node(name: str, access: Access, report: Callable[[Report], None]) -> Object:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from types import MappingProxyType
 from typing import NamedTuple
 
-from weaveipam.protocol.reports import Report
+from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import (
     PARENTS,
     SERVICES,
@@ -26,8 +26,8 @@ from weaveipam.routing.chains import (
     services_chain,
 )
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
-from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Prefix
+from weaveipam.system.log import Log
 
 
 class Needs(NamedTuple):

@@ -13,8 +13,8 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from weaveipam.protocol.reports import Report
-from weaveipam.routing.log import Log
+from weaveipam.core.protocol.reports import Report
+from weaveipam.system.log import Log
 
 _SETTINGS = Path("/proc/sys/net")
 _MOUNTED = Path("/host/proc/sys/net")

@@ -12,17 +12,16 @@ from typing import NamedTuple
 
 from ring.address import Family, blocks
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.protocol.reports import Report
+from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES, Pods
 from weaveipam.routing.forwarding import keep_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
-from weaveipam.routing.kernel import MAIN_TABLE, Hop, Installed, Mark, Table, marked_tables
-from weaveipam.routing.log import Log
 from weaveipam.routing.model import Address, Prefix, Route, View
 from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.next_hops import Ways
 from weaveipam.routing.plan import wanted
 from weaveipam.routing.prefixes import prefix_of
-from weaveipam.routing.remotes import Remotes
+from weaveipam.routing.route_table import MAIN_TABLE, Hop, Installed, Mark, Table, marked_tables
 from weaveipam.routing.tunnel import (
     OVERHEAD_BYTES,
     TunnelPlan,
@@ -32,9 +31,10 @@ from weaveipam.routing.tunnel import (
     keep_device,
     tunnel_addresses,
 )
+from weaveipam.routing.tunnel_peers import Remotes
 from weaveipam.routing.underlay import Underlay, contains, read_underlay, why_unroutable
 from weaveipam.routing.uplinks import read_uplinks
-from weaveipam.routing.ways import Ways
+from weaveipam.system.log import Log
 
 _MTU = 1500
 """MTU of the network between nodes while its device is not known."""

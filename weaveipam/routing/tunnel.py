@@ -19,7 +19,7 @@ from pyroute2.netlink.rtnl import (
 
 from weaveipam.routing.model import TUNNEL_DEVICE, Address
 from weaveipam.routing.netlink import FAMILIES, Netlink, Request
-from weaveipam.routing.remotes import mac_of
+from weaveipam.routing.tunnel_peers import mac_of
 from weaveipam.routing.underlay import IFADDR, read_addresses
 
 DEVICE = TUNNEL_DEVICE

@@ -15,7 +15,7 @@ from simulations.hosts.processes import Daemon
 from support.balancing import offered, serving_services
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
-from weaveipam.controller.pool_spec import table_of
+from weaveipam.controller.pools.spec import table_of
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.sources import of_group
 from weaveipam.kube.access import from_kubeconfig

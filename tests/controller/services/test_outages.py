@@ -12,14 +12,14 @@ from simulations.hosts.announcing import AnnouncingCluster
 from simulations.hosts.namespaces import why_unavailable
 from support.balancing import serving_services
 from support.machine_claims import DEPLOY
-from weaveipam.api.client import Client as HttpClient
-from weaveipam.controller.book import Place
-from weaveipam.controller.reconciling import Key
-from weaveipam.controller.services.deciding import Plan
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.reconciler import Key
+from weaveipam.controller.services.assignment import Plan
+from weaveipam.controller.services.controller import serve_services
 from weaveipam.controller.services.outages import OUTAGE_S, Outages
-from weaveipam.controller.services.outputs import CONDITION
+from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
-from weaveipam.controller.services.serving import serve_services
 from weaveipam.kube.announced import LABEL, SERVICES
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import condition_of

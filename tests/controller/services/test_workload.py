@@ -15,10 +15,10 @@ import pytest
 from simulations.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.patience import PATIENCE_S
+from weaveipam.controller.services.address_table import key_for
+from weaveipam.controller.services.controller import serve_services
 from weaveipam.controller.services.groups import GROUPS
-from weaveipam.controller.services.ledger import key_for
 from weaveipam.controller.services.service import Service, reduced
-from weaveipam.controller.services.serving import serve_services
 from weaveipam.kube.announced import SERVICES, announced_by
 from weaveipam.kube.client import ConflictError, ExistsError, NotFoundError, Object
 

@@ -13,14 +13,15 @@ from simulations.hosts.processes import Daemon
 from simulations.installation import apply, install_controller
 from support.machine_claims import DEPLOY, ClaimCluster
 from support.patience import PATIENCE_S
-from weaveipam.api.client import Client as HttpClient
-from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.claims.shared import always
-from weaveipam.controller.diary import Diary
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.machine_claims.shared import always
 from weaveipam.controller.services.access import Access
+from weaveipam.controller.services.controller import serve_services
 from weaveipam.controller.services.groups import GROUPS, SETTINGS
-from weaveipam.controller.services.outputs import CONDITION
-from weaveipam.controller.services.serving import serve_services
+from weaveipam.controller.services.patches import CONDITION
+from weaveipam.core.protocol.effects import Level
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.announced import LABEL, SERVICES, announced_by
 from weaveipam.kube.client import (
@@ -34,7 +35,6 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.objects import condition_of
-from weaveipam.protocol.effects import Level
 
 
 def addresses_of(item: Object) -> list[str]:

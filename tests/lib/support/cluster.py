@@ -12,12 +12,11 @@ from typing import Any, TypeAlias
 
 from ring.address import parse_cidr
 from ring.ring import Peer
-from weaveipam.former_member import restore
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.node_settings import NodeSettings
-from weaveipam.protocol import codec
-from weaveipam.protocol.decisions import MAJORITY_SINCE
-from weaveipam.protocol.effects import (
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.node.former_member import restore
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE
+from weaveipam.core.protocol.effects import (
     Channel,
     Durability,
     Effect,
@@ -28,14 +27,14 @@ from weaveipam.protocol.effects import (
     Send,
     Stop,
 )
-from weaveipam.protocol.keyring import UNSEALED, KeyRing
-from weaveipam.protocol.messages import Message
-from weaveipam.protocol.records import Identity, RecordKey
-from weaveipam.protocol.requests import Request
-from weaveipam.protocol.requests.allocation import Allocate, Allocated
-from weaveipam.protocol.requests.settings import SetEndpoint
-from weaveipam.protocol.requests.status import GetMembers, GetRing, GetStatus, Members, RingView, Status
-from weaveipam.protocol.values import (
+from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.core.protocol.messages import Message
+from weaveipam.core.protocol.records import Identity, RecordKey
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.requests.settings import SetEndpoint
+from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Members, RingView, Status
+from weaveipam.core.protocol.values import (
     Allocation,
     Endpoint,
     MemberState,
@@ -43,7 +42,8 @@ from weaveipam.protocol.values import (
     PoolRange,
     RingId,
 )
-from weaveipam.state.settings import AllocationSettings
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
 
 DELAY_S = 0.001
 LATE_S = 2.0

@@ -26,27 +26,27 @@ from simulations.outcome import Outcome
 from simulations.plan import SWARM, Plan
 from simulations.run import run
 from support.mutation import Mutation
-from weaveipam.anti_entropy import AntiEntropy
-from weaveipam.decisions.acceptor import Acceptor
-from weaveipam.decisions.ballot import Proposal
-from weaveipam.forming.seeds import Seeds
-from weaveipam.gossip.members import Members
-from weaveipam.gossip.versions import Versions
-from weaveipam.requests.clients import ClientRequests
-from weaveipam.requests.cluster_keys import ClusterKeys
-from weaveipam.state.arriving_names import ArrivingNames
-from weaveipam.state.coalescing import Coalescing
-from weaveipam.state.expiry import Expirations
-from weaveipam.state.grants import Grants
-from weaveipam.state.leasing import Leasing
-from weaveipam.state.local_state import LocalState
-from weaveipam.state.pools import Pools
-from weaveipam.state.rings import Rings
-from weaveipam.transfer.give import Giver
-from weaveipam.transfer.peer_requests import PeerRequests
-from weaveipam.transfer.search import Searches
-from weaveipam.transfer.sequential_search import SequentialSearches
-from weaveipam.transfer.waiting_clients import WaitingClients
+from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.ballot import Proposal
+from weaveipam.core.forming.seeds import Seeds
+from weaveipam.core.gossip.members import Members
+from weaveipam.core.gossip.versions import Versions
+from weaveipam.core.node.anti_entropy import AntiEntropy
+from weaveipam.core.requests.clients import ClientRequests
+from weaveipam.core.requests.cluster_keys import ClusterKeys
+from weaveipam.core.state.arriving_names import ArrivingNames
+from weaveipam.core.state.coalescing import Coalescing
+from weaveipam.core.state.expiry import Expirations
+from weaveipam.core.state.grants import Grants
+from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import Pools
+from weaveipam.core.state.rings import Rings
+from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.peer_requests import PeerRequests
+from weaveipam.core.transfer.search import Searches
+from weaveipam.core.transfer.sequential_search import SequentialSearches
+from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,8 +12,8 @@ import pytest
 
 from simulations.hosts.processes import Daemon
 from support.patience import PATIENCE_S
-from weaveipam.rpc import schemas
-from weaveipam.rpc.process import Settings, running
+from weaveipam.integrations.grpc import schemas
+from weaveipam.integrations.grpc.main import Settings, running
 
 
 @dataclass(frozen=True)

@@ -13,14 +13,14 @@ from simulations.cluster_api import definitions
 from simulations.hosts.processes import Daemon
 from simulations.installation import apply, define, install_controller
 from support.patience import PATIENCE_S
-from weaveipam.api.client import Client as HttpClient
-from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.claims.machines import MachineClaims
-from weaveipam.controller.claims.spaces import Separation
-from weaveipam.controller.diary import Diary
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.machine_claims.controller import MachineClaims
+from weaveipam.controller.machine_claims.spaces import Separation
+from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, ForbiddenError, Kind, NotFoundError, Object
-from weaveipam.protocol.effects import Level, Report
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 

@@ -10,11 +10,11 @@ from aiohttp import web
 
 from support.browser import Page, browsing
 from support.made_cluster import MadeCluster, application
-from weaveipam.api.http import serve
-from weaveipam.api.page import Door
-from weaveipam.api.proxy import application as page_application
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon.http.application import serve
+from weaveipam.daemon.http.page import Door
+from weaveipam.daemon.http.proxy import application as page_application
 from weaveipam.daemon.sockets import listen_tcp
-from weaveipam.protocol.values import Endpoint
 
 TOKEN = "token"  # noqa: S105 - only for tests
 

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from ring.ring import Peer
-from weaveipam.protocol.messages import Header
-from weaveipam.protocol.messages.membership import FreeHint
-from weaveipam.protocol.values import Endpoint, MemberState
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.membership import FreeHint
+from weaveipam.core.protocol.values import Endpoint, MemberState
 
 
 def header(peer: Peer, cluster_id: bytes = bytes(8)) -> Header:

@@ -10,8 +10,8 @@ from typing import Any
 from cni.framing import Call
 from cni.podobjects import PodObjects
 from cni.vanished import Vanished, WatchedPlugin
-from weaveipam.kube.pods import Directory
-from weaveipam.protocol.effects import Report
+from weaveipam.core.protocol.effects import Report
+from weaveipam.daemon.kubernetes.pods import Directory
 
 
 class Host:

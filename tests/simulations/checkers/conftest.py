@@ -58,8 +58,8 @@ from simulations.facts import (
     View,
 )
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.values import Pool, RingId
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import Pool, RingId
 
 
 def _life(machine: str) -> Peer:

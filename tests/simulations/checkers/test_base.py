@@ -8,7 +8,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.base import Questions, shown
 from simulations.facts import Asked, Down, Fact, Given, Refused, Taken, Vanished
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 
 def ask(request: int) -> Asked:

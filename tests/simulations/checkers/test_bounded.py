@@ -12,8 +12,8 @@ from ring.ring import Peer, Run, Token
 from simulations.checkers.bounded import Bounded, quiet_s
 from simulations.facts import Began, Observed, View
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.values import RingId
-from weaveipam.state.settings import AllocationSettings
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.state.settings import AllocationSettings
 
 RING = RingId("default", Family.V4)
 ONE, TWO, OLD = Peer("n1", 1), Peer("n2", 1), Peer("n2", 0)

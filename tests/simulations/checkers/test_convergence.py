@@ -13,7 +13,7 @@ from ring.address import Family
 from ring.ring import Peer, Run, Token
 from simulations.checkers.convergence import Convergence, disagreements
 from simulations.facts import Fact, Forgot, Observed, View
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 RING = RingId("default", Family.V4)
 WHOLE = {RING: (Run(0, 16, Token(0, 1), Peer("n1", 1), Peer("n1", 1)),)}

@@ -12,7 +12,7 @@ from ring.ring import Peer, Run, Token
 from simulations.checkers.coverage import Coverage
 from simulations.facts import Began, Departed, Observed, Removed, View
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 RING = RingId("default", Family.V4)
 POOL = parse_pool({"name": "default", "ranges": ["10.0.0.0/28", "10.0.0.32/28"]})

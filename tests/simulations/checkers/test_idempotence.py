@@ -10,7 +10,7 @@ from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.idempotence import ALLOWED, Idempotence
 from simulations.facts import Asked
-from weaveipam.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
 
 Tell = Callable[[Checker, str], list[str]]
 

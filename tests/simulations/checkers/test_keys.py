@@ -11,8 +11,8 @@ from ring.ring import Peer
 from simulations.checkers.base import Address
 from simulations.checkers.keys import Keys
 from simulations.facts import Asked, Condemned, Emptied, Fact, Forgot, Given, NameAnswered, NameAsked
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import RingId
 
 LIFE = Peer("n1", 1)
 

@@ -10,8 +10,8 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.names import Names
 from simulations.facts import Asked, Changing, Condemned, Connected, Fact, Forgot, Given, NameLost
-from weaveipam.protocol.requests.allocation import Allocate
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import RingId
 
 RING = RingId("default", Family.V4)
 LIFE = Peer("n1", 1)

@@ -12,7 +12,7 @@ from ring.ring import Peer, Run, Token
 from simulations.checkers.base import Checker
 from simulations.checkers.ownership import Ownership
 from simulations.facts import Observed, View
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 Tell = Callable[[Checker, str], list[str]]
 

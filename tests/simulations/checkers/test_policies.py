@@ -13,8 +13,8 @@ from ring.ring import Peer
 from simulations.checkers.policies import Policies
 from simulations.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.requests.allocation import Allocate, Subject, Want
-from weaveipam.protocol.values import DEFAULT_NETWORK, RingId
+from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
 
 WEB = Subject(labels=(("app", "web"),))
 RED = Subject(namespace_labels=(("team", "red"),))

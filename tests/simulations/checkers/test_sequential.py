@@ -12,8 +12,8 @@ from ring.ring import Peer
 from simulations.checkers.sequential import Sequential
 from simulations.facts import Asked, Fact, Given, Observed, Taken, View
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.requests.allocation import Allocate, Want
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.values import RingId
 
 POOLS = tuple(
     parse_pool({"name": name, "ranges": [cidr], "order": order})

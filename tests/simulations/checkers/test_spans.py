@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from ring.address import Family, Range
 from simulations.checkers.base import Address
 from simulations.checkers.spans import Spans
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 ADDRESSES = st.builds(
     lambda network, start, size: (RingId(network, Family.V4), Range(start, start + size)),

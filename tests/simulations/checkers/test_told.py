@@ -8,7 +8,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.told import Told
 from simulations.facts import Asked, Emptied, Fact, Forgot, Given, Refused, Taken, Vanished
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 HOLDER = ("n1", "a")
 LIFE = Peer("n1", 1)

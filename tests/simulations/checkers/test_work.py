@@ -13,8 +13,8 @@ from simulations.checkers.base import Checker
 from simulations.checkers.work import Work
 from simulations.facts import Asked, Began, Observed, Refused, View
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.requests.allocation import Allocate, Want
-from weaveipam.protocol.values import Pool
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.values import Pool
 
 Tell = Callable[[Checker, str], list[str]]
 

@@ -8,7 +8,7 @@ from simulations.explorer.atlas import CASES, WORLDS
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker
 from simulations.explorer.search import breadth_first
-from weaveipam.rules import RULES
+from weaveipam.core.rules import RULES
 
 STATES_MAX = 150_000
 

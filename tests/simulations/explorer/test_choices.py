@@ -9,7 +9,7 @@ from ring.ring import Peer
 from simulations.explorer.choices import Scene, choices
 from simulations.explorer.shell import Shell
 from simulations.explorer.worlds import Claim, World
-from weaveipam.rules import RULES
+from weaveipam.core.rules import RULES
 
 WORLD = World(seeds="abc", newcomers="n", owners="abc", grants_max=1)
 A, B, C, N = WORLD.peers

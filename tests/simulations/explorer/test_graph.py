@@ -9,7 +9,7 @@ import pytest
 from ring.ring import Peer
 from simulations.explorer.graph import Graph, State
 from simulations.explorer.worlds import SETTLE, Claim, World
-from weaveipam.rules import RULES
+from weaveipam.core.rules import RULES
 
 PAIR = World(seeds="ab", owners="ab", crashes_max=1, grants_max=2, decisions_max=1)
 

@@ -14,7 +14,7 @@ from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker, Invariant
 from simulations.explorer.search import breadth_first
 from simulations.explorer.worlds import Claim, World, pool
-from weaveipam.rules import RULES, Rules
+from weaveipam.core.rules import RULES, Rules
 
 BROKEN = (
     (Invariant.ONE_OWNER, CASES["R7"].world, left_out.HeardOrNot(), "1 has two owners: a and x"),

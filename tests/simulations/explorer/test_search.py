@@ -11,7 +11,7 @@ from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker
 from simulations.explorer.search import breadth_first, shortened, walk
 from simulations.explorer.worlds import World
-from weaveipam.rules import RULES
+from weaveipam.core.rules import RULES
 
 SMALL = World(seeds="ab", owners="ab", crashes_max=1, grants_max=1, decisions_max=1, rounds_max=1)
 

@@ -7,11 +7,11 @@ from ring.ring import Peer
 from simulations.explorer.member import POOL, RING, Member, SentMessage, Step
 from simulations.explorer.shell import Shell
 from simulations.explorer.worlds import World
-from weaveipam.decisions.ballot import DecisionRequest
-from weaveipam.protocol.decisions import RingRanges
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.messages.transfer import Grant, GrantAck
-from weaveipam.protocol.messages.voting import (
+from weaveipam.core.decisions.ballot import DecisionRequest
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
+from weaveipam.core.protocol.messages.voting import (
     Accept,
     Accepted,
     AdmissionRequest,
@@ -22,7 +22,7 @@ from weaveipam.protocol.messages.voting import (
     Promise,
     RemovalNotice,
 )
-from weaveipam.rules import RULES
+from weaveipam.core.rules import RULES
 
 A, B, N, X = (Peer(name, 1) for name in "abnx")
 SHELL = Shell(RULES, frozenset())

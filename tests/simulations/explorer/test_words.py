@@ -9,11 +9,11 @@ from ring.ring import Peer, Run, Token
 from simulations.explorer.member import POOL, RING, SentMessage
 from simulations.explorer.words import heard, names, owned
 from simulations.explorer.worlds import pool
-from weaveipam.protocol.decisions import Ballot, Command, RingRanges, Vote
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.messages.transfer import Grant, GrantAck
-from weaveipam.protocol.messages.voting import Accept, AddressUse, Prepare, Promise
-from weaveipam.protocol.values import RingRuns
+from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges, Vote
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
+from weaveipam.core.protocol.messages.voting import Accept, AddressUse, Prepare, Promise
+from weaveipam.core.protocol.values import RingRuns
 
 A, B, X = (Peer(name, 1) for name in "abx")
 RUN = Run(0, 2, Token(1, 3), A, B)

@@ -9,7 +9,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.facts import Asked, Given, Refused
 from simulations.hosts.journal import TAIL_MAX, Journal
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 LIFE = Peer("n1", 1)
 RING = RingId("default", Family.V4)

@@ -14,7 +14,7 @@ from simulations.hosts.load import Clients
 from simulations.hosts.observe import look
 from simulations.pools import hulls_of
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId
 
 RING = RingId("default", Family.V4)
 POOL = parse_pool({"name": "default", "ranges": ["10.32.0.0/26"]})

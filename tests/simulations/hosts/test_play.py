@@ -24,7 +24,7 @@ from simulations.hosts.stage import HostStage, Setting
 from simulations.scenarios import cloned_image
 from simulations.stage import CannotError
 from weaveipam.config.pools import parse_pool
-from weaveipam.protocol.keyring import PLAIN, Key, KeyRing
+from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
 
 root = [
     pytest.mark.root,

@@ -9,8 +9,8 @@ import pytest
 from simulations.links import Quality
 from simulations.scale.fleet import Fleet, Host, Shape
 from simulations.scale.policies import POLICIES
-from weaveipam.protocol.requests.allocation import Allocate, GetAllocations
-from weaveipam.protocol.requests.remote import AskMembers, GetReport
+from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport
 
 DELAY_S = 0.1
 """The delay of each link in one direction. It is long, so that processing time does not matter."""

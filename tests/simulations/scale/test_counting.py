@@ -7,8 +7,8 @@ from random import Random
 from simulations.network import Quality
 from simulations.scale.counting import CountingNetwork, Traffic
 from simulations.timeline import Timeline
-from weaveipam.protocol.effects import Channel, Send
-from weaveipam.protocol.values import Endpoint
+from weaveipam.core.protocol.effects import Channel, Send
+from weaveipam.core.protocol.values import Endpoint
 
 HERE, THERE = Endpoint("192.0.2.1", 6783), Endpoint("192.0.2.2", 6783)
 

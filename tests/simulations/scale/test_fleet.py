@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from simulations.scale.fleet import Fleet
-from weaveipam.protocol.requests import Answer
-from weaveipam.protocol.requests.allocation import Allocate, Allocated
-from weaveipam.protocol.values import MemberState
+from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.values import MemberState
 
 
 def test_all_serve_know_each_other_and_agree(fleet: Fleet) -> None:

@@ -13,12 +13,12 @@ from ring.ring import Peer, Run, Token
 from simulations.scale.fleet import Fleet
 from simulations.scale.memberlist import GOSSIP_S, MemberlistPush, push_pull_s, transmissions
 from simulations.scale.spreading import Wave
-from weaveipam.gossip.members import Member
-from weaveipam.gossip.settings import GossipSettings
-from weaveipam.protocol.codec import encoded_size
-from weaveipam.protocol.effects import Tell
-from weaveipam.protocol.messages.anti_entropy import Ownership
-from weaveipam.protocol.values import Endpoint, MemberState, RingId
+from weaveipam.core.gossip.members import Member
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.protocol.codec import encoded_size
+from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.values import Endpoint, MemberState, RingId
 
 OWNER = Peer("owner", 1)
 MEMBERS = [

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from weaveipam.api.client import Client as Daemon
-from weaveipam.controller.announcing import Announcer
-from weaveipam.controller.diary import Diary
+from weaveipam.client.blocking import Client as Daemon
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
 from weaveipam.kube.client import Client
 
 

@@ -6,17 +6,17 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from ring.address import meeting, union
-from weaveipam.controller.book import Place
-from weaveipam.controller.deletion import Finding
-from weaveipam.controller.pool_spec import Places
-from weaveipam.controller.reconciling import Key, key_of
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.pools.spec import Places
+from weaveipam.controller.reconciler import Key, key_of
 from weaveipam.controller.services.service import POOLS, Service
 from weaveipam.controller.services.sources import Source, of_group
+from weaveipam.core.protocol.selectors import parse_selector
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL
 from weaveipam.kube.announced import Announcers
 from weaveipam.kube.client import Object
-from weaveipam.protocol.selectors import parse_selector
-from weaveipam.protocol.suggesting import did_you_mean
-from weaveipam.requests.pool_choice import NAMESPACE_LABEL
 
 DEFAULT_GROUP = "default"
 

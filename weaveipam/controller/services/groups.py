@@ -8,12 +8,12 @@ from contextlib import suppress
 from typing import Any
 
 from ring.address import Family
-from weaveipam.controller.deletion import Finding
-from weaveipam.controller.pool_spec import INTEGER_MAX
-from weaveipam.controller.reconciling import Key, Reconciler
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.pools.spec import INTEGER_MAX
+from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.controller.services.access import Access
-from weaveipam.controller.services.deciding import World
-from weaveipam.controller.services.links import Link
+from weaveipam.controller.services.assignment import World
+from weaveipam.controller.services.external import Link
 from weaveipam.controller.services.sources import External, Source
 from weaveipam.kube.client import Kind, NotFoundError, Object
 from weaveipam.kube.objects import Condition, with_conditions, write_status

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from weaveipam.controller.reconciling import key_of
+from weaveipam.controller.reconciler import key_of
+from weaveipam.integrations.migration.entries import FormatError
+from weaveipam.integrations.migration.label_selectors import read_selectors
 from weaveipam.kube.announced import Announcers
 from weaveipam.kube.client import Kind, Object
-from weaveipam.migration.entries import FormatError
-from weaveipam.migration.label_selectors import read_selectors
 
 AGENTS = Kind("lbnodeagents", "purelb.io", "v2", "LBNodeAgent")
 

@@ -12,14 +12,14 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from weaveipam.api.announcements import is_outage
-from weaveipam.api.client import Client as Daemon
-from weaveipam.api.client import RefusedError, UnreachableError
-from weaveipam.controller.deletion import Finding
-from weaveipam.controller.diary import Diary
-from weaveipam.controller.reconciling import Key
-from weaveipam.controller.services.deciding import Plan
+from weaveipam.client.blocking import Client as Daemon
+from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.controller.log import Diary
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.reconciler import Key
+from weaveipam.controller.services.assignment import Plan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
+from weaveipam.daemon.http.announcements import is_outage
 from weaveipam.kube.objects import Condition, condition_of
 
 OUTAGE_S = 30.0

@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Any
 
 from ring.address import Family
-from weaveipam.controller.book import Place
-from weaveipam.controller.reconciling import Key, key_of
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.reconciler import Key, key_of
 from weaveipam.kube import announced
 from weaveipam.kube.client import Object
 from weaveipam.kube.objects import condition_of

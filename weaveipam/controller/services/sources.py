@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, TypeAlias, cast
 
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
-from weaveipam.controller.book import Book, Place, Span
+from weaveipam.controller.free_list import Book, Place, Span
+from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.announced import Announced, Announcers
 from weaveipam.kube.client import Object
-from weaveipam.protocol.values import Pool
 
 Mode: TypeAlias = Literal["local", "remote", "auto"]
 KINDS = ("local", "remote", "external", "netbox")

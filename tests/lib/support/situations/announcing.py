@@ -18,8 +18,8 @@ from support.situations.base import (
     namespace_of,
     run,
 )
+from weaveipam.daemon.kubernetes.candidates import EXCLUDED
 from weaveipam.kube.announced import SERVICES, Announced
-from weaveipam.kube.candidates import EXCLUDED
 from weaveipam.kube.client import NODES, Object
 from weaveipam.kube.discovery import SLICES
 

@@ -25,7 +25,7 @@ from support.situations.base import (
     sysctl,
 )
 from support.situations.firewalls import FIREWALLD, KUBE_PROXY_AND_DOCKER, UFW
-from weaveipam.api.client import Client
+from weaveipam.client.blocking import Client
 
 Change = Callable[[RoutedCluster], AbstractContextManager[None]]
 

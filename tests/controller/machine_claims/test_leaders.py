@@ -1,0 +1,219 @@
+"""Two controllers, whose daemons do not know each other, never give one address to two claims."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.apiserver import ApiServer
+from simulations.cluster_api import definitions
+from simulations.hosts.place import Place
+from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.installation import apply, define
+from support.loopback import own_place
+from support.patience import PATIENCE_S
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
+from weaveipam.controller.machine_claims.controller import CLUSTERS, MachineClaims
+from weaveipam.core.protocol.effects import Report
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import NAMESPACES, Client, ExistsError, Kind, NotFoundError, Object
+from weaveipam.kube.objects import condition_of
+
+DEFINITION = Path(__file__).parents[3] / "deploy" / "claims" / "cluster-api.yaml"
+POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
+SPACE = "leaders"
+
+
+class PausedClient(Client):
+    """Pauses a controller just before it creates or deletes an address object."""
+
+    def __init__(self, kubeconfig: Path) -> None:
+        super().__init__(from_kubeconfig([kubeconfig]))
+        self.reached, self.resumed, self.deleted = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+    async def _pause(self, kind: Kind) -> None:
+        if kind.plural == ADDRESSES.plural:
+            self.reached.set()
+            await self.resumed.wait()
+
+    async def create(self, kind: Kind, new: Object, namespace: str | None = None) -> Object:
+        """Waits if it is an address."""
+        await self._pause(kind)
+        return await super().create(kind, new, namespace)
+
+    async def delete(
+        self, kind: Kind, name: str, namespace: str | None = None, *, seen: Object | None = None
+    ) -> None:
+        """Waits if it is an address."""
+        await self._pause(kind)
+        try:
+            await super().delete(kind, name, namespace, seen=seen)
+        finally:
+            if kind.plural == ADDRESSES.plural:
+                self.deleted.set()  # or the API server has refused
+
+
+class Scene:
+    """The API server, and the controllers that run."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.leader = ""
+        self.replaced = asyncio.Event()
+        """Set when a controller learns that it no longer leads."""
+        self.reports: list[Report] = []
+        self._running: dict[str, asyncio.Future[None]] = {}
+
+    def start(self, name: str, client: Client, daemon: Daemon) -> None:
+        """Starts a controller, which leads from now on."""
+
+        async def still_leads() -> bool:
+            if self.leader != name:
+                self.replaced.set()
+            return self.leader == name
+
+        self.leader = name
+        diary = Diary(self.reports.append)
+        announcer = Announcer(client, "kube-system", name, diary)
+        machines = MachineClaims(client, HttpClient(str(daemon.socket)), announcer, diary, still_leads)
+        self._running[name] = asyncio.ensure_future(machines.run())
+
+    async def stop(self) -> None:
+        """Stops all controllers."""
+        for running in self._running.values():
+            running.cancel()
+        await asyncio.wait(self._running.values())
+
+    async def claim(self, name: str, **more: str) -> None:
+        """Creates a claim."""
+        spec = {"poolRef": {"apiGroup": GROUP, "kind": POOLS.name, "name": "lan"}, **more}
+        item = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.name, "metadata": {"name": name}}
+        await self.client.create(CLAIMS, {**item, "spec": spec}, SPACE)
+
+    async def pause(self, *, is_paused: bool) -> None:
+        """Pauses or resumes the claims of a Cluster."""
+        await self.client.patch(CLUSTERS, "prod", {"spec": {"paused": is_paused}}, SPACE)
+
+    async def until(self, kind: Kind, name: str, holds: Callable[[Object], Any]) -> Object:
+        """Waits for a state of an object, which is empty if the object does not exist."""
+        ends = time.monotonic() + PATIENCE_S
+        while True:
+            item: Object = {}
+            with suppress(NotFoundError):
+                item = await self.client.get(kind, name, SPACE)
+            if holds(item):
+                return item
+            assert time.monotonic() < ends, (item, self.reports)
+            await asyncio.sleep(0.05)
+
+    async def served(self, name: str) -> str:
+        """Waits until a claim has an address, and returns it."""
+        await self.until(CLAIMS, name, address_of)
+        return str((await self.client.get(ADDRESSES, name, SPACE))["spec"]["address"])
+
+    async def delete(self, kind: Kind, name: str) -> None:
+        """Deletes an object, and waits until it is gone."""
+        await self.client.delete(kind, name, SPACE)
+        await self.until(kind, name, lambda item: not item)
+
+
+def address_of(claim: Object) -> object:
+    """What programs look at to get the address of a claim."""
+    return (claim.get("status") or {}).get("addressRef")
+
+
+@pytest.fixture
+def daemons(tmp_path: Path) -> Iterator[tuple[Daemon, Daemon]]:
+    """Two clusters of one daemon each."""
+    endpoint = own_place().bind.replace("127.85.", "127.86.")
+    places = own_place(), Place(bind=endpoint, advertise=endpoint, namespace=None)
+    first, second = (
+        Daemon(DaemonPlan(name=f"n{number}", directory=tmp_path / f"n{number}", place=place))
+        for number, place in enumerate(places)
+    )
+    with first, second:
+        for daemon in (first, second):
+            daemon.start()
+        for daemon in (first, second):
+            daemon.wait_ready()
+        yield first, second
+
+
+@pytest.mark.slow
+async def test_a_paused_leader_does_no_harm(api_server: ApiServer, daemons: tuple[Daemon, Daemon]) -> None:
+    """It goes on with the creation or deletion of an address object long after another one leads."""
+    async with AsyncExitStack() as stack:
+        admin = await stack.enter_async_context(Client(from_kubeconfig([api_server.kubeconfig])))
+        await apply(admin, DEFINITION)
+        await define(admin, *definitions("v1beta2", "v1beta1"))
+        with suppress(ExistsError):
+            await admin.create(NAMESPACES, {"metadata": {"name": SPACE}})
+        scene = Scene(admin)
+        stack.push_async_callback(scene.stop)
+        spec = {"addresses": ["10.1.0.5-10.1.0.7"], "prefix": 24}
+        item = {"apiVersion": POOLS.api_version, "kind": POOLS.name, "metadata": {"name": "lan"}}
+        await admin.create(POOLS, {**item, "spec": spec}, SPACE)
+        item = {"apiVersion": CLUSTERS.api_version, "kind": CLUSTERS.name, "metadata": {"name": "prod"}}
+        await admin.create(CLUSTERS, {**item, "spec": {"paused": False}}, SPACE)
+
+        creating = await stack.enter_async_context(PausedClient(api_server.kubeconfig))
+        await late_creation(scene, creating, daemons)
+        await scene.stop()
+        deleting = await stack.enter_async_context(PausedClient(api_server.kubeconfig))
+        await late_deletion(scene, deleting, daemons)
+        for name in "ab":
+            await scene.delete(CLAIMS, name)
+        await scene.delete(POOLS, "lan")
+        await scene.delete(CLUSTERS, "prod")
+
+
+async def late_creation(scene: Scene, client: PausedClient, daemons: tuple[Daemon, Daemon]) -> None:
+    """The next leader has given the address to another claim. The late object does not count."""
+    scene.start("first", client, daemons[0])
+    await scene.claim("a", clusterName="prod")
+    await client.reached.wait()
+    await scene.pause(is_paused=True)  # otherwise the next leader serves it first
+    scene.start("second", scene.client, daemons[1])
+    await scene.claim("b")
+    assert "10.1.0.5" == await scene.served("b")
+    client.resumed.set()
+    late = await scene.until(ADDRESSES, "a", bool)
+    assert "10.1.0.5" == late["spec"]["address"]
+
+    await asyncio.wait_for(scene.replaced.wait(), PATIENCE_S)
+    assert not address_of(await scene.client.get(CLAIMS, "a", SPACE))
+    await scene.pause(is_paused=False)
+    claim = await scene.until(CLAIMS, "a", lambda item: condition_of(item, "Ready"))
+    assert "has 10.1.0.5, but" in condition_of(claim, "Ready")["message"]
+    await scene.delete(CLAIMS, "a")
+    await scene.claim("a")
+    assert "10.1.0.6" == await scene.served("a")
+
+
+async def late_deletion(scene: Scene, client: PausedClient, daemons: tuple[Daemon, Daemon]) -> None:
+    """The claim was created anew since, and keeps its new address object."""
+    scene.start("third", client, daemons[0])
+    await asyncio.to_thread(
+        daemons[0].wait, lambda: "10.1.0.6" in str(daemons[0].ask("GET", "/v1/allocations")), "restored"
+    )
+    await scene.client.delete(CLAIMS, "a", SPACE)
+    await client.reached.wait()
+    scene.start("fourth", scene.client, daemons[1])
+    await scene.until(CLAIMS, "a", lambda item: not item)
+    await scene.claim("a")
+    assert "10.1.0.6" == await scene.served("a")
+    before = await scene.client.get(ADDRESSES, "a", SPACE)
+    client.resumed.set()
+    await asyncio.wait_for(client.deleted.wait(), PATIENCE_S)
+    after = await scene.client.get(ADDRESSES, "a", SPACE)
+    assert before["metadata"]["uid"] == after["metadata"]["uid"]
+    assert "deletionTimestamp" not in after["metadata"]

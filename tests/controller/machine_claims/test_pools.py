@@ -1,0 +1,241 @@
+"""Which claims are called when an address is free."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, ClusterApiClaims
+from weaveipam.controller.machine_claims.contract import PoolKey
+from weaveipam.controller.machine_claims.metal3 import Metal3Claims
+from weaveipam.controller.machine_claims.pools import Pool, Pools, Use
+from weaveipam.controller.machine_claims.queue import Age, Claimant
+
+FORM = AddressPool("InClusterIPPool")
+
+
+class Books:
+    """Pools, and the claims that they have called."""
+
+    def __init__(self) -> None:
+        self.called: list[str] = []
+        self.pools = Pools([FORM], lambda claimant: self.called.append(claimant.key[1]), lambda _: None)
+
+    def pool(self, name: str, *addresses: str, generation: int = 1, prefix: int = 24, **about: Any) -> Pool:
+        """Creates or changes a pool."""
+        pool = self.pools.find(PoolKey(GROUP, FORM.kind.name, "default", name))
+        assert pool is not None
+        about = {"name": name, "uid": name, "generation": generation, **about}
+        item = {"metadata": about, "spec": {"addresses": addresses, "prefix": prefix}}
+        self.pools.note(pool, item, FORM.read(item))
+        return pool
+
+    def use(self, pool: Pool, *names: str) -> None:
+        """Gives each claim the next address."""
+        for name in names:
+            place = self.pools.next(pool)
+            assert place is not None
+            self.pools.use(pool, ("c", ("default", name)), Use(place, name))
+
+    def free(self, pool: Pool, name: str) -> None:
+        """Deletes the address object of a claim."""
+        self.pools.free(pool, ("c", ("default", name)))
+
+    def join(self, pool: Pool, *names: str) -> None:
+        """Puts claims into the line of a pool. Their age is in the order of the alphabet."""
+        for name in names:
+            self.pools.join(pool, Age("2026-01-01T00:00:00Z", ord(name), name, claim(name)))
+
+    def wait(self, pool: Pool, *names: str) -> None:
+        """Lets claims wait for a free address."""
+        self.join(pool, *names)
+        for name in names:
+            self.pools.sleep(pool, claim(name))
+
+    def turns(self, pool: Pool, *names: str) -> list[str]:
+        """Those of some claims that may take the next address."""
+        place = self.pools.next(pool)
+        assert place is not None
+        return [name for name in names if self.pools.has_turn(pool, claim(name), place)]
+
+    def take_called(self) -> list[str]:
+        """The claims that were called since the last time."""
+        called, self.called = self.called, []
+        return called
+
+
+def claim(name: str) -> Claimant:
+    """A claim."""
+    return Claimant("c", ("default", name))
+
+
+def test_as_many_claims_are_called_as_addresses_are_free() -> None:
+    """The oldest come first, and a called claim that needs no address leaves it to the next one."""
+    books = Books()
+    pool = books.pool("p", "10.0.0.5-10.0.0.6")
+    books.use(pool, "a", "b")
+    books.wait(pool, *"fdce")
+
+    assert [] == books.take_called()
+    books.free(pool, "a")
+    assert ["c"] == books.take_called()
+    books.pools.leave(claim("c"))
+    assert ["d"] == books.take_called()
+    books.use(pool, "d")
+    books.pools.leave(claim("d"))
+    assert [] == books.take_called()
+    books.pool("p", "10.0.0.5-10.0.0.9", generation=2)
+    assert ["e", "f"] == books.take_called()
+
+
+def test_no_claim_overtakes_an_older_one() -> None:
+    """The order in which they are tried does not matter, and claims with a free address do not wait."""
+    books = Books()
+    pool = books.pool("p", "10.0.0.5-10.0.0.6")
+    books.join(pool, *"dcba")
+
+    assert ["a", "b"] == books.turns(pool, *"abcd")
+    books.pools.take(pool, claim("a"), Place.of("10.0.0.5"))
+    assert ["b"] == books.turns(pool, *"bcd")
+    books.pools.leave(claim("b"))
+    assert ["c"] == books.turns(pool, *"cd")
+
+
+def test_age_counts_across_overlapping_pools() -> None:
+    """A claim of another pool comes first only if it can get the address."""
+    books = Books()
+    one, two = books.pool("one", "10.0.0.5-10.0.0.6"), books.pool("two", "10.0.0.6")
+    books.join(two, "a")
+    books.join(one, "b", "c")
+
+    assert ["b", "c"] == books.turns(one, "b", "c")
+    books.use(one, "b")
+    books.pools.leave(claim("b"))
+    assert ([], ["a"]) == (books.turns(one, "c"), books.turns(two, "a"))
+
+
+def test_pools_of_other_address_spaces_share_nothing() -> None:
+    """A pool can leave a space and return, with addresses in use."""
+    books = Books()
+    one, two = books.pool("one", "10.0.0.5"), books.pool("two", "10.0.0.5")
+    books.use(one, "a")
+    books.wait(two, "b")
+
+    assert (0, 1) == (two.counts().used, two.counts().shared)
+    books.pools.move(one, "site")
+    assert ["b"] == books.take_called()
+    assert Place.of("10.0.0.5") == books.pools.next(two)
+    assert {"default", "site"} == books.pools.places().keys()
+    books.use(two, "b")
+    books.pools.move(one, "default")
+    books.free(two, "b")
+    assert books.pools.next(two) is None
+    books.free(one, "a")
+    assert Place.of("10.0.0.5") == books.pools.next(two)
+    assert not one.shared + two.shared
+
+
+def test_overlapping_pools_share_addresses() -> None:
+    """The next address of one pool is none that another one has given, until that one is free."""
+    books = Books()
+    one, two = books.pool("one", "10.0.0.5-10.0.0.6"), books.pool("two", "10.0.0.5-10.0.0.6")
+    books.use(one, "a")
+    books.use(two, "b")
+
+    assert (None, None) == (books.pools.next(one), books.pools.next(two))
+    books.wait(two, "c")
+    books.free(one, "a")
+    assert ["c"] == books.take_called()
+    assert Place.of("10.0.0.5") == books.pools.next(two) == books.pools.next(one)
+
+
+def test_blocked_addresses_are_tried_again() -> None:
+    """A pod can have released them. Those of claims stay blocked."""
+    books = Books()
+    pool, other = books.pool("p", "10.0.0.5-10.0.0.6"), books.pool("other", "10.0.0.6")
+    books.use(other, "a")
+    books.pools.take(pool, claim("c"), Place.of("10.0.0.5"))
+    books.pools.block(pool, Place.of("10.0.0.5"))
+    books.pools.settle(pool, claim("c"))
+
+    assert books.pools.next(pool) is None
+    books.wait(pool, "c")
+    books.pools.unblock()
+    assert ["c"] == books.take_called()
+    books.use(pool, "c")
+    assert books.pools.next(pool) is None
+
+
+def test_a_changed_pool_keeps_what_is_in_use() -> None:
+    """Addresses outside of the new ranges are counted, and those that are about to be given are not free."""
+    books = Books()
+    pool = books.pool("p", "10.0.0.5-10.0.0.9")
+    books.use(pool, "a")
+    books.pools.take(pool, claim("b"), Place.of("10.0.0.6"))
+    books.pool("p", "10.0.0.6-10.0.0.9", generation=2)
+
+    assert (4, 1, 1) == pool.counts()[:3]
+    assert {"a": "10.0.0.5"} == pool.counts().holders()
+    assert Place.of("10.0.0.7") == books.pools.next(pool)
+    books.pools.settle(pool, claim("b"))
+    assert Place.of("10.0.0.6") == books.pools.next(pool)
+
+
+def test_claims_wait_for_a_pool() -> None:
+    """They are called when its settings change, and not when only its counts do."""
+    books = Books()
+    pool = books.pool("p", "10.0.0.5")
+    books.pools.wait(claim("a"), pool.key)
+    books.pool("p", "10.0.0.5", resourceVersion="9")
+
+    assert [] == books.take_called()
+    books.pool("p", "10.0.0.5", deletionTimestamp="now")
+    assert ["a"] == books.take_called()
+    books.wait(pool, "b")
+    assert [] == books.take_called()
+    books.pools.note(pool, None)
+    assert ["b"] == books.take_called()
+
+
+def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]], int]) -> None:
+    """An address is given and freed at the same cost with 10 and with 5,000 others in use."""
+    costs = []
+    for held in (10, 5_000):
+        books = Books()
+        pool = books.pool("p", "10.0.0.0/8", prefix=8)
+        books.use(pool, *map(str, range(held)))
+        for number in range(held):
+            books.pools.wait(claim(f"w{number}"), ("cluster", "default", "prod"))
+
+        def serve(books: Books = books, pool: Pool = pool) -> None:
+            place = books.pools.next(pool)
+            assert place is not None
+            books.pools.take(pool, claim("new"), place)
+            books.use(pool, "new")
+            books.pools.settle(pool, claim("new"))
+            books.free(pool, "new")
+
+        serve()
+        costs.append(steps(serve))
+
+    assert costs[0] == costs[1]
+
+
+def test_claims_are_called_when_settings_come_into_force_late() -> None:
+    """The daemons can take the addresses of a changed pool long after the change of its object."""
+    books = Books()
+    pool = books.pool("p", "10.0.0.5")
+    books.pool("p", "10.0.0.5", generation=2)
+    books.pools.wait(claim("a"), pool.key)
+
+    books.pool("p", "10.0.0.5-10.0.0.6", generation=2)
+
+    assert ["a"] == books.take_called()
+
+
+def test_a_claim_without_a_spec_has_no_pool() -> None:
+    """It is read as soon as it is seen, where an error would stop all other claims."""
+    item = {"metadata": {"namespace": "default", "name": "empty"}}
+
+    assert ["", ""] == [form.pool_of(item).name for form in (ClusterApiClaims(), Metal3Claims())]

@@ -1,0 +1,333 @@
+"""The objects of a plan on a real API server, with the rights of the manifest and a real daemon."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import aclosing, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.hosts.cluster import plan_cluster
+from simulations.hosts.processes import Daemon
+from simulations.hosts.relay import Relay
+from simulations.installation import apply, install_controller
+from support.machine_claims import DEPLOY, ClaimCluster
+from support.network_plans import GATEWAY, claim, instance, prefix
+from weaveipam.client import asynchronous
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.network_instances.controller import serve_plans
+from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
+from weaveipam.controller.pool_cache import ClusterPools
+from weaveipam.core.protocol.effects import Level
+from weaveipam.integrations.nephio.documents import read_claim, read_instance
+from weaveipam.integrations.nephio.planner import Planner
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import Client, NotFoundError, Object
+from weaveipam.kube.objects import condition_of
+
+pytestmark = pytest.mark.slow
+
+KINDS = {kind.name: kind for kind in (INSTANCES, PREFIXES, CLAIMS)}
+NET = {"net": "one"}
+
+
+async def leads() -> bool:
+    """There is no other controller."""
+    return True
+
+
+class Plans(ClaimCluster):
+    """Runs the part of the controller for network instances."""
+
+    other: Daemon
+    """It joins the first daemon when it is started."""
+
+    def start(self, *, beside: Daemon | None = None, **options: Any) -> None:
+        """Starts a controller that leads."""
+        socket = str((beside or self.daemon).socket)
+        diary = Diary(self.reports.append)
+        announcer = Announcer(self._own, "kube-system", "test", diary)
+        part = serve_plans(self._own, socket, announcer, diary, leads, **options)
+        self._running = asyncio.ensure_future(part)
+
+    async def add(self, *documents: dict[str, Any]) -> None:
+        """Creates objects."""
+        for document in documents:
+            await self.make(KINDS[document["kind"]], document["metadata"]["name"], document["spec"])
+
+    async def has(self, name: str, wanted: str) -> None:
+        """Waits until a claim is ready with a prefix."""
+
+        def is_served(item: Object) -> bool:
+            return condition_of(item, "Ready").get("status") == "True" and item["status"]["prefix"] == wanted
+
+        await self.until(CLAIMS, name, is_served)
+
+    async def waits(self, name: str, said: str) -> Object:
+        """Waits until a claim is refused with some words."""
+        return await self.until(
+            CLAIMS, name, lambda item: said in condition_of(item, "Ready").get("message", "")
+        )
+
+    async def clear(self) -> None:
+        """Stops the controller and deletes all objects, because the next test has the same API server."""
+        if self._running is not None:
+            await self.stop()
+        for kind in KINDS.values():
+            for item in await self.items(kind):
+                name = item["metadata"]["name"]
+                with suppress(NotFoundError):  # without its finalizer, a deleted object is gone
+                    await self.change(kind, name, metadata={"finalizers": None})
+                    await self.client.delete(kind, name, self.namespace)
+
+    def addresses(self) -> dict[str, str]:
+        """The addresses at the daemon, by the names of their claims."""
+        return {
+            allocation["key"].rpartition("/")[2]: allocation["addresses"][0]["range"]
+            for allocation in self.daemon.ask("GET", "/v1/allocations")
+        }
+
+
+@pytest.fixture
+async def plans(any_kubeconfig: Path, tmp_path: Path) -> AsyncIterator[Plans]:
+    """A running controller."""
+    text = any_kubeconfig.read_text().replace(": ca.crt", f": {any_kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
+    own = tmp_path / "own.kubeconfig"
+    async with Client(from_kubeconfig([any_kubeconfig])) as admin:
+        own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))
+        await apply(admin, DEPLOY / "nephio" / "network-instances.yaml")
+        for kind in KINDS.values():
+            while True:  # until the API server offers the new kind
+                with suppress(NotFoundError):
+                    await admin.listing(kind, "default")
+                    break
+                await asyncio.sleep(0.1)
+        with Relay(["a", "b"]) as relay:
+            (plan,) = plan_cluster(("a",), relay, tmp_path, ("pods=10.0.1.0/24",))
+            daemon = Daemon(plan)
+            async with Client(from_kubeconfig([own])) as client:
+                cluster = Plans(admin, client, daemon, "default")
+                joining = replace(plan, name="b", directory=tmp_path / "b", seeds=(), pools=())
+                cluster.other = Daemon(replace(joining, place=relay.place("b"), join=(plan.place.advertise,)))
+                try:
+                    daemon.start()
+                    daemon.wait_ready()
+                    cluster.start()
+                    yield cluster
+                finally:
+                    try:
+                        await cluster.clear()
+                    finally:
+                        cluster.other.close()
+                        daemon.close()
+    assert not [report for report in cluster.reports if report.level is Level.ERROR]
+
+
+async def test_waiting_and_changes(plans: Plans) -> None:
+    """Objects wait for what they need, follow their parents, and leave nothing behind."""
+    await plans.add(claim("vpc", "first", NET))
+    await plans.waits("first", "default/vpc does not exist")
+    await plans.add(instance("vpc", "10.0.0.0/8"))
+    await plans.waits("first", "matches the selector net=one")
+    await plans.add(prefix("vpc", "net", "10.0.1.1/30", labels=NET | GATEWAY))
+    await plans.has("first", "10.0.1.2/30")
+    await plans.add(claim("vpc", "second", NET))
+    await plans.waits("second", "no free address")
+    await plans.add(claim("vpc", "third", NET), claim("vpc", "yet-another", NET))
+    await plans.waits("yet-another", "no free address")
+    await plans.delete(CLAIMS, "first")
+    await plans.has("second", "10.0.1.2/30")
+    pools = ClusterPools(HttpClient(str(plans.daemon.socket)))
+    assert await pools.look() == ("pods",), "only this pool gets a WeavePool"
+
+    await plans.change(PREFIXES, "net", spec={"prefix": "10.0.2.1/24"})
+    await plans.has("second", "10.0.2.2/24")
+    await plans.has("yet-another", "10.0.2.4/24")
+    await plans.delete(CLAIMS, "third", "yet-another")
+    await plans.add(claim("vpc", "user", {"port": "n3"}))
+    await plans.add(claim("vpc", "static", prefix="10.0.2.10/24", labels={"port": "n3"}))
+    await plans.has("user", "10.0.2.10/24")
+    await plans.client.delete(CLAIMS, "static", "default")
+    await plans.waits("static", "selected by IPClaim default/user")
+    await plans.delete(CLAIMS, "user")
+    await plans.until(CLAIMS, "static", lambda item: not item)
+
+    await plans.add(instance("other", "fd00::/32"))
+    await plans.change(
+        CLAIMS, "second", spec={"networkInstance": {"name": "other"}, "kind": "loopback", "selector": None}
+    )
+    await plans.has("second", "fd00::/128")
+    assert plans.addresses() == {"second": "fd00::"}
+    await plans.delete(INSTANCES, "vpc", "other")
+    assert "prefix" not in (await plans.waits("second", "does not exist"))["status"]
+    await plans.delete(CLAIMS, "second")
+    await plans.delete(PREFIXES, "net")
+    assert [network["name"] for network in plans.daemon.ask("GET", "/v1/networks")] == ["default"]
+
+
+async def test_waiting_claims_are_served_by_age(plans: Plans) -> None:
+    """The oldest claim gets a free address, whatever its name is and however the address became free."""
+    await plans.add(instance("line", "10.0.0.0/8"), prefix("line", "net", "10.0.1.1/30", labels=NET))
+    await plans.add(claim("line", "z", NET))
+    await plans.has("z", "10.0.1.2/30")
+    await plans.add(*(claim("line", name, NET) for name in "yxwvu"))
+    await plans.waits("u", "no free address")
+
+    # The controller pauses for a loopback claim. So it sees the deletion and a new claim together.
+    await plans.add(claim("line", "pause", kind="loopback"), claim("line", "c", NET))
+    await plans.delete(CLAIMS, "z")
+    await plans.has("y", "10.0.1.2/30")
+
+    await plans.stop()
+    await plans.client.delete(CLAIMS, "y", "default")
+    await plans.add(claim("line", "b", NET))
+    plans.start()
+    await plans.has("x", "10.0.1.2/30")
+    await plans.waits("b", "no free address")
+
+    await plans.add(claim("line", "pause-again", kind="loopback"), claim("line", "a", NET))
+    await plans.add(prefix("line", "more", "10.0.2.1/30", labels=NET))
+    await plans.has("w", "10.0.2.2/30")
+
+
+async def test_address_that_another_client_releases(plans: Plans) -> None:
+    """A new claim does not get it while an older one waits."""
+    await plans.add(instance("both", "10.0.0.0/8"), prefix("both", "net", "10.0.1.1/30", labels=NET))
+    await plans.until(PREFIXES, "net", shown_prefix)
+    async with aclosing(asynchronous.Daemon(str(plans.daemon.socket))) as daemon:
+        planner = Planner(daemon)
+        foreign = await planner.claim(read_claim(claim("both", "foreign", NET)))
+        await plans.add(claim("both", "older", NET))
+        await plans.waits("older", "no free address")
+        await planner.delete_claim(foreign.instance, foreign.owner)
+    await plans.add(claim("both", "newer", NET))
+    await plans.waits("newer", "no free address")
+    await plans.has("older", "10.0.1.2/30")
+
+
+async def test_a_refused_change(plans: Plans) -> None:
+    """The claim keeps its address, also if it names another instance, and waits behind older claims."""
+    other = {"net": "other"}
+    await plans.add(instance("keep", "10.0.0.0/8"), prefix("keep", "net", "10.0.1.1/30", labels=NET))
+    await plans.add(prefix("keep", "other", "10.0.2.1/30", labels=other), claim("keep", "holder", NET))
+    await plans.has("holder", "10.0.1.2/30")
+    await plans.add(claim("keep", "older", NET), claim("keep", "changed", other))
+    await plans.has("changed", "10.0.2.2/30")
+    await plans.change(CLAIMS, "changed", spec={"selector": {"matchLabels": NET}})
+    assert shown_prefix(await plans.waits("changed", "no free address")) == "10.0.2.2/30"
+    assert plans.addresses() == {"holder": "10.0.1.2", "changed": "10.0.2.2"}
+    await plans.delete(CLAIMS, "holder")
+    await plans.has("older", "10.0.1.2/30")
+    await plans.delete(CLAIMS, "older")
+    await plans.has("changed", "10.0.1.2/30")
+    await plans.change(CLAIMS, "changed", spec={"networkInstance": {"name": "next"}})
+    assert shown_prefix(await plans.waits("changed", "default/next does not exist")) == "10.0.1.2/30"
+    assert plans.addresses() == {"changed": "10.0.1.2"}
+    await plans.add(instance("next", "10.0.0.0/8"), prefix("next", "new", "10.0.3.1/30", labels=NET))
+    await plans.has("changed", "10.0.3.2/30")
+    assert plans.addresses() == {"changed": "10.0.3.2"}
+
+
+async def test_restart_and_lost_store(plans: Plans) -> None:
+    """A new leader finishes deletions, keeps what others own, and rebuilds what is lost."""
+    await plans.add(instance("kept", "10.0.0.0/8"), prefix("kept", "lan", "10.0.1.1/24", labels=NET))
+    for number in (2, 3, 4):
+        await plans.add(claim("kept", f"host-{number}", NET))
+        await plans.has(f"host-{number}", f"10.0.1.{number}/24")
+    await plans.stop()
+    await plans.client.delete(CLAIMS, "host-2", "default")
+    async with aclosing(asynchronous.Daemon(str(plans.daemon.socket))) as daemon:
+        planner, foreign = Planner(daemon), read_claim(claim("kept", "foreign", NET))
+        await planner.claim(foreign)
+        plans.start()
+        await plans.until(CLAIMS, "host-2", lambda item: not item)
+        kept = {"host-3": "10.0.1.3", "host-4": "10.0.1.4"}
+        assert plans.addresses() == kept | {"foreign": "10.0.1.5"}
+    plans.daemon.kill()
+    shutil.rmtree(plans.daemon.plan.directory / "data")
+    plans.daemon.start()
+    plans.daemon.wait_ready()
+    await plans.until(CLAIMS, "host-3", lambda _: plans.addresses() == kept)
+
+    await plans.stop()
+    plans.daemon.ask(
+        "POST", "/v1/allocations", {"key": "outdated", "network": "default.kept", "selector": "net"}
+    )
+    await plans.add(claim("kept", "a-new-one", NET), claim("kept", "another", NET))
+    plans.start(is_private=True)
+    await plans.until(CLAIMS, "another", lambda _: len(plans.addresses()) == len(kept) + 2)
+    assert plans.addresses().items() >= kept.items()
+    assert set(plans.addresses().values()) == {f"10.0.1.{number}" for number in (2, 3, 4, 5)}
+
+
+async def test_node_of_the_leader_is_lost(plans: Plans) -> None:
+    """The next leader serves new claims at once. After the removal, old claims have their addresses again."""
+    await plans.stop()
+    plans.other.start()
+    plans.other.wait_ready()
+    plans.start(beside=plans.other)
+    await plans.add(instance("far", "10.0.0.0/8"), prefix("far", "wan", "10.0.1.1/24", labels=NET))
+    await plans.add(claim("far", "old", NET))
+    await plans.has("old", "10.0.1.2/24")
+    await plans.add(*(claim("far", f"old-{number}", NET, index=number) for number in range(3, 15)))
+    await plans.has("old-14", "10.0.1.14/24")
+    await plans.stop()
+    plans.start()
+    await plans.add(claim("far", "near", NET))
+    await plans.until(CLAIMS, "near", shown_prefix)
+    shown = {item["metadata"]["name"]: shown_prefix(item)[:-3] for item in await plans.items(CLAIMS)}
+
+    await plans.stop()
+    plans.other.kill()
+    plans.start()
+    await plans.add(claim("far", "new", NET))
+    shown["new"] = shown_prefix(await plans.until(CLAIMS, "new", shown_prefix))[:-3]
+    away = await plans.item(CLAIMS, "old")
+    assert condition_of(away, "Ready")["status"] == "True"
+    assert "weaveipam peer remove b" in condition_of(away, "Synced")["message"]
+
+    await plans.until(CLAIMS, "old", lambda _: plans.daemon.ask("POST", "/v1/peers/b/remove", {})["removed"])
+    await plans.add(claim("far", "newer", NET, index=2))
+    await plans.waits("newer", "10.0.1.2 of IPClaim default/old is in use")
+    assert plans.addresses() == shown
+
+
+@pytest.mark.nightly
+async def test_only_claims_in_a_cluster(plans: Plans) -> None:
+    """A daemon with peers is shared, so the claims of other clients stay even with `--only-claims`."""
+    await plans.stop()
+    plans.other.start()
+    plans.other.wait_ready()
+    async with aclosing(asynchronous.Daemon(str(plans.daemon.socket))) as daemon:
+        planner = Planner(daemon)
+        await planner.create_instance(read_instance(instance("shared", "10.0.0.0/8")))
+        await planner.claim(read_claim(claim("shared", "foreign", kind="loopback")))
+    plans.start(is_private=True)
+    await plans.add(claim("shared", "own", kind="loopback"))
+    await plans.until(CLAIMS, "own", lambda item: condition_of(item, "Ready"))
+    assert plans.addresses() == {"foreign": "10.0.0.0", "own": "10.0.0.1"}
+
+
+@pytest.mark.nightly
+async def test_files_in_any_order(plans: Plans) -> None:
+    """Dynamic claims leave the place free for a prefix that is applied just after them."""
+    await plans.stop()
+    plans.start(quiet_s=4.0)  # for a busy machine
+    await plans.add(instance("mixed", "10.0.0.0/8"))
+    await plans.until(INSTANCES, "mixed", lambda item: condition_of(item, "Ready"))
+    await plans.add(
+        claim("mixed", "block", kind="pool", createPrefix=True, prefixLength=16),
+        claim("mixed", "host"),
+        prefix("mixed", "late", "10.0.0.1/24"),
+    )
+    await plans.has("block", "10.1.0.0/16")
+    await plans.has("host", "10.0.0.2/24")
+    await plans.delete(PREFIXES, "late")
+    assert not shown_prefix(await plans.waits("host", "No prefix of kind network exists"))

@@ -1,0 +1,100 @@
+"""The advice about daemons that do not answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from weaveipam.controller.nodes.advice import Advice
+from weaveipam.controller.nodes.removal import Member, Plan
+from weaveipam.kube.events import MESSAGE_MAX
+
+EXEC = "kubectl -n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam peer remove"
+TAINT = "kubectl taint node b node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+
+
+def advice(plan: Plan, *, electors: str = "a#1 b#1 c#1", removed: str = "", **view: Any) -> Advice:
+    """The advice of a controller whose daemon hears from a and c."""
+
+    def rows(identities: Iterable[str]) -> list[dict[str, str]]:
+        return [dict(zip(("name", "incarnation"), each.split("#"), strict=True)) for each in identities]
+
+    lists = {"electors": rows(electors.split()), "removed": rows(removed.split()), "fenced": []}
+    members = [Member(name, "1", "alive") for name in "ac"]
+    return Advice(plan, members, {"detail": "", "awaited": [], **lists, **view}, "kube-system")
+
+
+B_AWAY = Plan(bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), silent=("b#1", "d#1"), away=("b#1",))
+
+
+def test_a_node_that_is_away_has_each_way_out() -> None:
+    """A removal that waits for it names the same ways, and does not claim that addresses are free."""
+    told = advice(B_AWAY, awaited=["b"])
+    (waits,) = told.progress(["d#1"])
+
+    assert ("RemovalWaits", ["b"]) == (waits.reason, list(told.away()))
+    assert "the addresses of d#1 are freed when" in waits.message
+    for finding in (waits, told.away()["b"]):
+        assert "Start the host" in finding.message
+        assert "`kubectl delete node b`" in finding.message
+        assert TAINT in finding.message
+
+
+@pytest.mark.parametrize("awaited", [[], ["a"], ["e"]])
+def test_what_ends_by_itself_is_not_told(awaited: list[str]) -> None:
+    """Such a member runs, or has only just stopped, or is about to be removed too."""
+    assert [] == advice(B_AWAY, awaited=awaited).progress(["d#1"])
+
+
+def test_a_daemon_without_a_binding_needs_the_command() -> None:
+    """The controller would not remove it after the deletion of its Node."""
+    told = advice(Plan(bindings={}, silent=("b#1",), away=("b#1",)))
+
+    assert f"`{EXEC} b#1`" in told.away()["b"].message
+    assert "delete node" not in told.away()["b"].message
+
+
+def test_a_removal_that_is_done_is_told() -> None:
+    """The finding is not a warning."""
+    (finding,) = advice(B_AWAY, removed="d#1").progress(["d#1"])
+
+    assert ("NodeRemoved", False) == (finding.reason, finding.is_warning)
+
+
+def test_the_survivors_include_those_that_are_away() -> None:
+    """The daemons refuse a list that leaves one out."""
+    (finding,) = advice(B_AWAY, detail="name all remaining daemons with --survivors").progress(["d#1"])
+
+    assert "RemovalNeedsOperator" == finding.reason
+    assert f"`{EXEC} d#1 --survivors a,b,c`" in finding.message
+
+
+@pytest.mark.parametrize(("electors", "rest"), [("a#1 c#1 x#1", ""), ("a#1 x#1 y#1", " --survivors a,c")])
+def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, rest: str) -> None:
+    """It names the survivors if the electors that are left do not suffice."""
+    lost = ("x#1", "y#1")
+    (finding,) = advice(Plan(bindings={}, silent=lost, unknown=lost), electors=electors).unknown()
+
+    assert f"`{EXEC} x#1 y#1{rest}`" in finding.message
+    assert bool(rest) == ("No new node can join" in finding.message)
+
+
+def test_no_event_has_half_a_command() -> None:
+    """If it is too long, the event says where to find it."""
+    lost = tuple(f"node-{number}#18a9f0c2d3e40000" for number in range(100))
+    told = advice(Plan(bindings={}, silent=lost, unknown=lost))
+    message = told.shortened(told.unknown()[0]).message
+
+    assert len(message) <= MESSAGE_MAX
+    assert "peer remove" not in message
+    assert "get configmap weaveipam-nodes" in message
+
+
+def test_pods_in_the_way_are_named() -> None:
+    """The command is for one namespace."""
+    finding = advice(B_AWAY).pods_in_the_way("b#1", ["shop/a", "shop/b", "web/c"])
+
+    assert "shop/a, shop/b, web/c" in finding.message
+    assert "`kubectl -n shop delete pod a b`" in finding.message

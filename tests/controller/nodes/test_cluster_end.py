@@ -1,0 +1,60 @@
+"""When the controller considers a cluster finished."""
+
+from __future__ import annotations
+
+import pytest
+
+from weaveipam.controller.nodes.bindings import Stored
+from weaveipam.controller.nodes.cluster_end import Ending, unbound
+from weaveipam.controller.nodes.removal import GRACE_S, Member, Node
+
+BINDINGS = {"a#1": "uid-a", "b#2": "uid-b"}
+STORED = Stored("c0ffee", BINDINGS)
+NEW = (Node("a", "uid-a2", 0.0), Node("c", "uid-c", 0.0))
+
+
+def test_a_cluster_whose_nodes_were_all_deleted_is_over() -> None:
+    """This happens after the grace period, even if new nodes have the names of old ones."""
+    ending = Ending()
+
+    assert ending.seems_over("c0ffee", STORED, NEW, 0.0)
+    assert not ending.is_due(GRACE_S - 1)
+    assert ending.is_due(GRACE_S)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "stored", "nodes"),
+    [
+        ("c0ffee", STORED, (*NEW, Node("b", "uid-b", 0.0))),
+        ("c0ffee", Stored("c0ffee", BINDINGS, unbound=("db-1#3",)), NEW),
+        ("c0ffee", Stored("c0ffee"), NEW),
+        ("c0ffee", Stored("decade", BINDINGS), NEW),
+        ("", Stored("", BINDINGS), NEW),
+    ],
+    ids=["a node is there", "a host is no node", "no node is known", "another cluster's nodes", "no cluster"],
+)
+def test_a_cluster_that_may_have_members_is_not_over(
+    cluster: str, stored: Stored, nodes: tuple[Node, ...]
+) -> None:
+    """A single doubt is enough. After it the grace period starts again."""
+    ending = Ending()
+    ending.seems_over("c0ffee", STORED, NEW, 0.0)
+
+    assert not ending.seems_over(cluster, stored, nodes, GRACE_S)
+    assert not ending.is_due(GRACE_S)
+    assert ending.seems_over("c0ffee", STORED, NEW, GRACE_S)
+    assert not ending.is_due(GRACE_S)
+
+
+def test_members_on_hosts_that_are_no_nodes_are_known() -> None:
+    """This includes members from the last check, but no removed, former or earlier identities."""
+    members = (
+        Member("a", "0", "dead"),
+        Member("a", "1", "alive"),
+        Member("db-1", "3", "dead"),
+        Member("db-2", "4", "left"),
+        Member("db-3", "5", "dead", is_removed=True),
+    )
+
+    assert ("db-1#3",) == unbound(members, BINDINGS)
+    assert ("db-1#3", "db-4#6") == unbound(members, BINDINGS, ("a#0", "db-2#4", "db-4#6"))

@@ -1,0 +1,321 @@
+"""Which daemons are removed after their nodes were deleted."""
+
+from __future__ import annotations
+
+import pytest
+
+from weaveipam.controller.nodes.removal import (
+    CLOCKS_DIFFER_S,
+    GRACE_S,
+    SETTLED_S,
+    Deletions,
+    Member,
+    Node,
+    Plan,
+)
+
+BORN_S = 1_700_000_000.0
+"""The start of all daemons, in seconds since 1970."""
+LONG_AFTER_S = BORN_S + 10 * SETTLED_S
+
+
+def member(name: str, state: str = "alive", later_s: float = 0.0) -> Member:
+    """A daemon whose identity is from that time."""
+    return Member(name, f"{int((BORN_S + later_s) * 1000) << 20:016x}", state)
+
+
+def node(name: str, uid: str = "", **more: bool) -> Node:
+    """A node that was registered a minute before its daemon started."""
+    return Node(name, uid or f"uid-{name}", BORN_S - 60, **more)
+
+
+class Cluster:
+    """Nodes and daemons, and the plans of a controller."""
+
+    def __init__(self, names: str = "abcd", *, outside: tuple[str, ...] = ()) -> None:
+        self.nodes = {name: node(name) for name in names}
+        self.members = {name: member(name) for name in names}
+        self.bindings: dict[str, str] = {}
+        self.now = 0.0
+        self.deletions = Deletions(outside=outside)
+        self.look()
+
+    def look(self, after_s: float = 0.0) -> Plan:
+        """Lets time pass, and returns the next plan."""
+        self.now += after_s
+        plan = self.deletions.plan(
+            tuple(self.members.values()), tuple(self.nodes.values()), self.bindings, self.now, LONG_AFTER_S
+        )
+        self.bindings = dict(plan.bindings)
+        return plan
+
+    def dies(self, *names: str) -> None:
+        """Stops daemons, so that other members no longer hear from them."""
+        for name in names:
+            self.members[name] = self.members[name]._replace(state="dead")
+
+    def removed(self, after_s: float = GRACE_S) -> list[str]:
+        """The names of removed daemons, after two checks with this time between them."""
+        self.look()
+        return [identity.partition("#")[0] for identity in self.look(after_s).remove]
+
+
+def test_a_deleted_node_gives_its_space_back() -> None:
+    """The daemon is removed when no member has heard from it for the whole grace period."""
+    cluster = Cluster()
+    del cluster.nodes["d"]
+    cluster.dies("d")
+
+    assert [] == cluster.removed(GRACE_S - 1)
+    assert ["d"] == cluster.removed(1)
+
+
+def test_a_node_that_is_there_keeps_its_space() -> None:
+    """A silent daemon may have running pods until its node is deleted."""
+    cluster = Cluster()
+    cluster.dies("d")
+
+    assert [] == cluster.removed(10 * GRACE_S)
+
+
+def test_a_daemon_that_was_heard_is_never_removed() -> None:
+    """If a member has heard from the daemon within the grace period, the daemon is not removed."""
+    cluster = Cluster()
+    del cluster.nodes["d"]
+
+    assert [] == cluster.removed(10 * GRACE_S)
+
+    cluster.dies("d")
+    assert [] == cluster.removed(GRACE_S - 1)
+    cluster.members["d"] = member("d", "suspect")
+    cluster.look()
+    cluster.dies("d")
+    assert [] == cluster.removed(GRACE_S - 1)
+
+
+def test_a_node_of_the_same_name_is_another_one() -> None:
+    """The old host's daemon is removed when another daemon runs on the new host with this name."""
+    cluster = Cluster()
+    cluster.nodes["d"] = node("d", "uid-new")
+    cluster.dies("d")
+
+    assert [] == cluster.removed()  # the same host may have registered again, and its pods run
+
+    old = cluster.members["d"].identity
+    cluster.members["d"] = member("d", later_s=100)
+
+    assert (old,) == cluster.look().remove
+    assert "uid-new" == cluster.bindings[cluster.members["d"].identity]
+
+
+def test_a_node_that_registers_again_is_the_same_host() -> None:
+    """If the daemon continues after the node was registered again, it belongs to the new object."""
+    cluster = Cluster()
+    old, identity = cluster.bindings, cluster.members["d"].identity
+    cluster.nodes["d"] = Node("d", "uid-new", LONG_AFTER_S - SETTLED_S + 1)
+
+    assert old == cluster.look().bindings  # the node may be a new host, and this daemon may have just died
+
+    cluster.nodes["d"] = Node("d", "uid-new", LONG_AFTER_S - SETTLED_S)
+
+    assert "uid-new" == cluster.look().bindings[identity]
+
+    cluster.dies("d")
+    assert [] == cluster.removed()
+
+
+def test_a_dying_daemon_is_not_bound_to_the_next_host() -> None:
+    """A daemon that is older than the Node object belongs to it only when that is certain."""
+    cluster = Cluster("abc")
+    cluster.members["d"] = member("d")
+    cluster.nodes["d"] = Node("d", "uid-new", BORN_S + CLOCKS_DIFFER_S + 1)
+    plan = cluster.deletions.plan(
+        tuple(cluster.members.values()), tuple(cluster.nodes.values()), {}, 0.0, BORN_S + CLOCKS_DIFFER_S + 2
+    )
+
+    assert cluster.members["d"].identity not in plan.bindings
+
+
+def test_out_of_service_is_as_good_as_deleted() -> None:
+    """With this taint, an operator confirms that the host is off."""
+    cluster = Cluster()
+    cluster.nodes["d"] = node("d", is_off=True)
+    cluster.dies("d")
+
+    assert ["d"] == cluster.removed()
+
+
+def test_several_are_removed_together() -> None:
+    """Otherwise the members would wait for the ones that are not named."""
+    cluster = Cluster("abcdef")
+    for name in "def":
+        del cluster.nodes[name]
+    cluster.dies("d", "e", "f")
+
+    assert ["d", "e", "f"] == cluster.removed()
+
+
+def test_a_stream_of_deletions_keeps_no_removal_waiting() -> None:
+    """If nodes are deleted all the time, members would otherwise always wait for another daemon."""
+    cluster = Cluster("abcdef")
+    removed = []
+    for name in "def":
+        del cluster.nodes[name]
+        cluster.dies(name)
+        removed.append(len(cluster.look(0.8 * GRACE_S).remove))
+        cluster.look()
+
+    assert [0, 0, 1] == removed  # e is not due yet, but d cannot be removed without it
+    assert 3 == len(cluster.look(0.8 * GRACE_S).remove)
+
+
+def test_nodes_deleted_in_pairs_again_and_again_are_removed() -> None:
+    """
+    Some daemons still seem to run for a few seconds after their nodes were deleted.
+
+    That only delays removals.
+    """
+    cluster = Cluster("abcdefghijkl")
+    removed = set[str]()
+    for pair in ("cd", "ef", "gh", "ij"):
+        for name in pair:
+            del cluster.nodes[name]
+        for _ in range(2):
+            assert () == cluster.look(5).remove
+        cluster.dies(*pair)
+        for _ in range(8):
+            removed.update(identity.partition("#")[0] for identity in cluster.look(5).remove)
+
+    assert {*"cdefgh"} <= removed
+
+
+@pytest.mark.parametrize("missing", ["bc", "abc"])
+def test_a_server_that_lacks_live_nodes_is_not_believed(missing: str) -> None:
+    """If two or more live daemons have no node, no daemon is removed, and a finding has the reason."""
+    cluster = Cluster()
+    cluster.dies("d")
+    for name in (*missing, "d"):
+        del cluster.nodes[name]
+    assert () == cluster.look().findings  # the daemons may have been switched off just now
+    plan = cluster.look(10 * GRACE_S)
+
+    assert () == plan.remove
+    assert ["NodesMissing"] == [finding.reason for finding in plan.findings]
+    assert ", ".join(missing) in plan.findings[0].message
+
+    cluster.nodes.update((name, node(name)) for name in missing)
+
+    assert [] == cluster.removed(GRACE_S - 1)  # the grace period starts again
+    assert ["d"] == cluster.removed(1)
+
+
+def test_a_server_without_any_node_is_not_believed() -> None:
+    """This also holds if only one live daemon is left without its node."""
+    cluster = Cluster("ab")
+    cluster.nodes.clear()
+    cluster.dies("b")
+
+    assert [] == cluster.removed()
+
+
+def test_daemons_outside_of_kubernetes_are_let_be() -> None:
+    """They have no nodes, and are never removed."""
+    cluster = Cluster("abcd", outside=("db-*",))
+    for name in ("db-1", "db-2", "db-3"):
+        cluster.members[name] = member(name)
+    cluster.dies("db-3", "d")
+    del cluster.nodes["d"]
+
+    assert ["d"] == cluster.removed()
+    assert () == cluster.look().findings
+
+
+def test_without_bindings_nobody_is_removed() -> None:
+    """
+    Bindings can be lost with the API server.
+
+    For daemons that were dead then, the plan asks for an operator.
+    """
+    cluster = Cluster()
+    cluster.bindings.clear()
+    cluster.dies("d")
+    del cluster.nodes["d"]
+    cluster.look()
+    plan = cluster.look(10 * GRACE_S)
+
+    assert () == plan.remove
+    assert (cluster.members["d"].identity,) == plan.unknown
+
+
+@pytest.mark.parametrize("change", [{"state": "left"}, {"is_removed": True}])
+def test_who_is_removed_or_has_left_is_forgotten(change: dict[str, object]) -> None:
+    """Their bindings are deleted, and there are no findings about them."""
+    cluster = Cluster()
+    del cluster.nodes["d"]
+    cluster.dies("d")
+    cluster.members["d"] = cluster.members["d"]._replace(**change)  # type: ignore[arg-type] # fields by name
+
+    assert [] == cluster.removed()
+    assert cluster.members["d"].identity not in cluster.bindings
+    assert () == cluster.look().findings
+
+
+def test_cordoned_nodes_are_named() -> None:
+    """They may be deleted soon."""
+    cluster = Cluster()
+    cluster.nodes["b"] = node("b", is_leaving=True)
+
+    assert ("b",) == cluster.look().leaving
+
+
+def test_a_daemon_that_lost_its_disk_is_over() -> None:
+    """Its Node runs a new identity for the grace time, and its kubelet reports which pods are there."""
+    cluster = Cluster()
+    old = cluster.members["d"].identity
+    cluster.members["d"] = member("d", later_s=100)
+    cluster.look()
+
+    assert () == cluster.look(GRACE_S - 1).earlier
+    plan = cluster.look(1)
+    assert ((old,), (), (), ()) == (plan.earlier, plan.remove, plan.away, plan.unknown)
+
+    cluster.nodes["d"] = node("d", is_reporting=False)
+    assert () == cluster.look().earlier
+
+    cluster.nodes["d"] = node("d")
+    cluster.dies("d")
+    cluster.look()
+    assert () == cluster.look(GRACE_S).earlier
+
+
+def test_a_removal_that_waits_shortens_no_grace_time() -> None:
+    """While a node is away for weeks, each deleted node is still removed, and no sooner than otherwise."""
+    cluster = Cluster("abcdef")
+    del cluster.nodes["e"]
+    cluster.dies("d", "e")
+    assert ["e"] == cluster.removed(100 * GRACE_S)
+    assert (cluster.members["d"].identity,) == cluster.look().away
+
+    del cluster.nodes["f"]
+    cluster.dies("f")
+
+    assert ["e"] == cluster.removed(GRACE_S - 1)
+    assert ["e", "f"] == cluster.removed(1)
+
+
+def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:
+    """No daemon was seen there, but the operator says that the host is off."""
+    cluster = Cluster()
+    cluster.nodes["d"] = node("d", "uid-new", is_off=True)
+    cluster.dies("d")
+
+    assert ["d"] == cluster.removed()
+
+
+def test_daemons_from_before_a_restart_are_unknown_too() -> None:
+    """A daemon that has restarted lists no member that it has not heard of since."""
+    cluster = Cluster()
+    facts = (tuple(cluster.members.values()), tuple(cluster.nodes.values()), cluster.bindings)
+    plans = [cluster.deletions.plan(*facts, now, LONG_AFTER_S, absent=["x#01"]) for now in (0, GRACE_S)]
+
+    assert [(), ("x#01",)] == [plan.unknown for plan in plans]

@@ -1,0 +1,287 @@
+"""WeavePools and WeaveReservations on real API servers, with a real daemon and the rights of the manifest."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.apiserver import ApiServer
+from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.installation import install_controller
+from support.loopback import own_place
+from support.patience import PATIENCE_S
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.pool_cache import ClusterPools
+from weaveipam.controller.pools.controller import WeavePools
+from weaveipam.controller.pools.deletion import POOLS, WHEN_UNUSED
+from weaveipam.controller.pools.reservations import RESERVATIONS
+from weaveipam.core.protocol.effects import Level, Report
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import EVENTS, Client, Kind, NotFoundError, Object
+from weaveipam.kube.objects import DEFINITIONS, condition_of
+
+MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"
+
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+]
+
+
+@pytest.fixture(autouse=True)
+def _collected() -> Iterator[None]:
+    """Frees the connections of watches that were cancelled. aiohttp does not close encrypted ones at once."""
+    yield
+    gc.collect()  # now, because the warnings about them are ignored only here
+
+
+@pytest.fixture
+def daemon(tmp_path: Path) -> Iterator[Daemon]:
+    """A cluster of one daemon with two pools."""
+    place = own_place()
+    pools = ("pods=10.32.0.0/16,fd00:32::/64", "Blue_Pool=10.33.0.0/24")
+    made = Daemon(DaemonPlan(name="n1", directory=tmp_path / "n1", place=place, join=(), pools=pools))
+    made.start()
+    made.wait_ready()
+    yield made
+    made.close()
+
+
+class Cluster:
+    """The daemon and the API server, as an operator sees them."""
+
+    def __init__(self, client: Client, daemon: Daemon, reports: list[Report]) -> None:
+        self.client = client
+        self.ask = daemon.ask
+        self.reports = reports
+
+    async def item(self, name: str, kind: Kind = POOLS) -> Object:
+        """An object; empty if it does not exist."""
+        try:
+            return await self.client.get(kind, name)
+        except NotFoundError:
+            return {}
+
+    async def until(
+        self, name: str, holds: Callable[[Object], Any], kind: Kind = POOLS, within_s: float = PATIENCE_S
+    ) -> Object:
+        """Waits for a state of an object, and returns it."""
+        ends = time.monotonic() + within_s
+        while not holds(item := await self.item(name, kind)):
+            assert time.monotonic() < ends, f"{item.get('status')}"
+            await asyncio.sleep(0.05)
+        return item
+
+    async def until_reason(self, name: str, reason: str, kind: Kind = POOLS) -> str:
+        """Waits for a reason of the condition `Ready` about the latest change, and returns its message."""
+
+        def holds(item: Object) -> bool:
+            ready = condition_of(item, "Ready")
+            latest = item and ready.get("observedGeneration") == item["metadata"]["generation"]
+            return bool(latest and ready["reason"] == reason)
+
+        return str(condition_of(await self.until(name, holds, kind), "Ready")["message"])
+
+    async def until_told(self, item: Object, reasons: set[str]) -> None:
+        """Waits until the events of an object have these reasons."""
+        async with asyncio.timeout(PATIENCE_S):
+            while True:
+                events = (await self.client.listing(EVENTS, "default")).items
+                uid = item["metadata"]["uid"]
+                if reasons == {event["reason"] for event in events if event["involvedObject"]["uid"] == uid}:
+                    return
+                await asyncio.sleep(0.05)
+
+    def definition(self, name: str) -> dict[str, Any]:
+        """The table of a pool; empty if it does not exist."""
+        found: dict[str, Any] = next(
+            (pool["definition"] for pool in self.ask("GET", "/v1/pools") if pool["name"] == name), {}
+        )
+        return found
+
+
+@asynccontextmanager
+async def controlled(kubeconfig: Path, daemon: Daemon, own: Path) -> AsyncIterator[Cluster]:
+    """Runs the controller with the rights of its own account."""
+    reports: list[Report] = []
+    diary = Diary(reports.append)
+    # A kubeconfig in another directory needs the whole path.
+    text = kubeconfig.read_text()  # noqa: ASYNC240 - short
+    async with Client(from_kubeconfig([kubeconfig])) as admin:
+        own.write_text(await install_controller(admin, MANIFESTS, text))  # noqa: ASYNC240 - short
+        async with Client(from_kubeconfig([own])) as client:
+            pools = ClusterPools(HttpClient(str(daemon.socket)))
+            announcer = Announcer(client, "kube-system", "test", diary)
+            running = asyncio.ensure_future(WeavePools(client, pools, announcer, diary, look_s=0.2).run())
+            try:
+                yield Cluster(admin, daemon, reports)
+            finally:
+                running.cancel()
+                await asyncio.wait([running])
+                for kind in (POOLS, RESERVATIONS):
+                    for item in (await admin.listing(kind)).items:
+                        await admin.delete(kind, item["metadata"]["name"])
+    failures = [report for report in reports if report.level is Level.ERROR]
+    assert not failures
+
+
+def new(name: str, **spec: Any) -> Object:
+    """A WeavePool or WeaveReservation without its kind."""
+    return {"apiVersion": "weaveipam.io/v1", "metadata": {"name": name}, "spec": spec}
+
+
+async def test_pools_and_objects_are_equal(own_api_server: ApiServer, daemon: Daemon, tmp_path: Path) -> None:
+    """The last change wins, whether it was made with kubectl, with a command, or in a file."""
+    async with controlled(own_api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        await follow_and_count(cluster)
+        await edit(cluster)
+        await names(cluster)
+        await reserve(cluster)
+        await delete(cluster)
+        await uninstall(cluster)
+
+
+async def follow_and_count(cluster: Cluster) -> None:
+    """Pools that exist get objects, with exact and short counts."""
+    pods = await cluster.until("pods", lambda item: (item.get("status") or {}).get("ipv6"))
+    items = (await cluster.client.listing(POOLS)).items
+
+    assert {"ranges": ["10.32.0.0/16", "fd00:32::/64"]} == pods["spec"]
+    assert ("65534,1.8e19", str(2**64 - 1), 65533) == (
+        pods["status"]["size"],
+        pods["status"]["ipv6"]["size"],
+        pods["status"]["ipv4"]["free"],
+    )
+    assert ["Blue_Pool"] == [item["spec"]["name"] for item in items if "name" in item["spec"]]
+
+
+async def names(cluster: Cluster) -> None:
+    """A pool for names gets no object. One that an operator writes works, and deletes its pool."""
+    cluster.ask("POST", "/v1/pools", {"name": "names", "ranges": ["100::/64"]})
+    cluster.ask("POST", "/v1/pools", {"name": "other", "ranges": ["10.39.0.0/24"]})
+    await cluster.until_reason("other", "Ready")
+    assert not await cluster.item("names")
+
+    await cluster.client.create(POOLS, {"kind": "WeavePool", **new("names", ranges=["100::/64"])})
+    await cluster.until_reason("names", "Ready")
+    for name in ("names", "other"):
+        await cluster.client.delete(POOLS, name)
+        await cluster.until(name, lambda item, name=name: not item and not cluster.definition(name))  # type: ignore[misc]
+
+
+async def edit(cluster: Cluster) -> None:
+    """An edited object changes its pool, and a changed pool its object, also after a refused edit."""
+    await cluster.client.create(POOLS, {"kind": "WeavePool", **new("vms", ranges=["10.34.0.0/24"])})
+    await cluster.until_reason("vms", "Ready")
+    assert ["10.34.0.0/24"] == cluster.definition("vms")["ranges"]
+
+    await cluster.client.patch(POOLS, "vms", {"spec": {"nodeLimit": 9, "vlan": 7}})
+    await cluster.until_reason("vms", "Ready")
+    assert 9 == cluster.definition("vms")["node_limit"]
+
+    cluster.ask("PATCH", "/v1/pools/vms", {"cooldown": 5, "node_limit": None})
+    item = await cluster.until("vms", lambda item: item["spec"].get("cooldown") == 5)
+    assert {"ranges": ["10.34.0.0/24"], "vlan": 7, "cooldown": 5} == item["spec"]
+
+    await cluster.client.patch(POOLS, "vms", {"spec": {"nodeSelector": "a b"}})
+    assert (await cluster.until_reason("vms", "Invalid")).startswith("nodeSelector: ")
+    cluster.ask("PATCH", "/v1/pools/vms", {"cooldown": 6})
+    item = await cluster.until("vms", lambda item: item["spec"].get("cooldown") == 6)
+    assert "nodeSelector" not in item["spec"]
+    await cluster.until_told(item, {"Changed", "Followed", "Invalid"})
+
+
+async def reserve(cluster: Cluster) -> None:
+    """Reserved addresses are in the pool but not in its object, and free when nobody reserves them."""
+    cluster.ask("POST", "/v1/allocations", {"key": "user", "address": "10.34.0.9"})
+    spec = {"addresses": ["10.34.0.8/30", "10.32.0.0"]}
+    await cluster.client.create(RESERVATIONS, {"kind": "WeaveReservation", **new("printers", **spec)})
+    assert "10.34.0.9 by user on n1" in await cluster.until_reason("printers", "InUse", RESERVATIONS)
+    vms = await cluster.until("vms", lambda item: item["status"].get("reserved") == ["10.34.0.8/30"])
+    assert "reserve" not in vms["spec"]
+    assert "10.34.0.8/30" in str(cluster.definition("vms"))
+
+    await cluster.client.create(
+        RESERVATIONS, {"kind": "WeaveReservation", **new("far", addresses=["10.9.0.1"])}
+    )
+    await cluster.until_reason("far", "NoPool", RESERVATIONS)
+    await cluster.client.delete(RESERVATIONS, "far")
+    await cluster.client.patch(RESERVATIONS, "printers", {"spec": {"addresses": ["10.34.0.9", "10.9.0.1"]}})
+    message = await cluster.until_reason("printers", "NoPool", RESERVATIONS)
+    assert "10.9.0.1 is in no pool of network default" == message
+    await cluster.client.delete(RESERVATIONS, "printers")
+    vms = await cluster.until("vms", lambda item: item["status"]["reserved"] == [])
+    assert "10.34.0.9" not in str(cluster.definition("vms"))
+    assert "reserve" not in vms["spec"]
+
+    await cluster.client.patch(POOLS, "vms", {"spec": {"exclude": ["10.34.0.8/31"]}})
+    message = await cluster.until_reason("vms", "InUse")
+    assert "removes addresses that are in use: 10.34.0.9 by user on n1. To free them, " in message
+    await cluster.client.patch(POOLS, "vms", {"spec": {"exclude": None}})
+    await cluster.until_reason("vms", "Ready")
+
+
+async def delete(cluster: Cluster) -> None:
+    """The pool of a deleted object is deleted when it is unused, and the object of a deleted pool at once."""
+    old = await cluster.item("vms")
+    await cluster.client.delete(POOLS, "vms")
+    message = await cluster.until_reason("vms", "Deleting")
+    again = await cluster.item("vms")
+    assert message.startswith("still in use: 10.34.0.9 by user on n1. ")
+    assert "true" == again["metadata"]["annotations"][WHEN_UNUSED]
+    assert old["spec"] == again["spec"]
+    cluster.ask("POST", "/v1/allocations", {"key": "routes/n1/ipv4", "pool": "vms"})  # does not count
+    cluster.ask("DELETE", "/v1/allocations/user")
+    await cluster.until("vms", lambda item: not item)
+    assert not cluster.definition("vms")
+
+    await cluster.client.create(POOLS, {"kind": "WeavePool", **new("brief", ranges=["10.35.0.0/24"])})
+    await cluster.until_reason("brief", "Ready")
+    cluster.ask("DELETE", "/v1/pools/brief")
+    await cluster.until("brief", lambda item: not item)
+
+
+async def uninstall(cluster: Cluster) -> None:
+    """If the definition of the objects is deleted, they go at once, and the pools stay."""
+    before = cluster.ask("GET", "/v1/pools")
+    name = f"{POOLS.plural}.{POOLS.group}"
+    definition = await cluster.client.get(DEFINITIONS, name)
+    await cluster.client.delete(DEFINITIONS, name)
+    await cluster.until(name, lambda item: not item, DEFINITIONS)
+
+    about = {"name": name}
+    await cluster.client.create(DEFINITIONS, {**definition, "metadata": about, "status": None})
+    await cluster.until("pods", bool)
+    assert before == cluster.ask("GET", "/v1/pools")
+
+
+async def test_a_pool_works_while_its_change_waits(
+    own_api_server: ApiServer, pair: list[Daemon], tmp_path: Path
+) -> None:
+    """Its object stays ready and names the node that is away. The change is made when that one is back."""
+    here, away = pair
+    async with controlled(own_api_server.kubeconfig, here, tmp_path / "kubeconfig") as cluster:
+        await cluster.client.create(POOLS, {**new("lan", ranges=["10.1.0.0/24"]), "kind": POOLS.name})
+        await cluster.until_reason("lan", "Ready")
+        away.wait(lambda: "lan" in str(away.ask("GET", "/v1/pools")), "knows the pool")
+        away.ask("POST", "/v1/allocations", {"key": "k", "address": "10.1.0.200"})  # so it owns the address
+        away.ask("DELETE", "/v1/allocations/k")
+        away.kill()
+        await cluster.client.patch(POOLS, "lan", {"spec": {"ranges": ["10.1.0.0/26"]}})
+
+        assert "earlier settings" in await cluster.until_reason("lan", "ChangeWaits")
+        assert "True" == condition_of(await cluster.item("lan"), "Ready")["status"]
+
+        away.start()
+        await cluster.until_reason("lan", "Ready")
+        assert "10.1.0.0/26" in str(cluster.definition("lan")["ranges"])

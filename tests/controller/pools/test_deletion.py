@@ -1,0 +1,29 @@
+"""Objects of pools that wait for their deletion. `test_pools` checks the deletion on API servers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from weaveipam.controller.pools.deletion import WHEN_UNUSED, advice, again, is_unwanted
+
+
+def test_a_deleted_object_is_created_again_with_a_note() -> None:
+    """It keeps its labels, annotations and settings. The message has the command that keeps the pool."""
+    about = {
+        "name": "vms",
+        "uid": "u",
+        "resourceVersion": "5",
+        "labels": {"a": "b"},
+        "annotations": {"c": "d"},
+    }
+    item: dict[str, Any] = {"metadata": about, "spec": {"ranges": ["10.0.0.0/24"]}, "status": {}}
+
+    new = again(item)
+
+    assert {"name", "labels", "annotations"} == new["metadata"].keys()
+    assert {"c": "d", WHEN_UNUSED: "true"} == new["metadata"]["annotations"]
+    assert item["spec"] == new["spec"]
+    assert (False, True) == (is_unwanted(item), is_unwanted(new))
+    assert f"kubectl annotate weavepool vms {WHEN_UNUSED}-" in advice(new, "1 address is in use")
+    disabled = {**new, "spec": {**new["spec"], "disabled": True}}
+    assert (True, False) == tuple("set disabled" in advice(each, "1 is in use") for each in (new, disabled))

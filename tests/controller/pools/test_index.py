@@ -1,0 +1,25 @@
+"""Objects that describe the same pool."""
+
+from __future__ import annotations
+
+from weaveipam.controller.pools.index import Claims
+from weaveipam.kube.client import Object
+
+
+def item(name: str, created: str, pool: str = "") -> Object:
+    """A WeavePool."""
+    about = {"name": name, "creationTimestamp": f"2026-01-01T00:00:0{created}Z"}
+    return {"metadata": about, "spec": {"name": pool} if pool else {}}
+
+
+def test_one_object_counts() -> None:
+    """The object with the pool's name counts before older ones, and the next one when it is gone."""
+    claims = Claims()
+    for one in (item("b", "2", "pods"), item("a", "3", "pods"), item("pods", "4")):
+        assert claims.note(("", one["metadata"]["name"]), one) == ""
+
+    assert [("", "pods"), ("", "b"), ("", "a")] == claims.of("pods")
+    assert claims.note(("", "pods"), None) == "pods"
+    assert claims.note(("", "b"), item("b", "2", "other")) == "pods"
+    assert [("", "a")] == claims.of("pods")
+    assert [] == claims.of("unknown")

@@ -1,0 +1,39 @@
+"""Counts in the status of a WeavePool."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from weaveipam.controller.pools.status import counts_of, in_use, short_ranges
+
+
+def row(family: int, size: int, **used: int) -> dict[str, Any]:
+    """A pool in one family, as the HTTP API counts it."""
+    nodes = [{"name": name, "used": count} for name, count in used.items()]
+    total = sum(used.values())
+    counts = {"size": size, "used": total, "free": size - total, "cooling": 0, "unreachable": 0}
+    return {"family": family, "nodes": nodes, **counts}
+
+
+def test_counts_are_exact_and_short() -> None:
+    """Programs get each number, as text for IPv6, and people one column for both families."""
+    status = counts_of([row(6, 2**64, n1=1), row(4, 254, n1=2)])
+
+    assert ("254,1.8e19", "2,1") == (status["size"], status["used"])
+    assert (252, str(2**64 - 1)) == (status["ipv4"]["free"], status["ipv6"]["free"])
+    assert {} == counts_of([])
+
+
+def test_addresses_in_use_are_counted_by_node() -> None:
+    """The message says how many addresses of both families are in use, and where."""
+    assert "5 addresses are in use on n1 (3), n2 (2)" == in_use(
+        [row(4, 9, n2=2, n1=1), row(6, 9, n1=2, n3=0)]
+    )
+    assert "1 address is in use on n1 (1)" == in_use([row(4, 9, n1=1)])
+    assert "" == in_use([row(4, 9, n1=0)])
+
+
+def test_many_ranges_are_short() -> None:
+    """The column of ranges stays readable."""
+    assert "a,b" == short_ranges(["a", "b"])
+    assert "a,b,+2" == short_ranges(["a", "b", "c", "d"])

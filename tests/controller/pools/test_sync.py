@@ -1,0 +1,20 @@
+"""Conditions of WeavePools. `test_pools` checks on API servers that objects and pools are made equal."""
+
+from __future__ import annotations
+
+from weaveipam.controller.pools.sync import deleting, in_force, was_in_force
+from weaveipam.kube.client import Object
+from weaveipam.kube.objects import Condition, with_conditions
+
+
+def test_conditions_say_whether_the_cluster_has_the_settings() -> None:
+    """It has them while a pool is disabled or waits for its deletion, but not after a refusal."""
+    item: Object = {"metadata": {"name": "pods", "generation": 1}, "spec": {}}
+    refused = Condition("Ready", is_true=False, reason="InUse", message="")
+    conditions = {
+        condition.reason: was_in_force({**item, "status": {"conditions": with_conditions(item, condition)}})
+        for condition in (in_force({}), in_force({"disabled": True}), deleting(item, "1 is in use"), refused)
+    }
+
+    assert {"Ready": True, "Disabled": True, "Deleting": True, "InUse": False} == conditions
+    assert not was_in_force(item)

@@ -1,0 +1,334 @@
+"""Which addresses Services get: the cases of PureLB for ranges, order, sharing, exhaustion and families."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import pytest
+
+from weaveipam.config.pools import parse_pool
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.services import patches
+from weaveipam.controller.services.address_table import key_for
+from weaveipam.controller.services.assignment import Plan, World, decide
+from weaveipam.controller.services.catalog import Catalog
+from weaveipam.controller.services.service import Service, reduced
+from weaveipam.controller.services.sources import of_group, of_pool
+from weaveipam.controller.services.waiting_list import Waiting
+from weaveipam.kube.client import Object
+
+V4, V6, BOTH = ["IPv4"], ["IPv6"], ["IPv4", "IPv6"]
+
+
+def ranges(*pools: str, kind: str = "local", **more: Any) -> Object:
+    """The spec of a group. Each range is in the /24 or /64 of its first address."""
+    settings: Object = {"v4pools": [], "v6pools": [], **more}
+    for pool in pools:
+        first = pool.replace("/", "-").split("-")[0].strip()
+        key, length = ("v6pools", 64) if ":" in pool else ("v4pools", 24)
+        settings[key].append({"pool": pool, "subnet": f"{first}/{length}"})
+    return {kind: settings}
+
+
+def group(name: str, spec: Object, age: int = 0) -> Object:
+    """A ServiceGroup."""
+    return {"metadata": {"namespace": "purelb", "name": name, "creationTimestamp": str(age)}, "spec": spec}
+
+
+class Cluster:
+    """Carries out decisions, without a daemon and an API server."""
+
+    def __init__(self, pools: Sequence[Object] = (), **groups: Object) -> None:
+        self.world = World(nodes=[Place.of("10.1.0.200"), Place.of("10.3.0.200")], namespaces={"shop": {}})
+        self.use(pools, **groups)
+
+    def use(self, pools: Sequence[Object] = (), **groups: Object) -> None:
+        """Replaces all pools and groups."""
+        items = [group(name, spec, age) for age, (name, spec) in enumerate(groups.items())]
+        self.world.catalog = Catalog(items, [of_pool(parse_pool(table)) for table in pools])
+        self.world.ledger.use(self.world.catalog.sources())
+
+    def apply(self, name: str, asks: Mapping[str, Any]) -> str:
+        """
+        Creates or changes a Service. Returns its addresses, and after them why it waits.
+
+        Keys with a hyphen, and `addresses`, are annotations of PureLB. Keys with a slash are other ones.
+        """
+        key = (asks.get("namespace", "shop"), name)
+        before = self.world.ledger.services.get(key)
+        notes = {k: text for k, text in (before.annotations if before else {}).items() if "allocated" in k}
+        notes |= {f"purelb.io/{k}": text for k, text in asks.items() if "-" in k or k == "addresses"}
+        notes |= {k: text for k, text in asks.items() if "/" in k}
+        about = {"namespace": key[0], "name": name, "annotations": notes, "labels": asks.get("labels")}
+        spec = {"type": "LoadBalancer", "ipFamilies": V4, "ports": [{"port": 80}], **asks}
+        item = {"metadata": about, "spec": spec, "status": before.item["status"] if before else {}}
+        service = Service(reduced(item))
+        self.world.ledger.note(key, service)
+        plan = decide(service, self.world)
+        notes |= patches.metadata_change(service, plan).get("annotations", {})
+        about["annotations"] = {k: text for k, text in notes.items() if text}
+        item["status"] = {"loadBalancer": {"ingress": [{"ip": place.address} for place in plan.addresses]}}
+        self.world.ledger.note(key, Service(reduced(item)))
+        return " ".join([*map(str, plan.addresses), *([plan.wait.reason] if plan.wait else ())])
+
+
+def share(key: str, port: int, protocol: str = "TCP", **more: Any) -> Object:
+    """What a Service with a sharing key asks for."""
+    return {"allow-shared-ip": key, "ports": [{"port": port, "protocol": protocol}], **more}
+
+
+DUAL = ranges("10.1.0.1-10.1.0.2", "fd00::1-fd00::1")
+RACKS = ("10.1.0.1-10.1.0.2", "10.2.0.1-10.2.0.1", "10.3.0.1-10.3.0.1")
+CASES: dict[str, tuple[Object, list[tuple[str, Object, str]]]] = {
+    "a CIDR is used completely": (
+        ranges("1.2.3.4/30"),
+        [*((str(last), {}, f"1.2.3.{last}") for last in (4, 5, 6, 7)), ("e", {}, "Exhausted")],
+    ),
+    "the first and the last address of a subnet are used": (
+        ranges("1.2.3.255/32", "1.2.3.0 - 1.2.3.0"),
+        [("a", {}, "1.2.3.255"), ("b", {}, "1.2.3.0")],
+    ),
+    "a CIDR begins at the address that is written": (
+        ranges("2001:DB8::1/112"),
+        [("a", {"ipFamilies": V6}, "2001:db8::1"), ("b", {}, "WrongFamily")],
+    ),
+    "the list comes before the single range": (
+        ranges("10.9.0.1/32", v4pool={"pool": "10.1.0.1/32", "subnet": "10.1.0.0/24"}),
+        [("a", {}, "10.9.0.1"), ("b", {}, "10.1.0.1")],
+    ),
+    "without families, one address": (
+        DUAL,
+        [
+            ("a", {"ipFamilies": None, "clusterIP": "10.96.0.1"}, "10.1.0.1"),
+            ("b", {"ipFamilies": None}, "fd00::1"),
+            ("c", {"ipFamilies": None}, "10.1.0.2"),
+        ],
+    ),
+    "both families or none, in their order": (
+        DUAL,
+        [
+            ("a", {"ipFamilies": BOTH[::-1]}, "fd00::1 10.1.0.1"),
+            ("b", {"ipFamilies": BOTH}, "Exhausted"),
+            ("c", {"ipFamilies": BOTH, "ipFamilyPolicy": "PreferDualStack"}, "10.1.0.2"),
+        ],
+    ),
+    "a live Service changes its families": (
+        DUAL,
+        [
+            ("a", {}, "10.1.0.1"),
+            ("b", {}, "10.1.0.2"),
+            ("a", {"ipFamilies": BOTH}, "10.1.0.1 fd00::1"),
+            ("b", {"ipFamilies": BOTH}, "10.1.0.2 Exhausted"),
+            ("a", {}, "10.1.0.1"),
+            ("b", {"ipFamilies": BOTH}, "10.1.0.2 fd00::1"),
+        ],
+    ),
+    "particular addresses": (
+        DUAL,
+        [
+            ("a", {"addresses": " FD00::1 , 10.1.0.2", "ipFamilies": BOTH}, "10.1.0.2 fd00::1"),
+            ("b", {"addresses": "10.1.0.2"}, "AddressInUse"),
+            ("b", {"addresses": "10.9.9.9"}, "AddressNotInPool"),
+            ("b", {"addresses": "10.1.0"}, "InvalidAddress"),
+            ("b", {"addresses": "fd00::1"}, "WrongFamily"),
+            ("b", {"loadBalancerIP": "10.1.0.1", "service-group": "other"}, "10.1.0.1"),
+            ("b", {"addresses": "10.1.0.2"}, "10.1.0.1 AddressInUse"),
+        ],
+    ),
+    "sharing": (
+        ranges("10.1.0.1-10.1.0.3"),
+        [
+            ("a", share("k", 53), "10.1.0.1"),
+            ("b", share("k", 53, "UDP"), "10.1.0.1"),
+            ("c", share("k", 53), "PortConflict"),
+            ("c", share("other", 80), "10.1.0.2"),
+            ("d", share("other", 81, addresses="10.1.0.1"), "AddressInUse"),
+            ("d", share("k", 81, addresses="10.1.0.3"), "SharingConflict"),
+            ("d", {"metallb.universe.tf/allow-shared-ip": "k"}, "10.1.0.1"),
+            ("b", share("other", 53), "10.1.0.2"),
+            ("d", {}, "10.1.0.3"),
+            ("e", share("k", 1), "10.1.0.1"),
+            ("f", share("new", 1), "Exhausted"),
+        ],
+    ),
+    "balancePools": (
+        ranges("10.1.0.0/30", "10.2.0.0/30", balancePools=True),
+        [
+            ("a", {}, "10.1.0.0"),
+            ("b", share("k", 1), "10.1.0.1"),
+            ("c", {}, "10.2.0.0"),
+            ("d", {}, "10.2.0.1"),
+            ("e", {}, "10.1.0.2"),
+            ("f", {"multi-pool": "true"}, "InvalidMultiPool"),
+        ],
+    ),
+    "a local multiPool needs nodes": (
+        ranges(*RACKS, multiPool=True),
+        [
+            ("a", {}, "10.1.0.1 10.3.0.1"),
+            ("b", share("k", 1), "InvalidMultiPool"),
+            ("b", {}, "10.1.0.2"),
+            ("a", {"multi-pool": "False"}, "10.1.0.1"),
+            ("b", {}, "10.1.0.2 10.3.0.1"),
+        ],
+    ),
+    "a remote multiPool has all ranges": (
+        ranges(*RACKS, kind="remote"),
+        [("a", {"multi-pool": "true"}, "10.1.0.1 10.2.0.1 10.3.0.1")],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_addresses(case: str) -> None:
+    """One Service after the other gets these addresses, or waits for this reason."""
+    spec, steps = CASES[case]
+    cluster = Cluster(default=spec)
+
+    assert [cluster.apply(name, asks) for name, asks, _ in steps] == [expected for *_, expected in steps]
+
+
+def test_a_changed_group_touches_no_address() -> None:
+    """A Service only moves if its user asks for that, and its address is not given again meanwhile."""
+    cluster = Cluster(default=ranges("10.1.0.0/30"))
+    assert cluster.apply("a", {}) == "10.1.0.0"
+    cluster.use()
+    assert cluster.apply("a", {}) == "10.1.0.0"
+    cluster.use(default=ranges("10.2.0.0/30"), old=ranges("10.1.0.0/30"))
+    assert cluster.apply("a", {}) == "10.1.0.0"
+    assert cluster.apply("b", {"metallb.io/address-pool": "old"}) == "10.1.0.1"
+    assert cluster.apply("b", {"service-group": "missing"}) == "10.1.0.1 NoGroup"
+    assert cluster.apply("b", {"service-group": "default"}) == "10.2.0.0"
+    assert cluster.apply("a", {"re-evaluate": "true"}) == "10.2.0.1"
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "asks", "expected"),
+    [
+        ({"namespaces": ["shop"]}, {}, {}, "10.1.0.0"),
+        ({"namespaces": ["shop"]}, {}, {"namespace": "other", "service-group": "first"}, "10.1.0.0"),
+        ({"namespaces": ["shop"]}, {}, {"service-group": "second"}, "10.2.0.0"),
+        ({"namespaces": ["shop"]}, {"namespaces": ["shop"]}, {}, "10.0.0.0"),
+        ({"namespaces": ["shop"]}, {"namespaces": ["shop"], "namespaceDefault": True}, {}, "10.2.0.0"),
+        ({"namespaces": ["shop"], "enforceNamespaces": True}, {"namespaces": ["shop"]}, {}, "AmbiguousGroup"),
+        (
+            {"namespaces": ["shop"], "enforceNamespaces": True},
+            {},
+            {"addresses": "10.2.0.0"},
+            "NamespaceDenied",
+        ),
+        (
+            {"namespaces": ["shop"], "enforceNamespaces": True},
+            {"namespaces": ["shop"]},
+            {"namespace": "other", "service-group": "second"},
+            "NamespaceDenied",
+        ),
+    ],
+)
+def test_namespaces(first: Object, second: Object, asks: Object, expected: str) -> None:
+    """The annotation counts before the group of the namespace, and that before the group `default`."""
+    groups = {"first": ranges("10.1.0.0/30") | first, "second": ranges("10.2.0.0/30") | second}
+
+    assert Cluster((), default=ranges("10.0.0.0/30"), **groups).apply("a", asks) == expected
+
+
+def test_a_pool_is_no_way_into_a_bound_group() -> None:
+    """Services of other namespaces can neither name nor share an address that both have."""
+    lan = {"name": "lan", "ranges": ["10.1.0.0/24"], "services": "local"}
+    cluster = Cluster([lan], shop=ranges("10.1.0.8/30") | {"namespaces": ["shop"], "enforceNamespaces": True})
+    other = {"namespace": "other", "weaveipam.io/pools": "lan"}
+
+    assert cluster.apply("a", share("k", 80)) == "10.1.0.8"
+    assert cluster.apply("b", share("k", 81, **other)) == "NamespaceDenied"
+    assert cluster.apply("c", {**other, "addresses": "10.1.0.9"}) == "NamespaceDenied"
+    assert cluster.apply("d", {**other, "addresses": "10.1.0.20"}) == "10.1.0.20"
+
+
+def test_pools() -> None:
+    """Pools with selectors come first, and reserved addresses are only given on request."""
+    lan = {"name": "lan", "ranges": ["10.1.0.0/30"], "services": "local", "reserve": ["10.1.0.0"]}
+    web = {"name": "web", "ranges": ["10.2.0.0/32"], "services": "remote", "service_selector": "app=web"}
+    cluster = Cluster([lan, web])
+
+    assert cluster.apply("a", {}) == "10.1.0.1"
+    assert [cluster.apply(name, {"labels": {"app": "web"}}) for name in "bc"] == ["10.2.0.0", "10.1.0.2"]
+    assert cluster.apply("d", {"weaveipam.io/addresses": "10.1.0.0"}) == "10.1.0.0"
+    assert cluster.apply("e", {"weaveipam.io/pools": "web, lan"}) == "10.1.0.3"
+    cluster.use([{**lan, "ranges": ["10.1.0.0/29"], "disabled": True}])
+    assert [cluster.apply(name, {}) for name in "af"] == ["10.1.0.1", "PoolDisabled"]
+
+
+@pytest.mark.parametrize(
+    ("spec", "expected"),
+    [
+        ({}, "no addresses"),
+        ({"local": {}, "remote": {}}, "local and remote"),
+        (ranges(), "Add v4pools"),
+        (ranges("10.1.0.9-10.1.0.1"), "ends before it starts"),
+        (ranges("10.1.0.0/23"), "not inside the subnet"),
+        ({"local": {"v6pool": {"pool": "10.1.0.0/30", "subnet": "10.1.0.0/24"}}}, "Move it to v4pools"),
+        ({"local": {"pool": "10.1.0.0/30", "subnet": "10.1.0.0/24", "aggregation": "/33"}}, "up to /32"),
+        (ranges("10.1.0.0/30") | {"enforceNamespaces": True}, "need spec.namespaces"),
+        (ranges("10.0.0.3-10.0.0.9"), "overlaps 10.0.0.0/30 of group old"),
+    ],
+)
+def test_wrong_groups(spec: Object, expected: str) -> None:
+    """A wrong group says why, and the others work."""
+    catalog = Catalog([group("new", spec, 1), group("old", ranges("10.0.0.0/30"))])
+
+    assert expected in str(catalog.outcomes["purelb", "new"])
+    assert list(catalog.groups) == ["old"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "aggregation", "length"), [("local", "default", None), ("remote", "", 24), ("remote", "/32", 32)]
+)
+def test_aggregation(kind: str, aggregation: str, length: int | None) -> None:
+    """By default, a routed address has the length of its subnet."""
+    entry = {"pool": "10.1.0.0/30", "subnet": "10.1.0.0/24", "aggregation": aggregation}
+
+    assert of_group(group("a", {kind: {"v4pool": entry}})).announced(Place.of("10.1.0.1")).length == length
+
+
+def test_a_key_fits_the_daemon() -> None:
+    """Any text can be a sharing key."""
+    about = {"namespace": "a", "name": "b", "annotations": {"purelb.io/allow-shared-ip": "ü/\n" * 500}}
+
+    assert len(key_for(Service(reduced({"metadata": about})), Place.of("10.1.0.1"))) < 100
+
+
+def test_a_free_address_calls_few_services() -> None:
+    """Of many Services that wait, only the first is called, and the next one when that has left."""
+    called: list[tuple[str, str]] = []
+    waiting, topic = Waiting(called.append), ("free", "group default", 4)
+    for number in range(1000):
+        waiting.wait(("shop", str(number)), [topic])
+
+    waiting.wake(topic)
+    waiting.wait(("shop", "0"), [])
+    waiting.wait(("shop", "1"), [topic])
+
+    assert called == [("shop", "0"), ("shop", "1")]
+
+
+def test_annotations_that_are_removed() -> None:
+    """What PureLB's nodes have written is out of date. GitOps tools would write the other one again."""
+    notes = {"purelb.io/announcing-IPv4": "node,eth0,10.1.0.1", "purelb.io/re-evaluate": "false"}
+    service = Service(reduced({"metadata": {"namespace": "a", "name": "b", "annotations": notes}}))
+
+    change = patches.metadata_change(service, Plan(addresses={}))
+
+    assert change == {"annotations": {"purelb.io/announcing-IPv4": None}}
+
+
+def test_the_address_of_a_gateway() -> None:
+    """A Service that has it keeps it. Others get it only when it is no longer in use."""
+    cluster = Cluster(default=ranges("10.1.0.1-10.1.0.3"))
+    cluster.apply("old", {})
+    cluster.world.ledger.note_in_use({Place.of(f"10.1.0.{last}"): "a gateway" for last in (1, 2)})
+
+    assert ["10.1.0.1", "10.1.0.3", "Exhausted"] == [cluster.apply(name, {}) for name in ("old", "a", "b")]
+    assert "AddressInUse" == cluster.apply("c", {"addresses": "10.1.0.2"})
+    cluster.world.ledger.note_in_use({})
+    assert "10.1.0.2" == cluster.apply("b", {})

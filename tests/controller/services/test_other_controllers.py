@@ -1,0 +1,149 @@
+"""A second controller that writes the status of Services, on a real API server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from simulations.hosts.processes import Daemon
+from support.balancing import ServiceCluster, addresses_of, serving_services, v4
+from weaveipam.controller.services.groups import GROUPS, SETTINGS
+from weaveipam.controller.services.other_controllers import CALM_S, LONGEST_S, REASON, Contests, Verdict
+from weaveipam.controller.services.patches import CONDITION
+from weaveipam.controller.services.service import CONTESTED, Service, reduced
+from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, text_of
+from weaveipam.kube.client import CONFIG_MAPS, Object
+from weaveipam.kube.objects import condition_of
+
+NODES = [{"ip": f"198.51.100.{number}"} for number in range(1, 6)]
+"""The status that K3s writes."""
+OURS = [{"ip": "192.0.2.1"}]
+
+
+def state(ingress: list[Object], *conditions: Object) -> Service:
+    """A Service to which the controller has given 192.0.2.1."""
+    record = {"type": RECORD, "message": text_of([Announced("192.0.2.1", "local")])}
+    writers = [
+        {"manager": "weaveipam", "fieldsV1": {"f:status": {"f:conditions": {}}}},
+        {"manager": "k3s", "fieldsV1": {"f:status": {"f:loadBalancer": {"f:ingress": {}}}}},
+    ]
+    item = {
+        "metadata": {"namespace": "default", "name": "web", "managedFields": writers},
+        "spec": {"type": "LoadBalancer"},
+        "status": {"loadBalancer": {"ingress": ingress}, "conditions": [record, *conditions]},
+    }
+    return Service(reduced(item))
+
+
+@pytest.mark.parametrize(
+    ("ingress", "said"),
+    [
+        (NODES, "another one (k3s) writes 198.51.100.1, 198.51.100.2, 198.51.100.3 and more into"),
+        ([*OURS, {"hostname": "lb.example.com"}], "writes lb.example.com into"),
+        ([], "another one removes addresses from"),
+    ],
+)
+def test_the_pause_grows_and_the_contest_ends(ingress: list[Object], said: str) -> None:
+    """A controller that answers each write at once causes few writes, and is forgotten after it has ended."""
+    contests, service, now, writes = Contests(), state(ingress), 0.0, 0
+    while now < 3600 or contests.judge(service, now).pauses:
+        verdict = contests.judge(service, now)
+        if verdict.pauses:
+            assert verdict.again_s is not None
+            assert verdict.again_s <= LONGEST_S
+            now += verdict.again_s
+        else:
+            contests.wrote(service.key, now)
+            writes += 1
+    contests.wrote(service.key, now)
+
+    assert 12 <= writes <= 20
+    assert said in contests.judge(state(OURS), now + CALM_S - 1).message
+    assert contests.judge(state(OURS), now + CALM_S) == Verdict()
+
+
+def test_one_empty_status_is_no_contest() -> None:
+    """The addresses come back without a warning, as after two quick changes of the type."""
+    assert Contests().judge(state([]), 0.0)[:2] == ("", False)
+
+
+def test_a_new_leader_ends_the_condition() -> None:
+    """It keeps the condition of the earlier leader until the Service has been calm."""
+    contests, service = Contests(), state(OURS, {"type": CONTESTED, "message": "two"})
+    assert contests.judge(service, 5.0) == Verdict("two", pauses=False, again_s=CALM_S)
+    assert contests.judge(service, 5.0 + CALM_S) == Verdict()
+
+
+async def write(cluster: ServiceCluster, name: str, ingress: list[Object] | None) -> None:
+    """Replaces the addresses of a Service, as another controller does."""
+    status = {"loadBalancer": {"ingress": ingress} if ingress else None}
+    await cluster.client.patch(SERVICES, name, {"status": status}, cluster.namespace, part="status")
+
+
+@pytest.mark.slow
+async def test_beside_k3s(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """The Service keeps its address, also under a new leader, and says that two controllers serve it."""
+    async with serving_services(any_kubeconfig, daemon, "k3s") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/30")})
+        for name, address in (("lower", "192.0.2.0"), ("web", "192.0.2.1")):
+            await cluster.service(name)
+            await cluster.served(name, address)
+        await cluster.delete(SERVICES, "lower")
+        await write(cluster, "web", None)  # K3s does so until its own pods are ready
+        await cluster.served("web", "192.0.2.1")
+
+        def pauses(item: Object) -> bool:
+            return bool(condition_of(item, CONDITION)["reason"] == REASON)
+
+        item: Object = {}
+        while not (item and pauses(item)):
+            await write(cluster, "web", NODES)
+            item = await cluster.until(SERVICES, "web", lambda it: pauses(it) or len(addresses_of(it)) == 1)
+        assert (len(addresses_of(item)), condition_of(item, CONDITION)["status"]) == (len(NODES), "False")
+        assert "--disable=servicelb" in await cluster.event("web", REASON)
+        item = await cluster.served("web", "192.0.2.1")
+        assert "keeps 192.0.2.1 for it" in condition_of(item, CONTESTED)["message"]
+
+        await cluster.stop()
+        await write(cluster, "web", NODES)
+        cluster.start()
+        assert condition_of(await cluster.served("web", "192.0.2.1"), CONTESTED)
+        await cluster.eventually(lambda: cluster.keys() == {"service/k3s/web/192.0.2.1": "192.0.2.1"})
+
+        await cluster.stop()
+        await write(cluster, "web", NODES)
+        await cluster.client.patch(
+            CONFIG_MAPS, SETTINGS, {"data": {"without-class": "ignore"}}, "kube-system"
+        )
+        cluster.start()
+        item = await cluster.until(SERVICES, "web", lambda it: LABEL not in it["metadata"].get("labels", {}))
+        assert (len(addresses_of(item)), item["status"].get("conditions")) == (len(NODES), None)
+        await cluster.eventually(lambda: not cluster.keys())
+
+
+@pytest.mark.slow
+async def test_after_another_controller(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """An address of our ranges stays, whoever wrote it. Others stay until somebody removes them."""
+    async with serving_services(any_kubeconfig, daemon, "back") as cluster:
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/30")})
+        await cluster.service("web")
+        await cluster.served("web", "192.0.2.0")
+        await cluster.stop()
+        await cluster.give("web", "192.0.2.3")
+        await cluster.service("traefik")
+        await write(cluster, "traefik", NODES)
+        cluster.start()
+        assert not condition_of(await cluster.served("web", "192.0.2.3"), CONTESTED)
+        await cluster.eventually(lambda: list(cluster.keys().values()) == ["192.0.2.3"])
+
+        assert len(addresses_of(await cluster.item(SERVICES, "traefik"))) == len(NODES)
+        await cluster.service("late", {"weaveipam.io/pools": "missing"})
+        await cluster.waits("late", "NoPool")
+        await write(cluster, "late", NODES)
+        assert "has served this Service first" in await cluster.event("late", REASON)
+        item = await cluster.item(SERVICES, "late")
+        assert (len(addresses_of(item)), condition_of(item, CONDITION)) == (len(NODES), {})
+
+        await write(cluster, "traefik", None)
+        await cluster.until(SERVICES, "traefik", addresses_of)

@@ -1,0 +1,73 @@
+"""Events that operators see with `kubectl describe`, on a real API server."""
+
+from __future__ import annotations
+
+import pytest
+
+from simulations.apiserver import ApiServer
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.core.protocol.effects import Report
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import CONFIG_MAPS, DAEMON_SETS, EVENTS, Client, Kind
+
+MAP = Kind("configmaps", name="ConfigMap")
+FINDING = Finding("RemovalWaits", "for n2")
+
+
+@pytest.mark.slow
+async def test_a_finding_is_one_event(api_server: ApiServer) -> None:
+    """
+    Repeated findings update the event, even by another controller.
+
+    Without the DaemonSet there is no event.
+    """
+    reports: list[Report] = []
+    diary = Diary(reports.append)
+    labels = {"app": "weaveipam"}
+    pod = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "weaveipam", "image": "none"}]}}
+    spec = {"selector": {"matchLabels": labels}, "template": pod}
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
+        await Announcer(client, "default", "first", diary).tell(FINDING)
+        assert ["nodes", "api-server-failed"] == [report.event for report in reports]
+
+        await client.create(DAEMON_SETS, {"metadata": {"name": "weaveipam"}, "spec": spec}, "default")
+        for name in ("first", "second"):
+            announcer = Announcer(client, "default", name, diary)
+            await announcer.tell(FINDING)
+            await announcer.tell(FINDING)
+        events = [
+            event
+            for event in (await client.listing(EVENTS, "default")).items
+            if event["involvedObject"]["kind"] == "DaemonSet"  # other tests use the same server
+        ]
+        await client.delete(DAEMON_SETS, "weaveipam", "default")
+
+    assert ["for n2"] == [event["message"] for event in events]
+    assert ["nodes", "nodes"] == [report.event for report in reports[2:]]
+
+
+@pytest.mark.slow
+async def test_objects_of_all_kinds_have_events(api_server: ApiServer) -> None:
+    """The API server accepts events of objects with and without a namespace."""
+    reports: list[Report] = []
+    space = Kind("namespaces", name="Namespace")
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
+        announcer = Announcer(client, "default", "first", Diary(reports.append))
+        subjects = [
+            (space, await client.get(space, "default")),
+            (MAP, await client.create(CONFIG_MAPS, {"metadata": {"name": "told"}}, "kube-system")),
+        ]
+        for kind, subject in subjects:
+            await announcer.tell_about(kind, subject, FINDING)
+        found = [
+            event["involvedObject"]["name"]
+            for namespace in ("default", "kube-system")
+            for event in (await client.listing(EVENTS, namespace)).items
+            if event["involvedObject"]["uid"] in {subject["metadata"]["uid"] for _, subject in subjects}
+        ]
+        await client.delete(CONFIG_MAPS, "told", "kube-system")
+
+    assert ["default", "told"] == found
+    assert ["Namespace default", "ConfigMap told"] == [dict(report.fields)["object"] for report in reports]

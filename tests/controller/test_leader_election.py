@@ -1,0 +1,175 @@
+"""The election of one leading controller, with an invented Lease and with a real API server."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from simulations.apiserver import ApiServer
+from weaveipam.controller.leader_election import LEASE_S, Claim, Election
+from weaveipam.controller.log import Diary
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import LEASES, Client
+
+WALL = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+class Server:
+    """A Lease that several candidates write."""
+
+    def __init__(self) -> None:
+        self.lease: dict[str, Any] | None = None
+
+    def let(self, claim: Claim, now: float) -> bool:
+        """Whether this candidate leads after its next attempt."""
+        spec = claim.spec(self.lease, now, WALL + timedelta(seconds=now))
+        if spec is not None:
+            self.lease = {"spec": spec}
+        return spec is not None
+
+
+def test_one_leads_until_it_is_silent_for_long() -> None:
+    """Another candidate takes over when the Lease was not renewed for its whole duration."""
+    server, first, second = Server(), Claim("first"), Claim("second")
+
+    assert server.let(first, 0)
+    assert not server.let(second, 1000)
+    assert server.let(first, 10)
+    assert not server.let(second, 1000 + LEASE_S)  # the leader has renewed it since
+    assert not server.let(second, 1000 + 2 * LEASE_S - 1)
+    assert server.let(second, 1000 + 2 * LEASE_S)
+    assert not server.let(first, 20)
+    assert ("second", 1) == (server.lease["spec"]["holderIdentity"], server.lease["spec"]["leaseTransitions"])  # type: ignore[index] # it has a spec
+
+
+def test_a_lease_that_was_given_back_is_free() -> None:
+    """When a leader stops in good order, another one can start at once."""
+    server, second = Server(), Claim("second")
+    server.lease = {"spec": {"holderIdentity": "", "leaseDurationSeconds": 1, "leaseTransitions": 4}}
+
+    assert server.let(second, 0)
+
+
+def test_an_empty_lease_is_free() -> None:
+    """The manifest has an empty Lease."""
+    server = Server()
+    server.lease = {"metadata": {"name": "weaveipam-controller"}}
+
+    assert server.let(Claim("first"), 0)
+
+
+@pytest.mark.slow
+async def test_candidates_take_turns(api_server: ApiServer) -> None:
+    """Of three candidates, one leads at a time. When it stops, another one follows soon."""
+    spells: list[tuple[str, str]] = []
+    changed = asyncio.Condition()
+
+    async def lead(name: str) -> None:
+        spells.append((name, "begins"))
+        async with changed:
+            changed.notify_all()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            spells.append((name, "ends"))
+
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(90):
+        candidates = {}
+        for name in "abc":
+            election = Election(client, "default", "turns", name, Diary(lambda _report: None))
+            candidates[name] = asyncio.ensure_future(election.run(lambda name=name: lead(name)))  # type: ignore[misc] # bound now
+        for turn in range(3):
+            async with changed:
+                await changed.wait_for(lambda turn=turn: len(spells) == 2 * turn + 1)  # type: ignore[misc] # as above
+            leader = candidates.pop(spells[-1][0])
+            leader.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await leader
+
+    assert {"a", "b", "c"} == {name for name, _ in spells}
+    assert all(first[0] == second[0] for first, second in list(pairwise(spells))[::2])
+
+
+@pytest.mark.slow
+async def test_a_leader_may_resign(api_server: ApiServer) -> None:
+    """A leader that cannot do its work lets another candidate lead."""
+    led: asyncio.Queue[str] = asyncio.Queue()
+
+    async def resign(name: str) -> None:
+        await led.put(name)
+
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(60):
+        elections = [
+            Election(client, "default", "resigned", name, Diary(lambda _report: None)) for name in "ab"
+        ]
+        running = [
+            asyncio.ensure_future(election.run(partial(resign, election.claim.identity)))
+            for election in elections
+        ]
+        assert {"a", "b"} == {await led.get(), await led.get()}
+        for task in running:
+            task.cancel()
+        await asyncio.wait(running)
+
+
+@pytest.mark.nightly
+async def test_a_leader_without_the_api_server_stops(own_api_server: ApiServer) -> None:
+    """It stops before the Lease expires, and leads again when the server is back."""
+    leading, stopped = asyncio.Event(), asyncio.Event()
+
+    async def lead() -> None:
+        leading.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            stopped.set()
+
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, asyncio.timeout(90):
+        running = asyncio.ensure_future(
+            Election(client, "default", "cut-off", "a", Diary(lambda _report: None)).run(lead)
+        )
+        await leading.wait()
+        leading.clear()
+        own_api_server.stop()
+        try:
+            async with asyncio.timeout(LEASE_S):
+                await stopped.wait()
+        finally:
+            await asyncio.to_thread(own_api_server.start)
+        await leading.wait()
+        running.cancel()
+        await asyncio.wait([running])
+
+
+@pytest.mark.slow
+async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer) -> None:
+    """Also if it has the Lease again by now. Then its time ends, and the next one begins."""
+    answers: list[bool] = []
+    began = asyncio.Queue[None]()
+
+    async def lead() -> None:
+        began.put_nowait(None)
+        await asyncio.Event().wait()
+
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
+        election = Election(client, "default", "terms", "first", Diary(lambda _report: None))
+        running = asyncio.ensure_future(election.run(lead))
+        try:
+            await began.get()
+            answers.append(await election.still_leads())
+            for holder in ("second", ""):
+                change = {"spec": {"holderIdentity": holder, "leaseTransitions": 7}}
+                await client.patch(LEASES, "terms", change, "default")
+                answers.append(await election.still_leads())
+            await began.get()
+            answers.append(await election.still_leads())
+        finally:
+            running.cancel()
+            await asyncio.wait([running])
+
+    assert [True, False, False, True] == answers

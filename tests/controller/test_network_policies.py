@@ -1,0 +1,64 @@
+"""Warnings about NetworkPolicy objects, on a real API server and with the rights of the manifests."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+import yaml
+
+from simulations.installation import NAMESPACE, install, install_controller
+from support.machine_claims import DEPLOY
+from support.patience import PATIENCE_S
+from weaveipam.cli.policies import policy_problems
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.network_policies import warn_of_policies
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import DAEMON_SETS, EVENTS, Client
+from weaveipam.kube.policies import DAEMON_SET, ENFORCED_BY, POLICIES, are_ignored
+
+NAMES = {"first", "second"}
+
+
+@pytest.mark.slow
+async def test_policies_are_reported_until_a_program_enforces_them(
+    any_kubeconfig: Path, tmp_path: Path
+) -> None:
+    """Each gets an event, and `check` counts them."""
+    text = any_kubeconfig.read_text().replace(": ca.crt", f": {any_kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
+    async with Client(from_kubeconfig([any_kubeconfig])) as admin, asyncio.timeout(PATIENCE_S):
+        table = yaml.safe_load(text)
+        table["users"][0]["user"] = {"token": await install(admin, {"a": "192.0.2.1"})}
+        table["contexts"][0]["context"]["namespace"] = NAMESPACE
+        (tmp_path / "node").write_text(yaml.safe_dump(table))
+        (tmp_path / "controller").write_text(await install_controller(admin, DEPLOY / "kubernetes", text))
+        node = from_kubeconfig([tmp_path / "node"])
+        assert await asyncio.to_thread(policy_problems, node) == []
+
+        async def warned() -> set[str]:
+            events = (await admin.listing(EVENTS, "default", fields="reason=NotEnforced,type=Warning")).items
+            return {event["involvedObject"]["name"] for event in events}
+
+        async with Client(from_kubeconfig([tmp_path / "controller"])) as client, asyncio.TaskGroup() as group:
+            diary = Diary(print)
+            announcer = Announcer(client, NAMESPACE, "test", diary)
+            running = group.create_task(warn_of_policies(client, NAMESPACE, announcer, diary))
+            for name in NAMES:
+                await admin.create(
+                    POLICIES, {"metadata": {"name": name}, "spec": {"podSelector": {}}}, "default"
+                )
+            while await warned() != NAMES:  # noqa: ASYNC110 - the API server is asked
+                await asyncio.sleep(0.05)
+            running.cancel()
+            (problem,) = await asyncio.to_thread(policy_problems, node)
+            assert problem["detail"].startswith("2 NetworkPolicy objects have no effect")
+
+            for value, is_ignored in (("kube-router", False), (None, True)):
+                change = {"metadata": {"annotations": {ENFORCED_BY: value}}}
+                await admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE)
+                assert await are_ignored(client, NAMESPACE) is is_ignored
+                assert bool(await asyncio.to_thread(policy_problems, node)) is is_ignored
+        for name in NAMES:
+            await admin.delete(POLICIES, name, "default")

@@ -1,0 +1,42 @@
+"""Certificates are replaced in time, and trusted until they expire."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from weaveipam.controller.webhook.certificates import RENEWED, VALID, create, is_good, join_valid
+
+NOW = datetime(2026, 3, 1, tzinfo=UTC)
+HOSTS = ("weaveipam-webhook.kube-system.svc", "192.0.2.1", "fd00::1")
+
+
+def test_certificate_is_good_until_its_renewal() -> None:
+    """Then there is time for all controllers to get the next one."""
+    certificate = create(HOSTS, NOW).public
+    assert is_good(certificate, reversed(HOSTS), NOW)
+    assert is_good(certificate, HOSTS, NOW + VALID - RENEWED - timedelta(seconds=1))
+    assert not is_good(certificate, HOSTS, NOW + VALID - RENEWED)
+
+
+@pytest.mark.parametrize("hosts", [HOSTS[:2], (*HOSTS, "localhost"), ()])
+def test_certificate_is_replaced_if_the_server_has_other_names(hosts: tuple[str, ...]) -> None:
+    """Clients would refuse it."""
+    assert not is_good(create(HOSTS, NOW).public, hosts, NOW)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "garbage", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"]
+)
+def test_damaged_certificates_are_replaced(text: str) -> None:
+    """People edit Secrets by hand."""
+    assert not is_good(text, HOSTS, NOW)
+    assert join_valid([text], NOW) == ""
+
+
+def test_expired_certificates_are_left_out() -> None:
+    """The others keep their order, and none is repeated."""
+    old, new = (create(HOSTS, NOW + timedelta(days=days)).public for days in (0, 60))
+    assert join_valid([new, new + old, ""], NOW + timedelta(days=61)) == new + old
+    assert join_valid([new, new + old], NOW + VALID) == new

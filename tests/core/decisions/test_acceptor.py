@@ -1,0 +1,180 @@
+"""The acceptor's state, its disk and the rings change together."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from ring.address import Family, Range, union
+from ring.ring import Peer, Run, Token
+from weaveipam.core.decisions.acceptor import HEARD_MAX, Acceptor
+from weaveipam.core.protocol.decisions import Ballot, Command
+from weaveipam.core.protocol.effects import Durability, Persist, Publish, Report, Step
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.voting import Accept, Prepare
+from weaveipam.core.protocol.records import ConfigRecord, Cooling, Owned, Record, RecordKey
+from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId, RingRuns
+from weaveipam.core.state.audit import audit
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.settings import AllocationSettings
+
+ME, OTHER, DEAD = Peer("me", 1), Peer("other", 1), Peer("dead", 1)
+RING = RingId("default", Family.V4)
+POOL = Pool("p", "default", (PoolRange(Family.V4, Range(0, 30), 27),))
+BIRTH = Birth(bytes(16), (DEAD, ME, OTHER), (POOL,))
+SETTINGS = AllocationSettings(recently_heard_s=5.0)
+BALLOT = Ballot(1, 1, OTHER)
+
+
+class Member:
+    """An acceptor with the state of its daemon, and a disk."""
+
+    def __init__(self, disk: dict[RecordKey, Record] | None = None) -> None:
+        self.disk = {} if disk is None else disk
+        self.holdings = LocalState(ME, SETTINGS)
+        records = tuple(self.disk.values())
+        self.perform(self.holdings.restore(BIRTH, BIRTH.pools, records, 0.0))
+        self.acceptor = Acceptor(ME, SETTINGS, self.holdings)
+        self.acceptor.restore(BIRTH, records)
+
+    def perform(self, steps: Iterable[Step]) -> None:
+        """Write what the steps ask for."""
+        for step in steps:
+            if isinstance(step, Persist):
+                for key in step.delete:
+                    self.disk.pop(key, None)
+                self.disk.update((record.record_key, record) for record in step.put)
+
+    def accept(self, now: float = 0.0, put: tuple[Pool, ...] = ()) -> None:
+        """Promise and accept that this member gets the dead member's addresses, and other pools."""
+        (dead,) = [run for run in self.holdings.rings[RING] if run.owner == DEAD]
+        said = RingRuns(RING, (Run(dead.start, dead.stop, Token(1, 0), ME, ME),))
+        promised, _ = self.acceptor.state.promise(Prepare(1, BALLOT, (DEAD,), 1, (), 0), ())
+        self.perform(self.acceptor.save(promised, now))
+        decree = Command((DEAD,), (said,), (ME,), put)
+        accepted, declined = self.acceptor.state.accept(Accept(1, BALLOT, decree, ()))
+        assert declined is None
+        self.perform(self.acceptor.save(accepted, now))
+
+    def complete(self, now: float = 0.0) -> list[Step]:
+        """Complete the decision, and return the steps."""
+        steps = self.acceptor.complete(now)
+        self.perform(steps)
+        return steps
+
+
+def test_statements_of_fenced_members_are_ignored() -> None:
+    """After a promise, statements by fenced members are ignored, also after a restart."""
+    it = Member()
+    it.accept()
+    (mine, *_) = it.holdings.rings[RING]
+    said = Ownership(RING, (Run(mine.start, mine.stop, Token(0, 9), OTHER, DEAD),))
+
+    for member in (it, Member(it.disk)):
+        assert member.acceptor.state.fenced == {DEAD}
+        assert member.holdings.trust.is_excluded(DEAD)
+        theirs = member.holdings.trusted(said)
+        assert theirs is not None
+        assert 0 == len(theirs)
+
+
+def test_an_accepted_proposal_has_no_effect_yet() -> None:
+    """The vote is on disk, and the rings are unchanged until the decision is complete."""
+    it = Member()
+    before = it.holdings.rings[RING]
+    it.accept()
+
+    for member in (it, Member(it.disk)):
+        assert member.acceptor.state.vote is not None
+        assert before == member.holdings.rings[RING]
+
+
+def test_a_decision_and_its_effects_are_one_write() -> None:
+    """The decision, the runs and the cooldown are written together, on stable storage."""
+    it = Member()
+    it.accept()
+    steps = it.complete()
+    first = steps[0]
+
+    assert isinstance(first, Persist)
+    assert Durability.HOST is first.durability
+    assert {ConfigRecord, Owned, Cooling} <= {type(record) for record in first.put}
+    assert not any(isinstance(step, Publish) for step in steps), "all who may believe it have it"
+
+
+def test_addresses_of_removed_members_cool_down() -> None:
+    """They are given out only after the cooldown, as neighbours may have cached them."""
+    it = Member()
+    before = sum(pool_space.space.free_count for pool_space in it.holdings.pools.spaces.values())
+    it.accept()
+    it.complete(7.0)
+
+    assert before == sum(pool_space.space.free_count for pool_space in it.holdings.pools.spaces.values())
+    assert 7.0 + SETTINGS.cooldown_s == it.holdings.cooldown_ends_at
+    again = Member(it.disk)
+    assert before == sum(pool_space.space.free_count for pool_space in again.holdings.pools.spaces.values())
+
+
+def test_addresses_outside_of_pools_have_no_owner() -> None:
+    """A decision can remove a member, and also delete a pool with addresses of that member."""
+    it = Member()
+    (dead,) = [run for run in it.holdings.rings[RING] if run.owner == DEAD]
+    kept = Range(dead.start + 1, 30)
+    it.accept(put=(replace(POOL, ranges=(PoolRange(Family.V4, kept, 27),)),))
+    it.complete()
+
+    assert (kept,) == it.holdings.pools.whole(RING)
+    on_disk = [record.run for record in it.disk.values() if isinstance(record, Owned)]
+    for known in (it.holdings.rings[RING], on_disk):
+        assert (kept,) == union(Range(run.start, run.stop) for run in known)
+    assert [] == audit(it.holdings, None)
+
+
+def test_a_decision_is_reported_once_it_is_complete() -> None:
+    """The report names the removed members. From then on they are removed, and not only fenced."""
+    it = Member()
+    it.accept()
+    assert not it.holdings.trust.is_removed(DEAD)
+    steps = it.complete()
+
+    (report,) = [step for step in steps if isinstance(step, Report)]
+    assert ("decided", (("number", 1), ("removed", "dead"))) == (report.event, report.fields)
+    for member in (it, Member(it.disk)):
+        assert 1 == member.acceptor.state.config.number
+        assert member.holdings.trust.is_removed(DEAD)
+
+
+def test_statements_of_later_decisions_are_ignored() -> None:
+    """A member merges them once it knows the decision."""
+    it = Member()
+    (first, *_) = it.holdings.rings[RING]
+    later = Ownership(RING, (Run(first.start, first.stop, Token(1, 0), OTHER, OTHER),))
+    theirs = it.holdings.trusted(later)
+    assert theirs is not None
+    assert 0 == len(theirs)
+
+    it.accept()
+    it.complete()
+    theirs = it.holdings.trusted(later)
+    assert theirs is not None
+    assert 1 == len(theirs)
+
+
+def test_members_count_as_heard_for_a_while() -> None:
+    """After the time of a suspicion, a packet does not count any more."""
+    it = Member()
+    it.acceptor.hear(DEAD, 1.0)
+    it.acceptor.hear(OTHER, 4.0)
+
+    assert [DEAD, OTHER] == it.acceptor.heard_lately([OTHER, DEAD], 5.0)
+    assert [OTHER] == it.acceptor.heard_lately([OTHER, DEAD], 7.0)
+
+
+def test_the_list_of_heard_members_is_limited() -> None:
+    """If there are too many identities, the first one is dropped."""
+    it = Member()
+    for number in range(HEARD_MAX + 1):
+        it.acceptor.hear(Peer("x", number), 1.0)
+
+    assert [] == it.acceptor.heard_lately([Peer("x", 0)], 1.0)
+    assert 1 == len(it.acceptor.heard_lately([Peer("x", HEARD_MAX)], 1.0))

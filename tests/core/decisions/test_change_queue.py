@@ -1,0 +1,111 @@
+"""Clients that wait for changes of pools."""
+
+from __future__ import annotations
+
+import math
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from weaveipam.core.decisions.ballot import DecisionRequest
+from weaveipam.core.decisions.change_queue import ChangeQueue, in_use
+from weaveipam.core.protocol.decisions import ClusterConfig
+from weaveipam.core.protocol.effects import Reply
+from weaveipam.core.protocol.messages.voting import AddressUse
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, NetworkChanged, PoolChanged
+from weaveipam.core.protocol.values import Pool, PoolRange, RingId
+
+P, Q = (
+    Pool(name, "default", (PoolRange(Family.V4, Range(at, at + 9), 24),))
+    for name, at in (("p", 0), ("q", 50))
+)
+NEW_Q = ChangePool("q", None, Q, wait_s=5)
+
+
+def config(*pools: Pool, networks: tuple[str, ...] = ()) -> ClusterConfig:
+    """A configuration with these pools."""
+    return ClusterConfig(0, (), pools, (), networks)
+
+
+def why(_request: DecisionRequest) -> str:
+    """The reason for late answers."""
+    return "waiting for c"
+
+
+def test_a_change_that_is_made_is_answered() -> None:
+    """The answer has the present pool. All clients that want the same get it."""
+    changes = ChangeQueue()
+    changes.add(1, NEW_Q, 0.0)
+    changes.add(2, NEW_Q, 0.0)
+    assert [] == changes.answered(config(P), why, 1.0, besides=None)
+    assert [Reply(1, PoolChanged(Q)), Reply(2, PoolChanged(Q))] == changes.answered(
+        config(P, Q), why, 1.0, besides=None
+    )
+    assert 0 == len(changes)
+
+
+def test_an_impossible_change_is_refused() -> None:
+    """Another client has created a different pool with this name."""
+    changes = ChangeQueue()
+    changes.add(1, NEW_Q, 0.0)
+    other = Pool("q", "default", (PoolRange(Family.V4, Range(70, 79), 24),))
+    (reply,) = changes.answered(config(P, other), why, 1.0, besides=None)
+    assert isinstance(reply.answer, Refusal)
+    assert Reason.CONFLICT is reply.answer.reason
+
+
+def test_a_late_change_is_withdrawn() -> None:
+    """The refusal has the reason, and the change is not proposed any more."""
+    changes = ChangeQueue()
+    changes.add(1, NEW_Q, 0.0)
+    assert (5.0, math.inf) == (changes.late_at(None), changes.late_at(1))
+    assert [] == changes.answered(config(P), why, 6.0, besides=1)
+    (reply,) = changes.answered(config(P), why, 6.0, besides=None)
+    assert isinstance(reply.answer, Refusal)
+    assert "waiting for c" in reply.answer.detail
+    assert DecisionRequest() == changes.request(config(P))
+
+
+def test_changes_are_decided_in_order() -> None:
+    """A change whose client has gone is skipped."""
+    changes = ChangeQueue()
+    assert DecisionRequest() == changes.request(config(P))
+    changes.add(1, NEW_Q, 0.0)
+    changes.add(2, ChangePool("p", P, None), 0.0)
+    assert (Q,) == changes.request(config(P)).put
+    changes.cancel(1)
+    assert ("p",) == changes.request(config(P)).drop
+    assert 2 == changes.first
+
+
+def test_a_network_is_answered_once_it_exists() -> None:
+    """It waits for no addresses."""
+    changes = ChangeQueue()
+    changes.add(1, ChangeNetwork("red", exists=True, wait_s=5), 0.0)
+    assert not changes.drains
+    assert ("red",) == changes.request(config()).open
+    assert [] == changes.answered(config(), why, 1.0, besides=None)
+    done = changes.answered(config(networks=("red",)), why, 1.0, besides=None)
+    assert [Reply(1, NetworkChanged("red", exists=True))] == done
+
+
+def test_a_refusal_ends_the_first_change() -> None:
+    """The others go on waiting."""
+    changes = ChangeQueue()
+    refusal = Refusal(Reason.IN_USE, "no")
+    assert [] == changes.refuse_first(refusal)
+    changes.add(1, NEW_Q, 0.0)
+    assert [Reply(1, refusal)] == changes.refuse_first(refusal)
+
+
+def test_some_addresses_in_use_are_listed() -> None:
+    """The sentence has the number of the others."""
+    uses = {
+        Peer("a", 1): [
+            AddressUse(f"k{at}", RingId("default", Family.V4), Range(at, at + 1)) for at in range(9)
+        ]
+    }
+    sentence = in_use(uses)
+    assert "0.0.0.0 at a by k0" in sentence
+    assert "and 4 more" in sentence
+    assert "" == in_use({})

@@ -1,0 +1,157 @@
+"""What a member proposes without a request, and which of several members does it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.attendance import Attendance
+from weaveipam.core.decisions.ballot import DecisionRequest
+from weaveipam.core.decisions.housekeeping import LOOKS_OF_ANYBODY, LOOKS_OF_FIRST_ELECTOR, Housekeeping
+from weaveipam.core.gossip.members import Members
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE, Ballot, Removal
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.messages.voting import Prepare
+from weaveipam.core.protocol.values import Birth, Endpoint, MemberState, Pool, PoolRange
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.settings import AllocationSettings
+
+A, B, C, D, DEAD = (Peer(name, 5) for name in ("a", "b", "c", "d", "dead"))
+BIRTH = Birth(bytes(16), (A, B, C, DEAD), (Pool("p", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),))
+
+
+class Desk:
+    """A member that sees some others. `D` is no elector. Without `by_majority` decisions need all members."""
+
+    def __init__(self, me: Peer, *there: Peer, by_majority: bool = False) -> None:
+        self.members = Members(me, Endpoint(me.name, 1), 0.0)
+        for peer in there:
+            self.sees(peer)
+        holdings = LocalState(me, AllocationSettings())
+        holdings.join_cluster(BIRTH)
+        self.acceptor = Acceptor(me, AllocationSettings(), holdings)
+        self.acceptor.restore(BIRTH, ())
+        electors = replace(self.acceptor.state.config, electors=(A, B, C), by_majority=by_majority)
+        if not by_majority:
+            self.acceptor.hear(me, 0.0, MAJORITY_SINCE - 1)
+        self.acceptor.save(replace(self.acceptor.state, config=electors, admitted=True), 0.0)
+        self.it = Housekeeping(
+            self.acceptor, self.members, Attendance(self.acceptor, AllocationSettings(), self.members)
+        )
+
+    def sees(self, one: Peer, state: MemberState = MemberState.ALIVE) -> None:
+        """Hear of another member."""
+        self.members.hear(Rumour(one, Endpoint(one.name, 1), state, 0), 0.0)
+
+    def promises(self, proposer: Peer, ballot_round: int = 1) -> None:
+        """Take part in a removal that another member proposes."""
+        asked = Prepare(1, Ballot(1, ballot_round, proposer), (DEAD,), 1, (), 0)
+        ledger, declined = self.acceptor.state.promise(asked, ())
+        assert declined is None
+        self.acceptor.save(ledger, 0.0)
+
+    def looks(self, most: int = 20) -> int:
+        """The number of looks until it finishes the ballot, or 0 if it never does."""
+        for number in range(1, most + 1):
+            wanted = self.it.look(busy=False)
+            if wanted is not None:
+                assert DecisionRequest() == wanted
+                return number
+        return 0
+
+
+def test_a_proposer_continues_after_a_restart() -> None:
+    """It begins another ballot, whichever members are there."""
+    desk = Desk(D)
+    desk.promises(D)
+
+    assert 1 == desk.looks()
+
+
+@pytest.mark.parametrize(
+    ("me", "proposer", "looks"),
+    [
+        (A, C, LOOKS_OF_FIRST_ELECTOR),
+        (B, C, LOOKS_OF_ANYBODY),
+        (D, C, LOOKS_OF_ANYBODY),
+        (D, DEAD, LOOKS_OF_FIRST_ELECTOR),
+    ],
+)
+def test_others_finish_an_abandoned_ballot(me: Peer, proposer: Peer, looks: int) -> None:
+    """The first elector does so soon, and others if the proposer is gone or nothing happens for long."""
+    desk = Desk(me, *{A, B, C} - {me})
+    desk.promises(proposer)
+
+    assert looks == desk.looks()
+
+
+def test_an_active_ballot_is_left_alone() -> None:
+    """Each new ballot restarts the count, and so does a complete decision."""
+    desk = Desk(A, B, C)
+    for ballot_round in range(1, 4):
+        desk.promises(C, ballot_round)
+        assert 0 == desk.looks(LOOKS_OF_FIRST_ELECTOR - 1)
+    desk.acceptor.save(replace(desk.acceptor.state, promised=None, fenced=frozenset()), 0.0)
+    assert 0 == desk.looks()
+
+
+@pytest.mark.parametrize("me", [A, D])
+def test_nothing_is_proposed_while_an_owner_is_away(me: Peer) -> None:
+    """The ballot would wait for it, and delay new members."""
+    desk = Desk(me, *{A, B} - {me})
+    desk.promises(DEAD)
+    assert 0 == desk.looks()
+    desk.sees(C)
+    assert 1 == desk.looks()
+
+
+def test_only_idle_admitted_members_propose() -> None:
+    """A member that proposes something already finishes that first."""
+    desk = Desk(D, A, B, C)
+    desk.promises(D)
+    assert desk.it.look(busy=True) is None
+    desk.acceptor.save(replace(desk.acceptor.state, admitted=False), 0.0)
+    assert 0 == desk.looks()
+
+
+def test_the_first_elector_removes_members_that_left() -> None:
+    """It does so once they own nothing. The others leave it to the first elector."""
+    gone = Peer("x", 5)
+    for me in (A, B):
+        desk = Desk(me, *{A, B, C, DEAD} - {me})
+        desk.acceptor.save(replace(desk.acceptor.state, roster=desk.acceptor.state.roster | {gone}), 0.0)
+        desk.sees(gone)
+        desk.sees(gone, MemberState.LEFT)
+        wanted = desk.it.look(busy=False)
+        assert (DecisionRequest(removes=frozenset((gone,))) if me == A else None) == wanted
+    desk = Desk(A, B, C)
+    desk.sees(DEAD)
+    desk.sees(DEAD, MemberState.LEFT)
+    assert 0 == desk.looks()
+
+
+def test_a_new_identity_removes_its_earlier_one() -> None:
+    """It does so if the earlier one has left, owns nothing, and was not removed yet."""
+    desk = Desk(D, A, B, C, DEAD)
+    desk.it.own_earlier = Peer("d", 1)
+    assert DecisionRequest(removes=frozenset((Peer("d", 1),))) == desk.it.look(busy=False)
+    charter = replace(desk.acceptor.state.config, number=1, removed=(Removal(1, Peer("d", 1)),))
+    desk.acceptor.save(replace(desk.acceptor.state, config=charter), 0.0)
+    assert 0 == desk.looks()
+    desk.it.own_earlier = DEAD
+    assert 0 == desk.looks()
+
+
+def test_missing_electors_are_chosen() -> None:
+    """The first elector proposes that at once."""
+    desk = Desk(A, B, C, DEAD)
+    more = [Peer(name, 5) for name in "xyz"]
+    for peer in more:
+        desk.sees(peer)
+    desk.acceptor.save(replace(desk.acceptor.state, roster=desk.acceptor.state.roster.union(more)), 0.0)
+
+    assert 1 == desk.looks()

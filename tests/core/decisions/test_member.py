@@ -1,0 +1,300 @@
+"""The answers of a member to proposers, and how it learns of decisions."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from weaveipam.core.decisions.member import NOTICE_INTERVAL_S, DecisionMember
+from weaveipam.core.gossip.members import Members
+from weaveipam.core.protocol.decisions import (
+    MAJORITY_SINCE,
+    Ballot,
+    ClusterConfig,
+    Command,
+    Removal,
+    RingRanges,
+)
+from weaveipam.core.protocol.effects import Persist, Step, TakeNewIdentity, Tell
+from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.messages.voting import (
+    Accept,
+    Accepted,
+    AdmissionRequest,
+    AdmissionVote,
+    ConfigShare,
+    Decided,
+    Declined,
+    Objection,
+    Prepare,
+    Promise,
+    RemovalNotice,
+)
+from weaveipam.core.protocol.values import Birth, Endpoint, MemberState, Pool, PoolRange, RingId
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.readiness import Readiness
+from weaveipam.core.state.settings import AllocationSettings
+
+ME, B, C, DEAD, NEW = (Peer(name, 1) for name in ("a", "b", "c", "dead", "new"))
+RING = RingId("default", Family.V4)
+BIRTH = Birth(bytes(16), (ME, B, C, DEAD), (Pool("p", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),))
+SETTINGS = AllocationSettings(inquiry_s=1.0, recently_heard_s=5.0)
+BALLOT = Ballot(1, 1, B)
+PREPARE = Prepare(1, BALLOT, (DEAD,), 1, (), 0)
+ACCEPT = Accept(1, BALLOT, Command((DEAD,), (), (ME, B, C)), ())
+
+
+def member(me: Peer = ME, *there: Peer) -> DecisionMember:
+    """A member that has just joined the cluster, and sees some others. Its decisions need all members."""
+    holdings = LocalState(me, SETTINGS)
+    holdings.join_cluster(BIRTH)
+    members = Members(me, Endpoint(me.name, 1), 0.0)
+    for peer in there:
+        members.hear(Rumour(peer, Endpoint(peer.name, 1), MemberState.ALIVE, 0), 0.0)
+    it = DecisionMember(
+        me, SETTINGS, members, holdings, Random(1), Readiness(serving=True), MAJORITY_SINCE - 1
+    )
+    it.restore(BIRTH, (), 0.0)
+    return it
+
+
+def hear(it: DecisionMember, message: object, sender: Peer = B, now: float = 100.0) -> list[Step]:
+    """The steps after a message."""
+    return it.receive(Header(bytes(8), sender, Endpoint(sender.name, 1)), message, now)  # type: ignore[arg-type]  # of some kind
+
+
+def sent(steps: list[Step]) -> list[Message]:
+    """The messages in some steps."""
+    return [step.message for step in steps if isinstance(step, Tell)]
+
+
+def decided(it: DecisionMember) -> None:
+    """Make one decision with this member."""
+    hear(it, PREPARE)
+    hear(it, ACCEPT)
+    hear(it, Decided(1))
+
+
+def test_a_promise_is_on_disk_before_it_is_sent() -> None:
+    """The message has all that the member knows about addresses of fenced members."""
+    persist, told = hear(member(), PREPARE)
+
+    assert isinstance(persist, Persist)
+    assert isinstance(told, Tell)
+    assert isinstance(told.message, Promise)
+    assert {DEAD} == {run.owner for statement in told.message.statements for run in statement.runs}
+
+
+def test_a_repeated_request_gets_the_same_answer() -> None:
+    """Nothing is written again."""
+    it = member()
+    first = sent(hear(it, PREPARE))
+
+    assert [first, []] == [
+        sent(steps := hear(it, PREPARE)),
+        [step for step in steps if type(step) is Persist],
+    ]
+
+
+def test_only_the_promised_ballot_is_accepted() -> None:
+    """A repeated request is answered again."""
+    it = member()
+    (declined,) = sent(hear(it, ACCEPT))
+    assert isinstance(declined, Declined)
+    assert Objection.BALLOT is declined.why
+
+    hear(it, PREPARE)
+    assert [Accepted(1, BALLOT)] == sent(hear(it, ACCEPT)) == sent(hear(it, ACCEPT))
+
+
+def test_the_next_request_completes_a_decision() -> None:
+    """The proposer would not ask for the next decision before this one is complete."""
+    it = member()
+    hear(it, PREPARE)
+    hear(it, ACCEPT)
+    (told,) = sent(hear(it, Prepare(2, Ballot(0, 1, C), (), 1, (), 0), C))
+
+    assert isinstance(told, Promise)
+    assert 1 == it.number
+
+
+def test_a_ballot_that_waits_for_clients_is_left_alone() -> None:
+    """While a pool is drained, its addresses stay withheld."""
+    it = member(ME, B, C, DEAD)
+    kept = (RingRanges(RING, (Range(0, 8),)),)
+    for asked in range(1, 20):
+        now = it.wake_at
+        assert not [message for message in sent(it.wake(now)) if isinstance(message, Prepare)]
+        hear(it, Prepare(1, Ballot(0, 1, B), (), asked, (), 0, (), kept), now=now)
+
+    assert kept == it.acceptor.state.withheld
+
+
+def test_a_member_that_lacks_decisions_gets_the_configuration() -> None:
+    """A new daemon gets it too, and so does a member that asks for a decision that was made."""
+    it = member()
+    decided(it)
+    declined, share = sent(hear(it, PREPARE, C))
+
+    assert isinstance(declined, Declined)
+    assert Objection.DECIDED is declined.why
+    assert ConfigShare(it.acceptor.state.config) == share
+    assert [share] == sent(hear(it, Decided(0), C)) == sent(hear(it, AdmissionRequest(0), NEW))
+    assert [] == sent(hear(it, Decided(1), C))
+
+
+def test_a_member_asks_for_missing_decisions() -> None:
+    """It answers with the number of decisions that it knows."""
+    assert [Decided(0)] == sent(hear(member(), Decided(3)))
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        replace(PREPARE, fenced=(ME,)),
+        replace(ACCEPT, command=replace(ACCEPT.command, removes=(ME,))),
+        RemovalNotice((ME,)),
+        ConfigShare(ClusterConfig(2, (B, C), BIRTH.pools, (Removal(2, ME),))),
+        ConfigShare(ClusterConfig(2, (B, C), BIRTH.pools)),
+    ],
+    ids=lambda message: type(message).__name__,
+)
+def test_a_removed_member_takes_a_new_identity(message: Message) -> None:
+    """So does one that is fenced, and one that missed a decision. The reason names the sender."""
+    it = member()
+
+    (end,) = hear(it, message)
+    assert isinstance(end, TakeNewIdentity)
+    assert end.why.startswith(f"{B.name} ")
+
+
+def test_a_removal_of_others_is_ignored() -> None:
+    """The notice lists the removed members."""
+    it = member()
+    assert [] == hear(it, RemovalNotice((C, DEAD)))
+
+
+def test_removed_members_are_notified() -> None:
+    """Each packet of a fenced member can cause a notice, but not more than one a second."""
+    it = member()
+    hear(it, PREPARE)
+    header = Header(bytes(8), DEAD, Endpoint("dead", 1))
+    soon = 100.0 + NOTICE_INTERVAL_S / 2
+
+    assert [RemovalNotice((DEAD,))] == sent(it.heard(header, 100.0))
+    assert [] == it.heard(header, soon)
+    assert [RemovalNotice((DEAD,))] == sent(it.heard(header, soon + NOTICE_INTERVAL_S))
+
+
+def test_a_member_objects_to_removing_one_that_it_hears() -> None:
+    """It agrees some time after the last packet, or at once if an operator forces the removal."""
+    it = member()
+    it.heard(Header(bytes(8), DEAD, Endpoint("dead", 1)), 99.0)
+    (declined,) = sent(hear(it, PREPARE))
+    assert isinstance(declined, Declined)
+    assert (Objection.HEARD, (DEAD,)) == (declined.why, declined.fenced)
+
+    assert [Promise] == [type(message) for message in sent(hear(it, replace(PREPARE, forced=(DEAD,))))]
+    assert [Promise] == [type(message) for message in sent(hear(it, PREPARE, now=104.5))]
+
+
+def test_only_electors_admit_new_members() -> None:
+    """The new member is on disk before the answer, and a repeated request is answered again."""
+    persist, told = hear(member(), AdmissionRequest(0), NEW)
+
+    assert isinstance(persist, Persist)
+    assert isinstance(told, Tell)
+    assert AdmissionVote(0, NEW) == told.message
+    it = member(NEW)
+    assert [] == hear(it, AdmissionRequest(0), Peer("newer", 1))
+
+
+def test_nobody_is_admitted_shortly_after_a_promise() -> None:
+    """The ballot would have to begin again. If it takes long, a new daemon need not wait for it."""
+    it = member()
+    hear(it, PREPARE)
+
+    assert [] == sent(hear(it, AdmissionRequest(0), NEW))
+    assert [AdmissionVote(0, NEW)] == sent(hear(it, AdmissionRequest(0), NEW, now=103.0))
+    (declined,) = sent(hear(it, ACCEPT, now=103.0))
+    assert isinstance(declined, Declined)
+    assert Objection.ROSTER_GREW is declined.why
+
+
+def test_fenced_and_removed_members_are_not_admitted() -> None:
+    """They get no vote."""
+    it = member()
+    hear(it, PREPARE)
+    assert [] == hear(it, AdmissionRequest(0), DEAD, now=200.0)
+    hear(it, ACCEPT)
+    hear(it, Decided(1))
+    assert [] == hear(it, AdmissionRequest(1), DEAD, now=200.0)
+
+
+def test_a_majority_of_the_electors_admits_a_member() -> None:
+    """That is three of four. The admission is on disk."""
+    it = member(NEW)
+    assert not it.admitted
+    for elector in (ME, B):
+        hear(it, AdmissionVote(0, NEW), elector)
+        assert not it.admitted
+    assert [] == hear(it, AdmissionVote(0, ME), C)  # it was sent to another newcomer
+    steps = hear(it, AdmissionVote(0, NEW), C)
+
+    assert it.admitted
+    assert isinstance(steps[0], Persist)
+
+
+def test_a_new_member_adopts_the_configuration() -> None:
+    """It took no part in the decisions before."""
+    it = member(NEW)
+    charter = ClusterConfig(3, (B, C), BIRTH.pools, (Removal(3, DEAD),))
+    hear(it, ConfigShare(charter))
+
+    assert charter == it.acceptor.state.config
+
+
+def test_a_request_ends_if_it_was_decided_already() -> None:
+    """A new member was asked to remove another one, and then learns that this was done."""
+    it = member(NEW, B, C)
+    it.proposer.remove((DEAD,), None, 100.0, forced=True)
+    assert it.proposer.busy
+    hear(it, ConfigShare(ClusterConfig(1, (B, C), BIRTH.pools, (Removal(1, DEAD),))))
+
+    assert not it.proposer.busy
+
+
+def test_an_older_configuration_is_ignored() -> None:
+    """It may be late, or for an earlier identity."""
+    it = member()
+    decided(it)
+
+    assert [] == hear(it, ConfigShare(ClusterConfig(0, (ME, B, C, DEAD), BIRTH.pools)))
+
+
+def test_a_sync_brings_missing_decisions() -> None:
+    """A member that knows as many decisions gets nothing."""
+    it = member()
+    decided(it)
+    header = Header(bytes(8), C, Endpoint("c", 1))
+
+    assert [ConfigShare(it.acceptor.state.config)] == [tell.message for tell in it.missing_config(header, 0)]
+    assert [] == it.missing_config(header, 1)
+
+
+def test_the_view_lists_fenced_members() -> None:
+    """This also holds at members that have only promised, until the decision."""
+    it = member()
+    hear(it, PREPARE)
+    view = it.view(100.0)
+    assert ((DEAD,), False, 0) == (view.fenced, view.busy, view.number)
+
+    hear(it, ACCEPT)
+    hear(it, Decided(1))
+    view = it.view(100.0)
+    assert ((), 1) == (view.fenced, view.number)

@@ -1,0 +1,70 @@
+"""Names in decisions."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ring.address import Family, Range
+from ring.ring import Peer, Ring, Run, Token
+from support.cluster import pool
+from weaveipam.core.decisions.names import EndedNames, keepers, name_space, orphaned, unused_names
+from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRanges
+from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, RingId, RingRuns
+
+A, B, X = (Peer(name, 1) for name in "abx")
+V4, V6 = (RingId("default", family) for family in (Family.V4, Family.V6))
+POOLS = (pool("names", "100::/64"), pool("p", "10.0.0.0/24"))
+
+
+def names(start: int, stop: int) -> Range:
+    """Addresses of names, counted from the first one."""
+    return Range(NAMES.start + start, NAMES.start + stop)
+
+
+def run(addresses: Range, owner: Peer, author: Peer | None = None, generation: int = 0) -> Run:
+    """A statement, by default of its owner."""
+    return Run(addresses.start, addresses.stop, Token(generation, 0), owner, author or owner)
+
+
+def sticky(index: int) -> NameRecord:
+    """The record of a sticky name that has the IPv4 address with the same number."""
+    given = Assigned("p", Family.V4, Range(index, index + 1), 24, None)
+    own = Assigned("names", Family.V6, names(index, index + 1), 64, None)
+    kept = Allocation(f"name/n{index}", "default", (given, own), durable=True, name=f"n{index}")
+    return NameRecord(V6, own.range, Token(0, 0), kept)
+
+
+def test_only_names_without_a_record_are_unused() -> None:
+    """Those count that the owner has, and those whose grant from it has not arrived."""
+    rings = {V6: Ring.of([run(names(0, 4), X), run(names(4, 6), A, X), run(names(6, 9), A)])}
+
+    unused = unused_names(name_space(POOLS), rings, {X}, [sticky(1), sticky(4)])
+
+    assert unused == (RingRanges(V6, (names(0, 1), names(2, 4), names(5, 6))),)
+
+
+def test_a_name_is_kept_if_removed_members_own_all_of_it() -> None:
+    """Otherwise the record is out of date. Each name goes to one member."""
+    rings = {
+        V4: Ring.of([run(Range(0, 3), X), run(Range(3, 9), A)]),
+        V6: Ring.of([run(names(0, 9), X)]),
+    }
+    kept = orphaned([sticky(1), sticky(2), sticky(3), replace(sticky(0), kept=None)], rings, {X})
+
+    assert kept == (sticky(1).kept, sticky(2).kept)
+    assert keepers(kept, [A, B]) == {
+        A: (RingRanges(V4, (Range(1, 2),)), RingRanges(V6, (names(1, 2),))),
+        B: (RingRanges(V4, (Range(2, 3),)), RingRanges(V6, (names(2, 3),))),
+    }
+
+
+def test_a_record_ends_when_a_decision_takes_its_address() -> None:
+    """It stays if the decision keeps the name, or if the name was used after the decision."""
+    taken = (RingRuns(V6, (run(names(0, 4), A, generation=3),)),)
+    kept = sticky(2).kept
+    assert kept is not None
+    config = ClusterConfig(3, (A,), POOLS, by_majority=True, statements=taken, kept=(kept,))
+    records = [sticky(1), sticky(2), replace(sticky(3), token=Token(3, 0)), sticky(4)]
+
+    assert list(map(EndedNames(config), records)) == [True, False, False, False]
+    assert all(map(EndedNames(replace(config, pools=POOLS[1:])), records))

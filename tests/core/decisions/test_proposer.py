@@ -1,0 +1,429 @@
+"""The proposer of a member, with others that answer as a test says."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from support.members import header
+from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState, promise_reply
+from weaveipam.core.decisions.ballot import DecisionRequest
+from weaveipam.core.decisions.proposer import REPEAT_DOUBLINGS_MAX, Proposer
+from weaveipam.core.gossip.members import Members
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE, Ballot, Command, RingRanges, Vote
+from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.messages.voting import Accept, Accepted, Decided, Declined, Objection, Prepare
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.core.protocol.values import Birth, Endpoint, MemberState, Pool, PoolRange, RingId
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.settings import AllocationSettings
+
+ME, B, C, DEAD = Peer("a", 1), Peer("b", 1), Peer("c", 1), Peer("dead", 1)
+GONE = Peer("gone", 1)
+"""Whom this member does not know, or not any more."""
+RING = RingId("default", Family.V4)
+BIRTH = Birth(
+    bytes(16),
+    (ME, B, C, DEAD),
+    (Pool("p", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),),
+)
+OTHER = Pool("q", "default", (PoolRange(Family.V4, Range(100, 164), 26),))
+SETTINGS = AllocationSettings(repeat_s=1.0, member_check_s=100.0, recently_heard_s=5.0)
+
+
+class Desk:
+    """A proposer, and the states of members that answer when a test lets them. Decisions need all of them."""
+
+    def __init__(self) -> None:
+        members = self.members = Members(ME, Endpoint("a", 1), 0.0)
+        for peer in (B, C, DEAD):
+            members.hear(Rumour(peer, Endpoint(peer.name, 1), MemberState.ALIVE, 0), 0.0)
+        holdings = LocalState(ME, SETTINGS)
+        holdings.join_cluster(BIRTH)
+        self.acceptor = Acceptor(ME, SETTINGS, holdings)
+        self.it = Proposer(self.acceptor, SETTINGS, members, Random(1))
+        self.acceptor.restore(BIRTH, ())
+        self.acceptor.hear(ME, 0.0, MAJORITY_SINCE - 1)
+        self.it.start(-100 * SETTINGS.member_check_s)
+        while self.it.wake_at < -10 * SETTINGS.member_check_s:  # a new cluster looks more often at first
+            self.it.wake(self.it.wake_at)
+        self.it.wake(0.0)
+        self.states = {peer: AcceptorState.new(peer, BIRTH) for peer in (B, C, DEAD)}
+
+    def remove(self, now: float = 0.0, *victims: Peer, forced: bool = False) -> list[Step]:
+        """Ask the proposer to remove members."""
+        for peer in victims or (DEAD,):
+            self.members.hear(Rumour(peer, Endpoint(peer.name, 1), MemberState.DEAD, 0), now)
+        return self.it.remove(victims or (DEAD,), None, now, forced=forced)
+
+    def keep(self, after: tuple[AcceptorState, Declined | None]) -> None:
+        """Let this member promise or accept as an acceptor."""
+        ledger, declined = after
+        assert declined is None
+        self.acceptor.save(ledger, 0.0)
+
+    def promises(self, member: Peer, asked: Prepare, now: float = 0.0) -> list[Step]:
+        """One member promises. Returns the steps of the proposer."""
+        self.states[member], declined = self.states[member].promise(asked, ())
+        if declined is not None:
+            return self.it.declined(header(member), declined, now)
+        told = promise_reply(self.states[member], self.acceptor.rings, asked, self.acceptor.digest)
+        return self.it.promised(header(member), told, now)
+
+    def accepts(self, member: Peer, asked: Accept, now: float = 0.0) -> list[Step]:
+        """One member accepts. Returns the steps of the proposer."""
+        self.states[member], declined = self.states[member].accept(asked)
+        if declined is not None:
+            return self.it.declined(header(member), declined, now)
+        return self.it.accepted(member, Accepted(asked.number, asked.ballot), now)
+
+
+def sent(steps: Sequence[Step], kind: type) -> dict[str, object]:
+    """The messages of a class, by their receivers."""
+    return {
+        step.target.host: step.message
+        for step in steps
+        if isinstance(step, Tell) and isinstance(step.message, kind)
+    }
+
+
+def prepare_of(steps: Sequence[Step]) -> Prepare:
+    """The request for promises, which is the same for all members."""
+    (asked,) = set(sent(steps, Prepare).values())
+    assert isinstance(asked, Prepare)
+    return asked
+
+
+def command_of(steps: Sequence[Step], member: Peer) -> Accept:
+    """The command that members are asked to accept."""
+    asked = sent(steps, Accept)[member.name]
+    assert isinstance(asked, Accept)
+    return asked
+
+
+def test_a_decision_takes_two_phases() -> None:
+    """All members that are not fenced promise, then accept, and then learn that the decision is complete."""
+    desk = Desk()
+    steps = desk.remove()
+    assert {"b", "c"} == sent(steps, Prepare).keys()
+    asked = prepare_of(steps)
+    assert [] == desk.promises(B, asked)
+    steps = desk.promises(C, asked)
+    assert {"b", "c"} == sent(steps, Accept).keys()
+    assert [] == desk.accepts(B, command_of(steps, B))
+    done = desk.accepts(C, command_of(steps, C))
+
+    assert dict.fromkeys("bc", Decided(1, asked.ballot)) == sent(done, Decided)
+    assert desk.it.request is None
+    assert 1 == desk.acceptor.state.config.number
+    assert DEAD not in {run.owner for run in desk.acceptor.rings[RING]}
+
+
+def test_a_repeated_request_begins_no_ballot() -> None:
+    """Another member to remove begins one."""
+    desk = Desk()
+    first = prepare_of(desk.remove())
+
+    assert [] == desk.remove(1.0)
+    more = prepare_of(desk.remove(1.0, C))
+    assert (DEAD,) == first.fenced
+    assert (C, DEAD) == more.fenced
+    assert more.ballot > first.ballot
+
+
+def test_silent_members_are_asked_again() -> None:
+    """The pauses double up to a limit. Members that have answered are not asked."""
+    desk = Desk()
+    asked = prepare_of(desk.remove())
+    desk.promises(B, asked)
+    pauses, now = [], 0.0
+    for _ in range(REPEAT_DOUBLINGS_MAX + 3):
+        pauses.append(desk.it.wake_at - now)
+        now = desk.it.wake_at
+        assert {"c": asked} == sent(desk.it.wake(now), Prepare)
+
+    assert [1.0, 2.0, 4.0, 8.0, 8.0, 8.0] == pauses
+
+
+def test_a_member_that_was_heard_is_not_removed() -> None:
+    """The proposer declines its own ballot, and begins when it is asked again later."""
+    desk = Desk()
+    desk.acceptor.hear(DEAD, 0.0)
+    assert [] == desk.remove(1.0)
+    assert "a has heard from dead" in desk.it.obstacles(0.0)
+    assert not desk.it.busy
+
+    assert {"b", "c"} == sent(desk.remove(20.0), Prepare).keys()
+    assert "" == desk.it.obstacles(0.0)
+
+
+def test_a_member_that_runs_is_not_removed() -> None:
+    """The request is dropped, as it may be a mistake."""
+    desk = Desk()
+    assert [] == desk.it.remove([DEAD], None, 100.0, forced=False)
+    assert "a has heard from dead" in desk.it.obstacles(0.0)
+    assert not desk.it.busy
+
+    assert {"b", "c"} == sent(desk.remove(100.0), Prepare).keys()
+
+
+def test_a_removal_can_be_forced() -> None:
+    """That also holds for an earlier request, and for a member that was heard."""
+    desk = Desk()
+    desk.acceptor.hear(DEAD, 0.0)
+    desk.remove(1.0)
+
+    assert (DEAD,) == prepare_of(desk.remove(1.0, forced=True)).forced
+
+
+def test_only_the_named_members_are_forced() -> None:
+    """A second removal is not forced because the first one is."""
+    desk = Desk()
+    desk.remove(forced=True)
+    more = prepare_of(desk.remove(1.0, C))
+
+    assert ((C, DEAD), (DEAD,)) == (more.fenced, more.forced)
+
+
+def test_a_new_ballot_names_all_fenced_members() -> None:
+    """A member that knows of more of them objects."""
+    desk = Desk()
+    asked = prepare_of(desk.remove())
+    objection = Declined(1, asked.ballot, Objection.CLOSED, None, (C, DEAD))
+    more = prepare_of(desk.it.declined(header(B), objection, 0.0))
+
+    assert (C, DEAD) == more.fenced
+    assert 2 == more.ballot.fenced
+
+
+def test_an_objection_to_another_ballot_is_ignored() -> None:
+    """It is late."""
+    desk = Desk()
+    asked = prepare_of(desk.remove())
+    late = Declined(1, asked.ballot._replace(round=9), Objection.CLOSED, None, (C,))
+
+    assert [] == desk.it.declined(header(B), late, 0.0)
+    assert "" == desk.it.obstacles(0.0)
+
+
+def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
+    """It begins after a random time, so that two proposers do not keep blocking each other."""
+    desk = Desk()
+    asked = prepare_of(desk.remove())
+    higher = Ballot(1, 7, B)
+    assert [] == desk.it.declined(
+        header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 0.0
+    )
+    assert "b takes part in another ballot" in desk.it.obstacles(0.0)
+
+    later = desk.it.wake_at
+    assert 0.0 < later
+    assert prepare_of(desk.it.wake(later)).ballot > higher
+
+
+def test_an_accepted_command_is_proposed_again() -> None:
+    """It replaces the request of this member, whoever proposed it."""
+    desk = Desk()
+    other = Desk()
+    asked = prepare_of(other.remove())
+    other.promises(B, asked)
+    steps = other.promises(C, asked)
+    other.accepts(B, command_of(steps, B))
+    desk.states = other.states
+    first = prepare_of(desk.remove())
+    steps = [*desk.promises(B, first), *desk.promises(C, first)]
+    while not sent(steps, Accept):  # its ballot was not above the other's
+        again = prepare_of(desk.it.wake(desk.it.wake_at))
+        steps = [*desk.promises(B, again), *desk.promises(C, again)]
+
+    vote = desk.states[B].vote
+    assert vote is not None
+    assert vote.command == command_of(steps, C).command
+
+
+def test_the_first_elector_finishes_an_abandoned_ballot() -> None:
+    """The proposer that this member has promised is gone."""
+    desk = Desk()
+    desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, DEAD), (DEAD,), 1, (), 0), ()))
+    asked: dict[str, object] = {}
+    now = 0.0
+    while not asked and now < 10 * SETTINGS.member_check_s:
+        now = desk.it.wake_at
+        asked = sent(desk.it.wake(now), Prepare)
+
+    assert {"b", "c"} == asked.keys()
+
+
+def test_housekeeping_is_left_to_a_higher_ballot() -> None:
+    """A request of an operator is proposed again instead."""
+    for asked_for in (False, True):
+        desk = Desk()
+        desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, ME), (DEAD,), 1, (), 0), ()))
+        asked = prepare_of(desk.it.wake(desk.it.wake_at))
+        if asked_for:
+            desk.remove(200.0)
+            assert desk.it.proposal is not None
+            asked = desk.it.proposal.prepare(desk.acceptor.digest)
+        higher = asked.ballot._replace(round=asked.ballot.round + 1, proposer=B)
+        desk.it.declined(header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 200.0)
+        assert asked_for == desk.it.busy
+
+
+def test_housekeeping_begins_again_after_an_admission() -> None:
+    """The new member must promise too, and no other member proposes anything."""
+    desk = Desk()
+    desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, ME), (DEAD,), 1, (), 0), ()))
+    asked = prepare_of(desk.it.wake(desk.it.wake_at))
+    desk.it.declined(
+        header(B), Declined(1, asked.ballot, Objection.ROSTER_GREW, asked.ballot, (DEAD,)), 200.0
+    )
+
+    assert desk.it.busy
+    assert prepare_of(desk.it.wake(desk.it.wake_at)).ballot > asked.ballot
+
+
+def test_housekeeping_is_not_left_to_a_dead_proposer() -> None:
+    """The proposer of the higher ballot cannot finish it."""
+    desk = Desk()
+    desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, ME), (DEAD,), 1, (), 0), ()))
+    desk.members.hear(Rumour(C, Endpoint("c", 1), MemberState.DEAD, 0), 0.0)
+    asked = prepare_of(desk.it.wake(desk.it.wake_at))
+    higher = asked.ballot._replace(round=9, proposer=C)
+    desk.it.declined(header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 200.0)
+
+    assert prepare_of(desk.it.wake(desk.it.wake_at)).ballot > higher
+
+
+@pytest.mark.parametrize("accepted", [False, True])
+def test_a_new_ballot_frees_addresses_of_an_abandoned_one(accepted: bool) -> None:
+    """Otherwise they would be withheld until all awaited members are there. The request is kept."""
+    desk = Desk()
+    desk.members.hear(Rumour(C, Endpoint("c", 1), MemberState.DEAD, 0), 0.0)
+    asked = prepare_of(desk.remove(forced=True))
+    desk.promises(B, asked)
+    if accepted:
+        desk.keep(desk.acceptor.state.accept(Accept(1, asked.ballot, Command((DEAD,), (), (ME, B)), ())))
+    overtaking = Prepare(1, Ballot(1, 9, GONE), (DEAD,), 1, (), 0, (), (RingRanges(RING, (Range(0, 8),)),))
+    desk.keep(desk.acceptor.state.promise(overtaking, ()))
+    while desk.acceptor.state.promised == overtaking.ballot:
+        assert desk.it.wake_at < 10 * SETTINGS.member_check_s
+        steps = desk.it.wake(desk.it.wake_at)
+
+    assert prepare_of(steps).ballot > overtaking.ballot
+    assert () == desk.acceptor.state.withheld
+    assert desk.it.request == DecisionRequest(removes=frozenset((DEAD,)), forced=frozenset((DEAD,)))
+
+
+def test_a_member_that_just_left_is_not_added_to_a_request() -> None:
+    """This member heard it a moment ago. So it would decline its own ballot, and drop the request."""
+    desk = Desk()
+    desk.promises(B, prepare_of(desk.remove(forced=True)))
+    desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 9, GONE), (DEAD,), 1, (), 0), ()))
+    desk.acceptor.save(replace(desk.acceptor.state, roster=desk.acceptor.state.roster | {GONE}), 0.0)
+    desk.members.hear(Rumour(GONE, Endpoint("gone", 1), MemberState.LEFT, 0), 0.0)
+    while desk.it.wake_at < 3 * SETTINGS.member_check_s:
+        desk.acceptor.hear(GONE, desk.it.wake_at)
+        desk.it.wake(desk.it.wake_at)
+
+    assert desk.it.request == DecisionRequest(removes=frozenset((DEAD,)), forced=frozenset((DEAD,)))
+
+
+def test_a_request_outlives_its_ballot() -> None:
+    """A late answer arrives after this member has promised another ballot."""
+    desk = Desk()
+    asked = prepare_of(desk.remove(forced=True))
+    desk.promises(B, asked)
+    desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 9, B), (DEAD,), 1, (), 0), ()))
+    told = promise_reply(AcceptorState.new(C, BIRTH), {}, asked, desk.acceptor.digest)
+    dropping = Vote(Ballot(1, 0, C), Command((DEAD,), (), (ME, B, C), drop=("p",)))  # so all are asked again
+    desk.it.promised(header(C), replace(told, vote=dropping), 60.0)
+
+    assert desk.it.request == DecisionRequest(removes=frozenset((DEAD,)), forced=frozenset((DEAD,)))
+    assert prepare_of(desk.it.wake(desk.it.wake_at)).ballot.round > 9
+
+
+def test_a_withdrawn_change_withholds_no_addresses() -> None:
+    """Its client has gone while a member was missing. The next client gets the addresses."""
+    desk = Desk()
+    (pool,) = BIRTH.pools
+    asked = prepare_of(desk.it.change(1, ChangePool("p", pool, None, wait_s=900.0), 0.0))
+    assert asked.vacates
+    desk.it.change(2, ChangePool("q", None, OTHER, wait_s=900.0), 0.0)
+    desk.promises(B, asked)
+    again = prepare_of(desk.it.cancel(1, 1.0))
+
+    assert () == again.vacates
+    assert () == desk.acceptor.state.withheld
+    assert 2 == desk.it.changes.first
+
+
+def test_a_late_change_is_withdrawn_before_its_timer() -> None:
+    """The next request may be handled before the timer that ends the first one."""
+    desk = Desk()
+    (pool,) = BIRTH.pools
+    asked = prepare_of(desk.it.change(1, ChangePool("p", pool, None, drain=True, wait_s=5.0), 0.0))
+    desk.promises(B, asked)
+    steps = desk.it.change(2, ChangePool("p", pool, pool), 6.0)
+
+    assert [(1, Refusal), (2, PoolChanged)] == [
+        (step.request_id, type(step.answer)) for step in steps if isinstance(step, Reply)
+    ]
+    assert () == prepare_of(steps).vacates
+
+
+def test_an_accepted_change_is_not_refused() -> None:
+    """A second client that wants the same would read "not done", and then it would be done."""
+    desk = Desk()
+    fresh = ChangePool("q", None, OTHER, wait_s=5.0)
+    everybody = (B, C, DEAD)
+    asked = prepare_of(desk.it.change(1, fresh, 0.0))
+    assert sent([step for peer in everybody for step in desk.promises(peer, asked)], Accept)
+    again = prepare_of(desk.it.cancel(1, 1.0))
+    assert [] == desk.it.change(2, fresh, 1.0)
+    assert not [step for step in desk.it.wake(7.0) if isinstance(step, Reply)]
+    steps = [step for peer in everybody for step in desk.promises(peer, again, 8.0)]
+    steps = [step for peer in everybody for step in desk.accepts(peer, command_of(steps, peer), 8.0)]
+
+    assert Reply(2, PoolChanged(OTHER)) in steps
+
+
+def test_a_mistaken_removal_is_dropped_while_a_change_waits() -> None:
+    """Otherwise the daemon could be removed when it restarts a week later."""
+    desk = Desk()
+    desk.it.remove((B,), None, 0.0, forced=False)
+
+    assert () == prepare_of(desk.it.change(1, ChangePool("q", None, OTHER, wait_s=900.0), 0.0)).fenced
+
+
+def test_a_removed_member_is_no_survivor() -> None:
+    """A request to it would look like proof that its last vote was decided."""
+    desk = Desk()
+    asked = prepare_of(desk.remove())
+    desk.promises(B, asked)
+    steps = desk.promises(C, asked)
+    desk.accepts(B, command_of(steps, B))
+    desk.accepts(C, command_of(steps, C))
+    desk.members.hear(Rumour(DEAD, Endpoint("dead", 1), MemberState.ALIVE, 1), 0.0)
+    steps = desk.it.remove((C,), frozenset(("b", "dead")), 1.0, forced=True)
+
+    assert {"b"} == sent(steps, Prepare).keys()
+
+
+def test_an_idle_proposer_only_checks_the_electors() -> None:
+    """No other timer is due."""
+    desk = Desk()
+    asked = prepare_of(desk.remove())
+    desk.promises(B, asked)
+    steps = desk.promises(C, asked)
+    desk.accepts(B, command_of(steps, B))
+    desk.accepts(C, command_of(steps, C))
+
+    assert SETTINGS.member_check_s <= desk.it.wake_at < math.inf

@@ -1,0 +1,247 @@
+"""Forming a cluster. `tests/core/node/test_forming.py` does it with whole daemons."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from support.members import header
+from weaveipam.core.forming.formation import GREETERS, Formation, InitOptions, is_sound
+from weaveipam.core.forming.known_identities import IDENTITIES_MAX
+from weaveipam.core.forming.other_daemons import INQUIRIES_BEFORE_ALONE, OTHERS_MAX, Init
+from weaveipam.core.protocol.effects import Durability, Level, Persist, Report, Tell
+from weaveipam.core.protocol.messages import UNFORMED, Header
+from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
+from weaveipam.core.protocol.records import BirthVote, KnownPeer
+from weaveipam.core.protocol.requests.settings import SetInit
+from weaveipam.core.protocol.values import ROUND_MAX, Birth, BirthBallot, Endpoint, Pool, PoolRange
+from weaveipam.core.state.settings import AllocationSettings
+
+A, B = Peer("a", 1), Peer("b", 1)
+SEEDS = ("a", "b")
+ASKING = Inquiry(SEEDS)
+LATER_S = 100.0
+"""When a daemon may form a cluster alone."""
+
+
+def endpoint(name: str) -> Endpoint:
+    """The endpoint of a daemon."""
+    return Endpoint(name, 1)
+
+
+def formation(me: Peer = A, seeds: tuple[str, ...] = SEEDS, join: tuple[str, ...] = ("a", "b")) -> Formation:
+    """A daemon that starts with an empty disk."""
+    wish = InitOptions(
+        endpoint=endpoint(me.name), join=tuple(map(endpoint, join)), init=Init(seeds), pools=()
+    )
+    return Formation(me, wish, AllocationSettings(inquiry_s=1.0), Random(1), 0.0)
+
+
+def test_all_other_endpoints_are_asked_again() -> None:
+    """The daemon leaves out its own endpoint."""
+    one = formation()
+    first = one.wake(0.0)
+    assert one.wake(0.1) == []
+    second = one.wake(one.wake_at)
+
+    asked = Tell(endpoint("b"), Inquiry(SEEDS))
+
+    assert [asked] == first == second
+
+
+def test_only_the_first_seed_decides() -> None:
+    """With the same answers, the first seed forms the cluster, and the second one waits."""
+    first, second = formation(A), formation(B)
+    first.receive_reply(header(B), InquiryReply(A, None, SEEDS, None), 0.0)
+    second.receive_reply(header(A), InquiryReply(B, None, SEEDS, None), 0.0)
+    birth = first.decide(LATER_S)
+
+    assert birth is not None
+    assert (A, B) == birth.seeds
+    assert second.decide(LATER_S) is None
+    assert "waiting for seed a" in second.why()
+
+
+@pytest.mark.parametrize(
+    ("standing", "expected"),
+    [
+        (None, "has not answered"),
+        (InquiryReply(A, None, ("b", "c"), None), "other seeds (b,c)"),
+        (InquiryReply(A, None, SEEDS, Peer("a", 0)), "earlier identity"),
+    ],
+)
+def test_what_prevents_a_cluster(standing: InquiryReply | None, expected: str) -> None:
+    """A silent seed, another list, or a known earlier identity. The status has the reason."""
+    one = formation()
+    if standing is not None:
+        one.receive_reply(header(B), standing, 0.0)
+
+    assert one.decide(LATER_S) is None
+    assert expected in one.why()
+
+
+def test_an_identity_is_stored_before_it_is_answered() -> None:
+    """The first answer follows a durable write. Later ones need none."""
+    one = formation(B)
+    first = one.answer(header(A), ASKING, None, in_use=False)
+    second = one.answer(header(A), ASKING, None, in_use=False)
+    later = one.answer(header(Peer("a", 2)), ASKING, None, in_use=False)
+
+    assert isinstance(first[0], Persist)
+    assert Durability.HOST is first[0].durability
+    assert [Tell] == [type(step) for step in second]
+    assert isinstance(later[-1], Tell)
+    assert InquiryReply(Peer("a", 2), None, SEEDS, A) == later[-1].message
+
+
+def test_a_single_seed_first_asks_other_endpoints() -> None:
+    """It forms a cluster after they had time to answer."""
+    one = formation(A, ("a",), ("b",))
+    decided = []
+    for _ in range(INQUIRIES_BEFORE_ALONE):
+        decided.append(one.decide(LATER_S))
+        one.wake(one.wake_at)
+
+    assert [None] * INQUIRIES_BEFORE_ALONE == decided
+    assert one.decide(LATER_S) is not None
+
+
+def test_two_clusters_with_the_same_options_differ() -> None:
+    """Each cluster has a nonce."""
+    one = formation(A, ("a",), ())
+
+    assert one.decide(LATER_S) != one.decide(LATER_S)
+
+
+LOW = PoolRange(Family.V4, Range(0, 8), 32)
+HIGH = PoolRange(Family.V4, Range(8, 16), 32)
+OVER = PoolRange(Family.V4, Range(7, 9), 32)
+
+
+@pytest.mark.parametrize(
+    ("seeds", "pools", "expected"),
+    [
+        ((A,), (), True),
+        ((A, B), (Pool("x", "n", (LOW, HIGH)), Pool("y", "m", (OVER,))), True),
+        ((), (Pool("x", "n", (LOW,)),), False),
+        ((A,), (Pool("x", "n", ()),), False),
+        ((A,), (Pool("x", "n", (LOW,)), Pool("x", "n", (HIGH,))), False),
+        ((A,), (Pool("x", "n", (LOW,)), Pool("y", "n", (OVER,))), False),
+        ((A,), (Pool("x", "n", (LOW, HIGH, OVER)),), False),
+    ],
+)
+def test_invalid_data_of_a_cluster_are_refused(
+    seeds: tuple[Peer, ...], pools: tuple[Pool, ...], expected: bool
+) -> None:
+    """There must be seeds, and pools with different names and addresses."""
+    assert expected is is_sound(Birth(bytes(16), seeds, pools))
+
+
+def test_two_identities_of_each_name_are_stored() -> None:
+    """That is enough to know that there was an earlier one."""
+    one = formation(B)
+    disk: set[object] = set()
+    for incarnation in range(1, 30):
+        for step in one.answer(header(Peer("a", incarnation)), ASKING, None, in_use=False):
+            if isinstance(step, Persist):
+                disk.update(record.record_key for record in step.put)
+                disk.difference_update(step.delete)
+
+    assert len(disk) == 2
+    assert Peer("a", 29) == one.known.latest_other(Peer("a", 30))
+
+
+def test_an_identity_without_room_is_not_answered() -> None:
+    """A daemon in a cluster answers nevertheless."""
+    one = formation(B)
+    one.restore(KnownPeer(Peer(f"n{index}", 1), endpoint("n")) for index in range(IDENTITIES_MAX))
+    birth = Birth(bytes(16), (B,), ())
+
+    full = Report(Level.DEBUG, "lives-full", (("peer", str(A)),))
+    assert [full] == one.answer(header(A), ASKING, None, in_use=False)
+    assert [Tell] == [type(step) for step in one.answer(header(A), ASKING, birth, in_use=False)]
+
+
+def test_endpoints_without_a_member_are_contacted() -> None:
+    """These are endpoints of the options and of known identities, but never its own."""
+    one = formation(A, SEEDS, ("a", "b", "d"))
+    one.known.store(Peer("c", 1), endpoint("c"))
+    greeted = {place for _ in range(50) for place in one.endpoints_to_greet(frozenset())}
+
+    assert {endpoint("b"), endpoint("c"), endpoint("d")} == greeted
+    assert {endpoint("c")} == one.endpoints_to_greet(frozenset((endpoint("b"), endpoint("d"))))
+    assert set() == one.endpoints_to_greet(frozenset(map(endpoint, "bcd")))
+
+
+def test_a_lost_founder_is_contacted() -> None:
+    """Otherwise it would form another cluster. In a large cluster only some members do so."""
+    one = formation(B, (), ("a",))
+    for number in range(100):
+        one.known.store(Peer(f"gone{number}", 1), endpoint(f"gone{number}"))
+    one.known.store(A, endpoint("a"))
+    one.stop(Birth(bytes(16), (A,), ()))
+    many = frozenset(endpoint(f"there{number}") for number in range(10 * GREETERS))
+
+    assert all(endpoint("a") in one.endpoints_to_greet(frozenset()) for _ in range(20))
+    assert 0 < sum(endpoint("a") in one.endpoints_to_greet(many) for _ in range(200)) < 60
+
+
+def test_a_single_seed_asks_the_senders_of_packets() -> None:
+    """They may know a cluster. Of many senders only some are asked."""
+    alone, named = formation(A, ("a",), ()), formation(A, SEEDS)
+    alone.wake(0.0)
+    for daemon in (alone, named):
+        for number in range(2 * GREETERS):
+            stranger = Header(bytes(7) + b"1", Peer(f"n{number}", 1), endpoint(f"n{number}"))
+            assert [] == daemon.receive_foreign(stranger, stranger.endpoint, UNFORMED, None, 0.1)
+    asked = [alone.wake(now) for now in (0.1, 2.0, 4.0)]
+
+    expected = [Tell(endpoint(f"n{number}"), Inquiry(("a",), back=True)) for number in range(GREETERS)]
+    assert [expected] * 3 == asked
+    assert [Tell(endpoint("b"), ASKING)] == named.wake(0.1)
+
+
+@pytest.mark.slow
+def test_the_number_of_noted_daemons_is_limited() -> None:
+    """Further ones are reported. There is always room for a seed."""
+    one = formation()
+    for number in range(OTHERS_MAX):
+        one.receive_reply(header(Peer(f"n{number}", 1)), InquiryReply(A, None, (), None), 0.0)
+    told = one.receive_reply(header(Peer("more", 1)), InquiryReply(A, None, (), None), 0.0)
+
+    assert ["lives-full", "answers-full"] == [step.event for step in told if isinstance(step, Report)]
+    assert one.decide(LATER_S) is None
+    one.receive_reply(header(B), InquiryReply(A, None, SEEDS, None), 0.0)
+    assert one.decide(LATER_S) is not None
+
+
+def test_a_vote_survives_other_options() -> None:
+    """A daemon that voted keeps its vote when it gets its first options again."""
+    one = formation()
+    vote = BirthVote(BirthBallot(ROUND_MAX, B), None, None)
+    one.restore([vote])
+    for command in (SetInit((), 3), SetInit(("x",)), SetInit((), 4)):
+        one.reconfigure(command, 0.0)
+
+    standing = one.reply(header(B), None, in_use=False).message
+    assert isinstance(standing, InquiryReply)
+    assert (4, B) == (standing.consensus, standing.vote)
+
+
+def test_a_daemon_that_knows_a_cluster_forms_none() -> None:
+    """It does not do so later either, when it may join that cluster."""
+    one, other = formation(seeds=()), formation(seeds=())
+    taken = InquiryReply(A, Birth(b"", (B,), ()), (), Peer("a", 0), in_use=True)
+    assert one.check_name(taken, 0.0)
+    for daemon in (one, other):
+        daemon.reconfigure(SetInit(("a",), is_first=True), 0.0)
+    one.check_name(replace(taken, in_use=False), 1.0)
+
+    assert one.decide(LATER_S) is None
+    birth = other.decide(0.0)
+    assert birth is not None
+    assert (A,) == birth.seeds

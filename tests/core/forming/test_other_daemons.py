@@ -1,0 +1,67 @@
+"""What other daemons without a cluster say about themselves."""
+
+from __future__ import annotations
+
+from ring.ring import Peer
+from support.members import header
+from weaveipam.core.forming.other_daemons import INQUIRIES_BEFORE_ALONE, NOT_TO_FORM, Init, OtherDaemons
+from weaveipam.core.protocol.values import Endpoint
+
+SEEDS = Init(("a", "b"))
+
+
+def test_options_are_shown_as_for_the_command() -> None:
+    """The text is a value of `--init`."""
+    assert ["seeds=a,b", "consensus=3"] == [str(SEEDS), str(Init(consensus=3))]
+
+
+def test_an_answer_counts_for_one_identity() -> None:
+    """The options of an identity can change."""
+    heard = OtherDaemons()
+    heard.note(header(Peer("b", 1)), NOT_TO_FORM, needed=False)
+    heard.others["b"].answered = True
+    heard.note(header(Peer("b", 1)), SEEDS, needed=False)
+    assert (heard.others["b"].answered, heard.others["b"].init) == (True, SEEDS)
+    heard.note(header(Peer("b", 2)), SEEDS, needed=False)
+
+    assert not heard.others["b"].answered
+
+
+def test_an_endpoint_is_asked_several_times() -> None:
+    """Then a cluster can be formed without its answer."""
+    heard = OtherDaemons()
+    b, c = Endpoint("b", 1), Endpoint("c", 1)
+    heard.note(header(Peer("b", 1)), SEEDS, needed=False)
+    heard.others["b"].answered = True
+    assert "c:1 is still being asked for a cluster" == heard.still_asking([b, c])
+    for _ in range(INQUIRIES_BEFORE_ALONE):
+        heard.ask(c)
+
+    assert "" == heard.still_asking([b, c])
+
+
+def test_daemons_with_other_options_are_named() -> None:
+    """Only those that may form a cluster, sorted by name."""
+    heard = OtherDaemons()
+    for name, init in (("d", Init(consensus=3)), ("c", Init(consensus=5)), ("b", SEEDS), ("e", NOT_TO_FORM)):
+        heard.note(header(Peer(name, 1)), init, needed=False)
+
+    assert "; started differently: b with seeds=a,b, c with consensus=5" == heard.unlike(Init(consensus=3))
+
+
+def test_silent_endpoints_are_named() -> None:
+    """Each one was asked several times, and none has answered. Of many only some are named."""
+    heard = OtherDaemons()
+    places = [Endpoint("192.0.2.1", number) for number in range(1, 9)]
+    for _ in range(INQUIRIES_BEFORE_ALONE):
+        assert "" == heard.silence(places)
+        for place in places:
+            heard.ask(place)
+
+    assert "; no answer from 192.0.2.1:1, 192.0.2.1:2:" in heard.silence(places[:2])
+    assert "192.0.2.1:5 and 3 more: if" in heard.silence(places)
+    assert "behind NAT, --advertise the public address" in heard.silence(places)
+
+    heard.note(header(Peer("b", 1)), SEEDS, needed=False)
+    heard.others["b"].answered = True
+    assert "" == heard.silence(places)

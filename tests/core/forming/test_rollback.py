@@ -1,0 +1,278 @@
+"""Marks, which show that a disk went back in time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from ring.ring import Peer
+from support.members import header
+from weaveipam.core.forming.rollback import (
+    LOOK_S,
+    NOTED_MAX,
+    REPEAT_S,
+    WITNESSES,
+    WITNESSES_ASKED,
+    RollbackWitness,
+)
+from weaveipam.core.gossip.members import Members
+from weaveipam.core.protocol.effects import Durability, Persist, Report, TakeNewIdentity, Tell
+from weaveipam.core.protocol.messages.identity import WitnessReply, WitnessRequest
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.records import RollbackMark
+from weaveipam.core.protocol.values import Endpoint, MemberState
+from weaveipam.core.state.settings import AllocationSettings
+
+ME = Peer("me", 5)
+SETTINGS = AllocationSettings(rollback_mark_s=1.0)
+
+
+@dataclass
+class World:
+    """A daemon, and members that answer when a test lets them."""
+
+    names: tuple[str, ...] = ("a", "b", "c", "d", "e")
+    me: Peer = ME
+    members: Members = field(init=False)
+    marks: RollbackWitness = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.members = Members(self.me, Endpoint("me", 1), 0.0)
+        for name in self.names:
+            self.hear(name, MemberState.ALIVE)
+        self.marks = RollbackWitness(self.me, SETTINGS, self.members, process=0)
+
+    def hear(self, name: str, state: MemberState) -> None:
+        """Apply a rumour about a member."""
+        self.members.hear(Rumour(Peer(name, 1), Endpoint(name, 1), state, 0), 0.0)
+
+    def told(self, steps: Iterable[object]) -> set[str]:
+        """The receivers of the mark."""
+        return {
+            step.target.host
+            for step in steps
+            if isinstance(step, Tell) and type(step.message) is WitnessRequest
+        }
+
+    def answer(
+        self, name: str, mark: int, proven: int = 0, before: int | None = None
+    ) -> list[TakeNewIdentity]:
+        """A member answers with the mark that it has stored."""
+        told = WitnessReply(self.me, mark, 0, proven, before)
+        return self.marks.receive_reply(header(Peer(name, 1)), told, serving=True)
+
+
+def test_allocations_raise_the_mark_once_in_a_while() -> None:
+    """The mark is on stable storage before it is sent."""
+    it = World()
+    it.marks.note_allocation(10.0)
+    it.marks.note_allocation(10.5)
+    assert it.marks.wake_at == 11.0
+    assert it.marks.wake(10.9) == []
+    first, *rest = it.marks.wake(11.0)
+
+    assert isinstance(first, Persist)
+    assert (RollbackMark(ME, 1, 0),) == first.put
+    assert Durability.HOST is first.durability
+    assert WITNESSES == len(it.told(rest)) == len(rest)
+    assert it.marks.wake_at > 1e9
+
+
+def test_the_mark_is_sent_until_it_is_confirmed() -> None:
+    """Witnesses that have confirmed it get it only once."""
+    it = World()
+    it.marks.note_allocation(0.0)
+    first, *others = sorted(it.told(it.marks.wake(1.0)))
+    assert it.answer(first, 1) == []
+    assert set(others) == it.told(it.marks.wake(1.0 + REPEAT_S))
+    for witness in others:
+        it.answer(witness, 1)
+
+    assert it.marks.wake(1.0 + 2 * REPEAT_S) == []
+
+
+def test_more_members_are_asked_after_a_restart() -> None:
+    """Some witnesses may have been away when the mark was sent."""
+    it = World(tuple("abcdefghij"))
+    it.marks.restore([RollbackMark(ME, 7)], 0.0)
+    asked = it.told(it.marks.ask(WITNESSES_ASKED))
+    assert it.told(it.marks.ask()) < asked
+    assert WITNESSES_ASKED == len(asked)
+    for witness in asked:
+        assert not it.marks.known
+        it.answer(witness, 7)
+
+    assert it.marks.known
+
+
+def test_a_new_witness_gets_the_mark() -> None:
+    """A member replaces a dead witness, also if nothing was allocated since."""
+    it = World()
+    it.marks.note_allocation(0.0)
+    witnesses = it.told(it.marks.wake(1.0))
+    for witness in witnesses:
+        it.answer(witness, 1)
+    it.marks.wake(1.0 + REPEAT_S)
+    it.hear(min(witnesses), MemberState.DEAD)
+    fresh = it.told(it.marks.wake(1.0 + REPEAT_S + LOOK_S))
+
+    assert 1 == len(fresh)
+    assert fresh.isdisjoint(witnesses)
+
+
+def test_the_witnesses_follow_from_names() -> None:
+    """So the next process asks the same ones. Different daemons have different witnesses."""
+    asked = [World(me=Peer(f"n{number}", 1)).marks.ask() for number in range(20)]
+    again = [World(me=Peer(f"n{number}", 1)).marks.ask() for number in range(20)]
+
+    assert asked == again
+    assert len({frozenset(World().told(tells)) for tells in asked}) > 3
+
+
+def test_a_restart_restores_the_marks() -> None:
+    """The own mark counts only for this identity."""
+    it = World()
+    it.marks.restore([RollbackMark(ME, 7), RollbackMark(Peer("a", 1), 3, 3, 5)], 0.0)
+    other = World(me=Peer("me", 6))
+    other.marks.restore([RollbackMark(ME, 7)], 0.0)
+
+    assert (7, 0) == (it.marks.mark, other.marks.mark)
+    a = Peer("a", 1)
+    assert [Tell(Endpoint("a", 1), WitnessReply(a, 3, 8, 3))] == it.marks.receive_mark(
+        header(a), WitnessRequest(2, 2, 8, "me")
+    )
+
+
+def test_a_disk_that_went_back_is_detected() -> None:
+    """A higher mark than on disk ends this identity. Marks of other identities do not count."""
+    it = World()
+    it.marks.restore([RollbackMark(ME, 7, 7)], 0.0)
+
+    assert [] == it.answer("a", 7, 7)
+    assert [] == it.marks.receive_reply(
+        header(Peer("a", 1)), WitnessReply(Peer("me", 4), 9, 0), serving=False
+    )
+    assert [TakeNewIdentity] == [type(step) for step in it.answer("a", 8, 7)]
+
+
+def raised(marks: RollbackWitness, at: float) -> RollbackMark:
+    """The record on disk after an allocation."""
+    marks.note_allocation(at)
+    noted, *_ = marks.wake(at + 1.0)
+    assert isinstance(noted, Persist)
+    (one,) = noted.put
+    assert isinstance(one, RollbackMark)
+    return one
+
+
+def test_marks_without_witnesses_hide_no_rollback() -> None:
+    """A lost proven mark is detected, however often the daemon raised its mark alone."""
+    it = World()
+    it.marks.restore([RollbackMark(ME, 7, 7)], 0.0)
+    assert RollbackMark(ME, 8, 7) == raised(it.marks, 0.0)
+    again = World()
+    again.marks.restore([raised(it.marks, 2.0)], 3.0)
+
+    assert {(9, 7)} == {
+        (tell.message.mark, tell.message.proven)
+        for tell in again.marks.ask()
+        if isinstance(tell.message, WitnessRequest)
+    }
+    assert [] == again.answer("a", 9, 7)
+    assert RollbackMark(ME, 10, 7) == raised(again.marks, 4.0), "a knows no more than this disk"
+    assert [TakeNewIdentity] == [type(step) for step in again.answer("b", 8, 8)]
+
+
+def test_confirmed_marks_are_proven() -> None:
+    """The next process learns the last proven one."""
+    it = World()
+    it.marks.restore([RollbackMark(ME, 7, 7)], 0.0)
+    assert not it.marks.confirmed
+    it.answer("a", 7, 7, before=6)
+    assert not it.marks.confirmed
+    it.answer("b", 7, 7, before=7)
+    assert it.marks.confirmed
+
+    assert RollbackMark(ME, 8, 8) == raised(it.marks, 0.0)
+    assert RollbackMark(ME, 9, 9) == raised(it.marks, 2.0)
+    assert [TakeNewIdentity] == [type(step) for step in it.answer("c", 9, 9, before=8)], (
+        "b was away when that was told"
+    )
+
+
+def test_marks_are_proven_once_all_witnesses_answer() -> None:
+    """So a daemon that was alone for a while is protected again."""
+    it = World()
+    assert RollbackMark(ME, 1, 0) == raised(it.marks, 0.0)
+    it.answer("a", 1)
+    assert RollbackMark(ME, 2, 0) == raised(it.marks, 2.0)
+    for name in it.names:
+        it.answer(name, 2)
+
+    assert RollbackMark(ME, 3, 3) == raised(it.marks, 4.0)
+
+
+def test_a_witness_sends_the_mark_from_before_this_process() -> None:
+    """It repeats that for the same process. After its own restart it does not know it."""
+    it, a = World(), Peer("a", 1)
+
+    def before(marks: RollbackWitness, mark: int, process: int) -> int | None:
+        *_, tell = marks.receive_mark(header(a), WitnessRequest(mark, mark, process, "me"))
+        assert isinstance(tell, Tell)
+        assert isinstance(tell.message, WitnessReply)
+        return tell.message.before
+
+    assert [None, None, 3, 3] == [before(it.marks, 3, process) for process in (8, 8, 9, 9)]
+    assert 3 == before(it.marks, 4, 10)
+    restarted = World()
+    restarted.marks.restore([RollbackMark(a, 4, 4, 10)], 0.0)
+    assert None is before(restarted.marks, 4, 10)
+    assert 4 == before(restarted.marks, 4, 11)
+
+
+def test_a_late_mark_of_an_earlier_process_is_harmless() -> None:
+    """The next process would take its own marks for those of another one."""
+    it, a = World(), Peer("a", 1)
+    for mark, process in ((3, 8), (3, 9), (5, 9), (3, 8)):
+        it.marks.receive_mark(header(a), WitnessRequest(mark, mark, process, "me"))
+
+    assert [Tell(Endpoint("a", 1), WitnessReply(a, 5, 9, 5, before=3))] == it.marks.receive_mark(
+        header(a), WitnessRequest(5, 5, 9, "me")
+    )
+
+
+def test_a_later_identity_matters_before_serving() -> None:
+    """A daemon that serves already ignores it."""
+    it, later = World(), Peer("me", 9)
+    told = WitnessReply(later, 0, 0)
+
+    ends = it.marks.receive_reply(header(Peer("a", 1)), told, serving=False)
+    assert [later] == [step.later for step in ends]
+    assert [] == it.marks.receive_reply(header(Peer("a", 1)), told, serving=True)
+
+
+def test_a_witness_stores_the_highest_mark() -> None:
+    """A later identity replaces it, and an earlier identity gets no answer."""
+    it, a = World(), Peer("a", 1)
+    for mark, known in ((3, 3), (2, 3), (5, 5)):
+        *noted, tell = it.marks.receive_mark(header(a), WitnessRequest(mark, 0, 8, "me"))
+        assert tell == Tell(Endpoint("a", 1), WitnessReply(a, known, 8))
+        assert bool(noted) == (mark == known)
+    it.marks.receive_mark(header(Peer("a", 2)), WitnessRequest(0, 0, 8, "me"))
+
+    assert [] == it.marks.receive_mark(header(a), WitnessRequest(9, 0, 8, "me"))
+
+
+def test_a_mark_for_another_witness_is_ignored() -> None:
+    """A packet that arrives at the wrong member would look like news later."""
+    assert [] == World().marks.receive_mark(header(Peer("a", 1)), WitnessRequest(3, 0, 8, "b"))
+
+
+def test_the_number_of_stored_marks_is_limited() -> None:
+    """Further daemons get no answer, and are reported."""
+    it = World()
+    it.marks.restore((RollbackMark(Peer(f"n{number}", 1), 1) for number in range(NOTED_MAX)), 0.0)
+    (report,) = it.marks.receive_mark(header(Peer("a", 1)), WitnessRequest(1, 0, 8, "me"))
+
+    assert isinstance(report, Report)
+    assert "marks-full" == report.event

@@ -1,0 +1,50 @@
+"""When the first seed forms a cluster, and with whom."""
+
+from __future__ import annotations
+
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.forming.other_daemons import INQUIRIES_BEFORE_ALONE, Init, OtherDaemons
+from weaveipam.core.forming.seeds import Seeds
+from weaveipam.core.protocol.messages import UNFORMED, Header
+from weaveipam.core.protocol.values import Endpoint
+
+A, B = Peer("a", 1), Peer("b", 1)
+SEEDS = Init(("a", "b"))
+
+
+def answered(peer: Peer, init: Init = SEEDS) -> OtherDaemons:
+    """Another daemon that has answered."""
+    heard = OtherDaemons()
+    heard.note(Header(UNFORMED, peer, Endpoint(peer.name, 1)), init, needed=True)
+    heard.others[peer.name].answered = True
+    return heard
+
+
+def test_the_identities_that_answered_form_the_cluster() -> None:
+    """The first seed decides, and the second one never does."""
+    birth = Seeds(A, SEEDS, (), answered(B), Random(1)).decide(())
+
+    assert birth is not None
+    assert (A, B) == birth.seeds
+    assert Seeds(B, SEEDS, (), answered(A), Random(1)).decide(()) is None
+
+
+def test_a_seed_with_another_option_prevents_the_cluster() -> None:
+    """It was started with a number instead of the list, and the reason names it."""
+    one = Seeds(A, SEEDS, (), answered(B, Init(consensus=2)), Random(1))
+
+    assert one.decide(()) is None
+    assert "seed b was started with consensus=2" == one.why(())
+
+
+def test_a_single_seed_first_asks_other_endpoints() -> None:
+    """It forms a cluster after they had time to answer."""
+    heard, other = OtherDaemons(), Endpoint("c", 1)
+    one = Seeds(A, Init(("a",)), (), heard, Random(1))
+    assert one.decide([other]) is None
+    for _ in range(INQUIRIES_BEFORE_ALONE):
+        heard.ask(other)
+
+    assert one.decide([other]) is not None

@@ -1,0 +1,76 @@
+"""Each member learns the profiles of all others, through real nodes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from simulations.releases import PREVIOUS
+from support.cluster import Cluster, pool
+from weaveipam.core.protocol.messages.profiles import ProfileNews, ProfileQuery, ProfileSum
+from weaveipam.core.protocol.requests.settings import SetProfile
+from weaveipam.core.protocol.requests.status import GetMembers
+
+NAMES = "abcd"
+
+
+@pytest.fixture
+def made() -> Cluster:
+    """Four daemons."""
+    formed = Cluster()
+    formed.form(NAMES, pool("pods", "10.1.0.0/22"))
+    formed.run(5)
+    return formed
+
+
+def seen(made: Cluster, of: str, by: str = NAMES) -> set[bytes]:
+    """The profiles that some daemons show for a member."""
+    views = [view for name in by for view in made.answer(name, GetMembers()).members]
+    return {view.profile for view in views if view.peer.name == of}
+
+
+def test_a_change_is_pushed(made: Cluster) -> None:
+    """It arrives although no fingerprints are compared. An empty profile replaces the last one too."""
+    made.lose(ProfileSum, ProfileQuery)
+    for content in (b"b", b"a" * 20_000, b""):
+        made.answer("a", SetProfile(content))
+        made.run(1)
+
+        assert {content} == seen(made, "a")
+
+
+def test_lost_pushes_are_pulled(made: Cluster) -> None:
+    """The fingerprint on acks shows the difference."""
+    made.lose(ProfileNews)
+    made.answer("a", SetProfile(b"one"))
+    made.answer("b", SetProfile(b"two"))
+    made.run(20)
+
+    assert ({b"one"}, {b"two"}) == (seen(made, "a"), seen(made, "b"))
+
+
+@pytest.mark.parametrize("content", [None, b"a", b"z"])
+def test_a_restart(made: Cluster, content: bytes | None) -> None:
+    """The last profile stays, until the new process publishes one with a version that begins again."""
+    made.answer("a", SetProfile(b"m"))
+    made.run(1)
+    made.crash("a")
+    made.start("a")
+    if content is not None:
+        made.answer("a", SetProfile(content))
+    made.run(20)
+
+    assert {content or b"m"} == seen(made, "a")
+
+
+def test_a_downgrade_clears_the_profile(made: Cluster) -> None:
+    """The others do it, because that release knows no profiles."""
+    made.answer("a", SetProfile(b"one"))
+    made.run(1)
+    made.crash("a")
+    made.hosts["a"].settings = replace(made.hosts["a"].settings, wire=PREVIOUS)
+    made.start("a")
+    made.run(20)
+
+    assert {b""} == seen(made, "a", by="bcd")

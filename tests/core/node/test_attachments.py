@@ -1,0 +1,449 @@
+"""Common network configurations, from the CNI plugin to a node."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from cni.framing import Call
+from cni.plugin import Plugin
+from ring.address import parse_cidr
+from support.cluster import Cluster, MakeCluster
+from weaveipam.config.patching import patched
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.codec import decode_record, encode_record
+from weaveipam.core.protocol.records import ConfigRecord
+from weaveipam.core.protocol.requests import Answer, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged
+from weaveipam.core.protocol.values import Pool, PoolRange, is_identical
+
+
+class Runtime:
+    """Calls the plugin of one node, as a container runtime does."""
+
+    def __init__(self, cluster: Cluster, *pools: str | Pool, nodes: str = "a") -> None:
+        """Pools are written `NAME=CIDR[,CIDR...]`. Calls go to the node in `node`, at first "a"."""
+        self.cluster = cluster
+        self.node = "a"
+        made = [pool for pool in pools if isinstance(pool, Pool)]
+        for pool in (pool for pool in pools if isinstance(pool, str)):
+            name, _, cidrs = pool.partition("=")
+            parsed = [parse_cidr(cidr) for cidr in cidrs.split(",")]
+            made.append(Pool(name, "default", tuple(PoolRange(*cidr) for cidr in parsed)))
+        cluster.form(nodes, *made)
+        self.plugin = Plugin(self.ask)
+
+    async def ask(self, request: Request) -> Answer:
+        """Passes a request of the plugin to the node."""
+        answer: Answer = self.cluster.answer(self.node, request)
+        return answer
+
+    async def call(
+        self,
+        verb: str,
+        container: str,
+        ipam: dict[str, Any],
+        ifname: str = "eth0",
+        pod: str = "",
+        **more: Any,
+    ) -> Any:
+        """The JSON output of a call, or None without output."""
+        environ = {"CNI_COMMAND": verb, "CNI_CONTAINERID": container, "CNI_IFNAME": ifname, "CNI_NETNS": "/x"}
+        if pod:
+            environ["CNI_ARGS"] = f"IgnoreUnknown=1;K8S_POD_NAMESPACE=db;K8S_POD_NAME={pod}"
+        document = {"cniVersion": "1.0.0", "name": "net", "type": "macvlan", "ipam": ipam, **more}
+        reply = await self.plugin.answer(Call(environ, json.dumps(document).encode()))
+        return json.loads(reply.stdout) if reply.stdout else None
+
+    async def add(self, container: str, ipam: dict[str, Any], **more: Any) -> Any:
+        """The addresses of an ADD, or the code of its error."""
+        printed = await self.call("ADD", container, ipam, **more)
+        return [ip["address"] for ip in printed["ips"]] if "ips" in printed else printed["code"]
+
+    def keys(self) -> list[str]:
+        """The keys that have addresses."""
+        return [allocation.key for allocation in self.cluster.answer(self.node, GetAllocations()).allocations]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "expected"),
+    [
+        ("pool", "zz", 7),
+        ("range", "10.2.0.0/24", ["10.2.0.1/24"]),
+        ("Subnet", "10.2.0.0/24", ["10.2.0.2/24"]),
+        ("addresses", [{"address": "10.2.0.9/24"}], ["10.2.0.9/24"]),
+        ("ranges", [[{"SUBNET": "10.2.0.0/24", "RangeStart": "10.2.0.30"}]], ["10.2.0.30/24"]),
+        ("ipRanges", [{"range": "10.2.0.0/24", "exclude": ["10.2.0.0/28"]}], ["10.2.0.16/24"]),
+        ("rangeStrat", "10.2.0.30", 7),
+        ("dataDir", "/var/lib/cni/networks", ["10.1.0.0/24"]),
+    ],
+)
+async def test_every_key_counts_or_is_refused(
+    cluster: MakeCluster, key: str, value: Any, expected: list[str] | int
+) -> None:
+    """A container never gets an address of another pool than its configuration names."""
+    runtime = Runtime(cluster(), "aa=10.1.0.0/24", "zz=10.2.0.0/24")
+
+    assert expected == await runtime.add("c", {"type": "weaveipam", key: value})
+
+
+async def test_a_gateway_named_beside_pools_is_given_to_nobody(cluster: MakeCluster) -> None:
+    """All ADDs with one configuration have the same answer, and no other client gets the gateway."""
+    runtime = Runtime(cluster(), "pods=10.22.0.0/29")
+    gateway = {"type": "weaveipam", "gateway": "10.22.0.1"}
+
+    answers = [await runtime.add(f"c{number}", gateway) for number in range(8)]
+    refusal = await runtime.ask(Allocate("vm"))
+
+    assert [[f"10.22.0.{number}/29"] for number in (0, 2, 3, 4, 5, 6, 7)] + [100] == answers
+    assert isinstance(refusal, Refusal)
+
+
+async def test_nobody_asks_for_the_gateway(cluster: MakeCluster) -> None:
+    """An ADD that requests the gateway of its configuration is refused."""
+    runtime = Runtime(cluster(), "pods=10.22.0.0/29")
+    wanted = {"runtimeConfig": {"ips": ["10.22.0.1"]}}
+
+    assert await runtime.add("c", {"type": "weaveipam", "gateway": "10.22.0.1"}, **wanted) == 7
+    assert await runtime.add("c", {"type": "weaveipam"}, type="ptp", **wanted) == 101
+
+
+@pytest.mark.parametrize(
+    "plugin",
+    [{"type": "bridge", "isGateway": True}, {"type": "bridge", "isDefaultGateway": True}, {"type": "ptp"}],
+)
+async def test_the_main_plugin_has_the_gateway_that_it_needs(
+    cluster: MakeCluster, plugin: dict[str, Any]
+) -> None:
+    """
+    If the pool has no gateway, it is the first address of the subnet.
+
+    The result has it, and no pod gets it.
+    """
+    runtime = Runtime(cluster(), "pods=10.22.0.0/24,fd00::/64")
+    printed = [
+        await runtime.call("ADD", f"c{number}", {"type": "weaveipam"}, **plugin) for number in range(4)
+    ]
+
+    assert [{"10.22.0.1", "fd00::1"}] * 4 == [{ip["gateway"] for ip in result["ips"]} for result in printed]
+    addresses = [ip["address"].partition("/")[0] for result in printed for ip in result["ips"]]
+    assert not {"10.22.0.1", "fd00::1"}.intersection(addresses)
+    assert ["gateway/net/10.22.0.1", "gateway/net/fd00::1"] == runtime.keys()[-2:]
+
+
+@pytest.mark.parametrize("ipam", [{"range": "10.22.0.0/25"}, {"addresses": [{"address": "10.22.0.9/25"}]}])
+async def test_ranges_without_a_gateway_have_one_if_it_is_needed(
+    cluster: MakeCluster, ipam: dict[str, Any]
+) -> None:
+    """The same holds for ranges. For a plugin that needs no gateway, the result has none."""
+    runtime = Runtime(cluster(), "pods=10.22.0.0/24")
+    needed = await runtime.call("ADD", "c1", {"type": "weaveipam", **ipam}, type="ptp")
+    await runtime.call("DEL", "c1", {"type": "weaveipam", **ipam})
+    unneeded = await runtime.call("ADD", "c2", {"type": "weaveipam", **ipam})
+
+    assert ["10.22.0.1", None] == [result["ips"][0].get("gateway") for result in (needed, unneeded)]
+
+
+async def test_a_container_does_not_get_its_pools_gateway(cluster: MakeCluster) -> None:
+    """A router may claim the reserved address. A container with it would be its own gateway."""
+    a = cluster()
+    runtime = Runtime(a)
+    (family, what, length), address = parse_cidr("10.22.0.0/24"), parse_cidr("10.22.0.1/32")[1]
+    pool = Pool("pods", "default", (PoolRange(family, what, length, address.start, (), (address,)),))
+    await runtime.ask(ChangePool("pods", None, pool))
+
+    assert await runtime.add("c", {"type": "weaveipam"}, runtimeConfig={"ips": ["10.22.0.1"]}) == 7
+    assert runtime.keys() == []
+
+
+async def test_a_subnet_without_room_for_a_gateway_is_refused(cluster: MakeCluster) -> None:
+    """The error names the pool, and nothing stays allocated."""
+    runtime = Runtime(cluster(), "pods=10.22.0.8/31")
+    error = await runtime.call("ADD", "c", {"type": "weaveipam"}, type="ptp")
+
+    assert (7, []) == (error["code"], runtime.keys())
+    assert "pool change pods --gateway" in error["details"]
+
+
+@pytest.mark.parametrize(
+    ("end", "shown"),
+    [("10.22.5.30", "10.22.5.30"), ("10.22.5.31", "10.22.5.30/31"), ("10.22.5.32", "10.22.5.30-10.22.5.32")],
+)
+async def test_a_full_range_is_named(cluster: MakeCluster, end: str, shown: str) -> None:
+    """The error names the range, even if it has only one address that the client did not request."""
+    runtime = Runtime(cluster(), "pods=10.22.0.0/16")
+    ipam = {"type": "weaveipam", "subnet": "10.22.5.0/24", "rangeStart": "10.22.5.30", "rangeEnd": end}
+    for number in range(30, int(end[-2:]) + 1):
+        assert [f"10.22.5.{number}/24"] == await runtime.add(f"c{number}", ipam)
+
+    error = await runtime.call("ADD", "one-more", ipam)
+
+    assert (100, True) == (error["code"], f"range {shown} is full" in error["msg"])
+
+
+@pytest.mark.parametrize(
+    ("ips", "expected"),
+    [
+        ([], ["10.60.0.0/24", "fd00::/64"]),
+        (["10.60.0.55"], ["10.60.0.55/24", "fd00::/64"]),
+        (["fd00::55"], ["10.60.0.0/24", "fd00::55/64"]),
+        (["10.60.0.55", "fd00::55"], ["10.60.0.55/24", "fd00::55/64"]),
+    ],
+)
+async def test_an_address_of_one_family_brings_the_other(
+    cluster: MakeCluster, ips: list[str], expected: list[str]
+) -> None:
+    """
+    A request for an address also gets the other families that it would otherwise have.
+
+    This includes repeats.
+    """
+    runtime = Runtime(cluster(), "pods=10.60.0.0/24,fd00::/64")
+    answers = [await runtime.add("c", {"type": "weaveipam"}, runtimeConfig={"ips": ips}) for _ in range(2)]
+
+    assert [expected] * 2 == answers
+
+
+async def test_a_pool_of_ipv6_alone_changes_nothing(cluster: MakeCluster) -> None:
+    """A pool that is created later adds no family to pods, so they still start when it is full."""
+    runtime = Runtime(cluster(), "pods=10.60.0.0/24")
+    runtime.cluster.run(10)
+    new = Pool("new", "default", (PoolRange(*parse_cidr("fd00::/127")),))
+    assert PoolChanged(new) == await runtime.ask(ChangePool("new", None, new))
+
+    assert [["10.60.0.0/24"], ["10.60.0.1/24"], ["10.60.0.2/24"]] == [
+        await runtime.add(f"c{number}", {"type": "weaveipam"}) for number in range(3)
+    ]
+    assert ["10.60.0.3/24", "fd00::/127"] == await runtime.add("c3", {"type": "weaveipam", "family": "dual"})
+
+
+@pytest.mark.parametrize(("release", "families"), [("0.1.0", 2), ("with default gateways", 1)])
+async def test_an_ipv6_pool_serves_pods_as_in_the_release_that_created_it(
+    cluster: MakeCluster, release: str, families: int
+) -> None:
+    """This also holds after a change of the pool, and at a node that joins later."""
+    more = {"gateway": "none"} if release == "0.1.0" else {}
+    four = parse_pool({"name": "four", "ranges": ["10.60.0.0/24"], **more})
+    six = parse_pool({"name": "six", "ranges": ["fd00::/64"], "gateway": "fd00::1"})
+    runtime = Runtime(cluster(), four)
+    runtime.cluster.run(10)
+    assert PoolChanged(six) == await runtime.ask(ChangePool("six", None, six))
+    runtime.cluster.crash("a")
+    disk = runtime.cluster.hosts["a"].disk
+    for key, record in [(key, decode_record(value)) for key, value in disk.items()]:
+        if isinstance(record, ConfigRecord):  # as both releases wrote it
+            disk[key] = encode_record(ConfigRecord(replace(record.config, pools=(four, six))))
+    runtime.cluster.start("a")
+    runtime.cluster.run(10)
+    assert families == len(await runtime.add("c1", {"type": "weaveipam"}))
+
+    changed = patched(six, {"vlan": 7})
+    assert PoolChanged(changed) == await runtime.ask(ChangePool("six", six, changed))
+    runtime.cluster.add("b", join="a")
+    runtime.cluster.run(10)
+    runtime.node = "b"
+    assert families == len(await runtime.add("c2", {"type": "weaveipam"}))
+
+
+async def test_a_change_that_only_excludes_the_gateway_is_stored(cluster: MakeCluster) -> None:
+    """Every member has it, so a later change of the gateway does not give the address out."""
+    before = parse_pool({"name": "p", "ranges": ["10.65.0.0/29"], "gateway": "10.65.0.1"})
+    after = patched(before, {"exclude": "10.65.0.1"})
+    runtime = Runtime(cluster(), before, nodes="ab")
+    runtime.cluster.run(10)
+
+    assert PoolChanged(after) == await runtime.ask(ChangePool("p", before, after))
+    runtime.cluster.run(1)
+    for name in "ab":
+        assert is_identical([after], [use.pool for use in runtime.cluster.answer(name, GetPools()).pools])
+
+
+async def test_a_cluster_formed_with_a_pool_for_each_family_is_dual_stack(cluster: MakeCluster) -> None:
+    """Pods get an address of each family, also after a restart and after another pool was created."""
+    runtime = Runtime(cluster(), "four=10.60.0.0/24", "six=fd00::/64")
+    assert ["10.60.0.0/24", "fd00::/64"] == await runtime.add("c1", {"type": "weaveipam"})
+    runtime.cluster.crash("a")
+    runtime.cluster.start("a")
+    runtime.cluster.run(3)
+    new = Pool("new", "default", (PoolRange(*parse_cidr("10.61.0.0/24")),))
+    assert PoolChanged(new) == await runtime.ask(ChangePool("new", None, new))
+
+    assert ["10.60.0.1/24", "fd00::1/64"] == await runtime.add("c2", {"type": "weaveipam"})
+
+
+def sticky(*pools: str) -> dict[str, Any]:
+    """An `ipam` block that requests sticky addresses."""
+    return {"type": "weaveipam", "pools": list(pools), "sticky": True}
+
+
+STICKY_POOLS = ("old=10.1.0.0/24,fd01::/64", "new=10.2.0.0/24", "names=100::/64")
+
+
+async def test_a_pod_moves_to_its_networks_new_pool(cluster: MakeCluster) -> None:
+    """Its address in the old pool is released, and it keeps the new one from then on."""
+    runtime = Runtime(cluster(), *STICKY_POOLS)
+    assert ["10.1.0.0/24"] == await runtime.add("c1", sticky("old"), pod="web-0")
+    await runtime.call("DEL", "c1", sticky("old"))
+
+    for container in ("c2", "c3"):
+        assert ["10.2.0.0/24"] == await runtime.add(container, sticky("new"), pod="web-0")
+        assert [f"cni/net/{container}/eth0"] == runtime.keys()
+        await runtime.call("DEL", container, sticky("new"))
+
+
+async def test_a_pod_moves_to_another_node_and_pool_at_once(cluster: MakeCluster) -> None:
+    """Its address at the first node is released, and the second node has the name from then on."""
+    runtime = Runtime(cluster(), *STICKY_POOLS, nodes="abc")
+    runtime.cluster.run(5)
+    (before,) = await runtime.add("c1", sticky("old"), pod="web-0")
+    await runtime.call("DEL", "c1", sticky("old"))
+
+    runtime.node = "b"
+    (after,) = await runtime.add("c2", sticky("new"), pod="web-0")
+    assert (before[:5], after[:5], ["cni/net/c2/eth0"]) == ("10.1.", "10.2.", runtime.keys())
+    await runtime.call("DEL", "c2", sticky("new"))
+
+    runtime.node = "c"
+    assert [after] == await runtime.add("c3", sticky("new"), pod="web-0")
+
+
+async def test_a_pod_keeps_what_still_fits(cluster: MakeCluster) -> None:
+    """The pod keeps its address, and gets one of a second family."""
+    runtime = Runtime(cluster(), *STICKY_POOLS)
+    await runtime.add("other", sticky("old"), pod="web-1")
+    assert ["10.1.0.1/24"] == await runtime.add("c1", sticky("old"), pod="web-0")
+    await runtime.call("DEL", "c1", sticky("old"))
+
+    assert ["10.1.0.1/24", "fd01::/64"] == await runtime.add(
+        "c2", {**sticky("old"), "family": "dual"}, pod="web-0"
+    )
+
+
+async def test_a_full_new_pool_takes_nothing_from_a_pod(cluster: MakeCluster) -> None:
+    """The old address stays reserved for the pod until it has a new one."""
+    runtime = Runtime(cluster(), "old=10.1.0.0/24", "new=10.2.0.0/32", "names=100::/64")
+    await runtime.add("c1", sticky("old"), pod="web-0")
+    await runtime.call("DEL", "c1", sticky("old"))
+    await runtime.ask(Allocate("vm", wants=()))
+    await runtime.add("x", {"type": "weaveipam", "pools": ["new"]})
+
+    assert await runtime.add("c2", sticky("new"), pod="web-0") == 100
+    assert ["10.1.0.0/24"] == await runtime.add("c3", sticky("old"), pod="web-0")
+
+
+async def test_each_interface_of_a_pod_has_its_addresses_back(cluster: MakeCluster) -> None:
+    """This holds for any pools, and for each new container of the pod."""
+    runtime = Runtime(cluster(), *STICKY_POOLS)
+    interfaces = {"eth0": sticky("old"), "net1": sticky("new"), "net2": sticky("old")}
+    seen = []
+    for container in ("c1", "c2"):
+        seen.append(
+            [
+                await runtime.add(container, ipam, ifname=name, pod="web-0")
+                for name, ipam in interfaces.items()
+            ]
+        )
+        again = [
+            await runtime.add(container, ipam, ifname=name, pod="web-0") for name, ipam in interfaces.items()
+        ]
+        assert seen[-1] == again
+        for name, ipam in interfaces.items():
+            await runtime.call("DEL", container, ipam, name)
+        await runtime.ask(Allocate(f"between-{container}"))
+
+    assert [["10.1.0.0/24"], ["10.2.0.0/24"], ["10.1.0.1/24"]] == seen[0]
+    assert seen[0] == seen[1]
+
+
+async def test_a_pod_that_runs_elsewhere_is_not_served_twice(cluster: MakeCluster) -> None:
+    """The new container waits until the old one has released the addresses."""
+    runtime = Runtime(cluster(), *STICKY_POOLS)
+    await runtime.add("c1", sticky("old"), pod="web-0")
+
+    assert await runtime.add("c2", sticky("old"), pod="web-0") == 101
+    await runtime.ask(Release("cni/net/c1/eth0"))
+    assert ["10.1.0.0/24"] == await runtime.add("c2", sticky("old"), pod="web-0")
+
+
+def range_set(*subnets: str) -> dict[str, Any]:
+    """An `ipam` block with one set of ranges."""
+    return {"type": "weaveipam", "ranges": [[{"subnet": subnet} for subnet in subnets]]}
+
+
+@pytest.mark.parametrize("pools", [["p=10.1.0.0/24"], ["p=10.1.0.0/29", "q=10.1.0.8/29"]])
+@pytest.mark.parametrize("starts", [(0, 8), (8, 0)])
+async def test_a_set_of_ranges_is_used_in_its_order(
+    cluster: MakeCluster, pools: list[str], starts: tuple[int, int]
+) -> None:
+    """Neither the gateways nor the names of the pools change the order."""
+    runtime = Runtime(cluster(), *pools)
+    ipam = range_set(*(f"10.1.0.{start}/29" for start in starts))
+
+    assert [[f"10.1.0.{start + host}/29"] for start in starts for host in range(2, 7)] == [
+        await runtime.add(f"c{number}", ipam) for number in range(10)
+    ]
+
+
+async def test_each_network_has_its_own_position(cluster: MakeCluster) -> None:
+    """Pods of other networks, and requests for one address, do not move it."""
+    runtime = Runtime(cluster(), "p=10.1.0.0/16")
+    first, second = range_set("10.1.1.0/24", "10.1.3.0/24"), range_set("10.1.2.0/24")
+    found = []
+    for number in range(2):
+        found += await runtime.add(f"a{number}", first, name="first")
+        found += await runtime.add(f"b{number}", second, name="second")
+        found += await runtime.add(f"c{number}", {"type": "weaveipam"})
+        await runtime.add(f"d{number}", first, name="first", runtimeConfig={"ips": [f"10.1.3.{9 + number}"]})
+
+    assert ["1.2/24", "2.2/24", "0.0/16", "1.3/24", "2.3/24", "0.1/16"] == [text[5:] for text in found]
+
+
+async def test_a_network_stays_in_its_subnet_after_a_restart(cluster: MakeCluster) -> None:
+    """It goes on after its newest address, although an earlier range has a free one."""
+    runtime = Runtime(cluster(), "p=10.1.0.0/24")
+    ipam = range_set("10.1.0.0/30", "10.1.0.8/29")
+    assert [["10.1.0.2/30"], ["10.1.0.10/29"]] == [await runtime.add(name, ipam) for name in "xy"]
+    await runtime.call("DEL", "x", ipam)
+    runtime.cluster.crash("a")
+    runtime.cluster.start("a")
+    runtime.cluster.run(60)
+
+    assert ["10.1.0.11/29"] == await runtime.add("z", ipam)
+
+
+async def test_a_node_without_addresses_of_a_set_gets_those_of_its_first_range(cluster: MakeCluster) -> None:
+    """The donor follows the order too."""
+    runtime = Runtime(cluster(), "p=10.1.0.0/16", nodes="ab")
+    runtime.cluster.run(3)
+    runtime.node = "b"
+
+    (address,) = await runtime.add("c", range_set("10.1.1.0/24", "10.1.2.0/24"))
+    assert address.startswith("10.1.1.")
+
+
+@pytest.mark.parametrize(
+    ("ipam", "named", "main", "gateway"),
+    [
+        ({"range": "10.1.0.0/24"}, {}, "macvlan", None),
+        ({"ipRanges": [{"range": "10.1.0.128/25"}]}, {"prefix_length": 23}, "macvlan", None),
+        ({"addresses": [{"address": "10.1.0.9/24"}]}, {}, "macvlan", None),
+        ({"range": "10.1.0.0/24", "gateway": "10.1.0.1"}, {}, "macvlan", "10.1.0.1"),
+        ({"range": "10.1.0.0/24"}, {"gateway": "10.1.0.1"}, "macvlan", "10.1.0.1"),
+        ({"range": "10.1.0.0/24"}, {}, "ptp", "10.1.0.1"),
+        ({"subnet": "10.1.0.0/24"}, {}, "macvlan", "10.1.0.1"),
+        ({}, {}, "macvlan", "10.1.0.1"),
+    ],
+    ids=repr,
+)
+async def test_whereabouts_and_static_get_no_gateway_that_nobody_named(
+    cluster: MakeCluster, ipam: dict[str, Any], named: dict[str, Any], main: str, gateway: str | None
+) -> None:
+    """Other configurations get the default gateway of the pool, and so does a plugin that needs one."""
+    runtime = Runtime(cluster(), parse_pool({"name": "p", "ranges": ["10.1.0.0/24"], **named}))
+
+    printed = await runtime.call("ADD", "c", {"type": "weaveipam", **ipam}, type=main)
+    assert [gateway] == [ip.get("gateway") for ip in printed["ips"]]

@@ -1,0 +1,695 @@
+"""A node that is away stops nothing but its own addresses. Durations are those of `lan`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+import pytest
+
+from ring.address import Family, Range, format_range
+from support.cluster import Cluster, messages, pool
+from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
+from weaveipam.core.protocol.messages.voting import (
+    Accept,
+    AdmissionRequest,
+    ConfigShare,
+    Decided,
+    Prepare,
+    Promise,
+)
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Lookup, Want
+from weaveipam.core.protocol.requests.conflicts import GetCheck
+from weaveipam.core.protocol.requests.membership import (
+    DecisionProgress,
+    GetDecisionProgress,
+    Leave,
+    RemovePeers,
+)
+from weaveipam.core.protocol.requests.pools import (
+    Change,
+    ChangeNetwork,
+    ChangePool,
+    GetNetworks,
+    GetPools,
+    NetworkChanged,
+    PoolChanged,
+)
+from weaveipam.core.protocol.values import MemberState, Pool, RingId
+
+pytestmark = pytest.mark.slow
+
+RING = RingId("default", Family.V4)
+P, Q, R = pool("p", "10.0.0.0/24"), pool("q", "10.9.0.0/24"), pool("r", "10.8.0.0/24")
+(ALL,) = P.ranges
+FIRST = ALL.range.start
+SOON_S = 2.0
+"""The longest time for a change that needs no absent member."""
+NOTICED_S = 15.0
+"""After this time, gossip has found out that a member is away."""
+MINUTE_S = 60.0
+
+RESERVED = (Range(FIRST + 240, FIRST + 250),)
+TAKING_NOTHING: dict[str, Change] = {
+    "network": ChangeNetwork("red", exists=True),
+    "pool": ChangePool("q", None, Q),
+    "manual pool": ChangePool("q", None, replace(Q, manual=True)),
+    "range": ChangePool("p", P, replace(P, ranges=(ALL, *Q.ranges))),
+    "labels": ChangePool("p", P, replace(P, labels=(("zone", "x"),))),
+    "selector": ChangePool("p", P, replace(P, namespace_selector="team=x")),
+    "node limit": ChangePool("p", P, replace(P, node_limit=9)),
+    "disabled": ChangePool("p", P, replace(P, disabled=True)),
+    "reserved": ChangePool("p", P, replace(P, ranges=(replace(ALL, reserved=RESERVED),))),
+}
+SHRUNK = pool("p", "10.0.0.128/25")
+"""Of three daemons, it takes addresses from a and b."""
+
+
+def formed(names: str, *pools: Pool, more: str = "", previous: str = "", seed: int = 1) -> Cluster:
+    """A cluster that has settled. The daemons in `more` have joined later, and own nothing at first."""
+    it = Cluster(seed)
+    it.preset, it.previous = "lan", set(previous)
+    it.form(names, *(pools or (P,)))
+    it.run(5)
+    for name in more:
+        it.add(name, join=",".join(names))
+        it.run(5)
+    return it
+
+
+def switch_off(it: Cluster, names: str, wait_s: float = NOTICED_S) -> None:
+    """Stop daemons without warning, and let time pass."""
+    for name in names:
+        it.crash(name)
+    it.run(wait_s)
+
+
+def restart(it: Cluster, name: str, wait_s: float = 5.0) -> None:
+    """Start a daemon from its disk, and let time pass."""
+    it.start(name)
+    it.run(wait_s)
+
+
+def is_made(it: Cluster, name: str, change: Change, within_s: float = SOON_S) -> bool:
+    """Whether a daemon makes a change in time."""
+    return isinstance(it.answers.get(it.ask(name, change, within_s)), PoolChanged | NetworkChanged)
+
+
+def becomes(it: Cluster, condition: Callable[[], object], within_s: float = MINUTE_S) -> bool:
+    """Let time pass until a condition holds, and return whether it did in time."""
+    until = it.now + within_s
+    while not condition() and it.now < until:
+        it.run(0.5)
+    return bool(condition())
+
+
+def progress(it: Cluster, name: str, *about: str) -> DecisionProgress:
+    """The answer of a daemon about decisions, and about the removal of some members."""
+    answer = it.answer(name, GetDecisionProgress(about))
+    assert isinstance(answer, DecisionProgress), answer
+    return answer
+
+
+def electors(it: Cluster, name: str) -> str:
+    """The names of the electors, as a daemon knows them."""
+    return "".join(elector.name for elector in progress(it, name).electors)
+
+
+def pools(it: Cluster, name: str) -> list[Pool]:
+    """The pools that a daemon knows."""
+    return [use.pool for use in it.answer(name, GetPools()).pools]
+
+
+def owners(it: Cluster, name: str) -> set[str]:
+    """The names of the owners of addresses, as a daemon knows them."""
+    return {run.owner.name for run in it.ring(name, RING).runs}
+
+
+def withheld(it: Cluster, names: str) -> int:
+    """How many addresses some daemons keep free for a decision."""
+    return sum(use.withheld for name in names for use in it.answer(name, GetPools()).pools)
+
+
+def agree(it: Cluster, names: str) -> bool:
+    """Whether some daemons know the same decisions, networks, pools and owners."""
+    views = [
+        (
+            progress(it, name).number,
+            [network.name for network in it.answer(name, GetNetworks()).networks],
+            pools(it, name),
+            it.ring(name, RING).runs,
+        )
+        for name in names
+    ]
+    return all(view == views[0] for view in views)
+
+
+def problems(it: Cluster, names: str) -> list[str]:
+    """The findings of the checks of some daemons."""
+    return [problem.detail for name in names for problem in it.answer(name, GetCheck()).problems]
+
+
+def exhaust(it: Cluster, names: str, name_of_pool: str = "p") -> list[int]:
+    """Allocate all addresses of a pool at some daemons in turn, and return them sorted."""
+    found: list[int] = []
+    while True:
+        key = f"{name_of_pool}{len(found)}"
+        request = Allocate(key, wants=(Want(pools=(name_of_pool,)),))
+        answer = it.answer(names[len(found) % len(names)], request, MINUTE_S)
+        if not isinstance(answer, Allocated):
+            return sorted(found)
+        found.append(answer.allocation.addresses[0].range.start)
+
+
+def addresses(of: Pool) -> list[int]:
+    """All addresses of a pool."""
+    return [address for part in of.ranges for address in range(part.range.start, part.range.stop)]
+
+
+def remove(it: Cluster, at: str, names: str, survivors: Iterable[str] | None = None) -> DecisionProgress:
+    """Remove some members once they are known to be dead, and return the progress a moment later."""
+    becomes(it, lambda: all(it.states(at).get(name) is MemberState.DEAD for name in names))
+    it.ask(at, RemovePeers(tuple(names), survivors=None if survivors is None else tuple(survivors)), SOON_S)
+    return progress(it, at, *names)
+
+
+def ballots(it: Cluster, seconds: float) -> int:
+    """Let time pass, and return how many ballots begin meanwhile."""
+    it.sent.clear()
+    it.run(seconds)
+    sent = (message for _, send in it.sent for message in messages(send))
+    return len({(message.number, message.ballot) for message in sent if isinstance(message, Prepare)})
+
+
+# Changes that take no address
+
+
+@pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
+@pytest.mark.parametrize("change", TAKING_NOTHING)
+def test_a_change_that_takes_no_address_is_made_at_once(change: str, off_s: float) -> None:
+    """That also holds before gossip knows. The node learns of it when it is back, and keeps its identity."""
+    it = formed("abc")
+    held, identity = it.allocate("c", "mine"), it.status("c").peer
+    switch_off(it, "c", off_s)
+    assert is_made(it, "a", TAKING_NOTHING[change])
+    assert agree(it, "ab")
+    restart(it, "c")
+
+    assert agree(it, "abc")
+    assert identity == it.status("c").peer
+    assert held == it.answer("c", Lookup(key="mine")).allocation
+    assert [] == problems(it, "abc")
+
+
+@pytest.mark.parametrize(("off", "proposer"), [("a", "b"), ("a", "d"), ("d", "c")])
+def test_any_member_makes_changes_without_any_other(off: str, proposer: str) -> None:
+    """The absent member gets no share of a new pool, so all its addresses can be allocated."""
+    it = formed("abc", more="d")
+    small = replace(pool("q", "10.9.0.0/28"), manual=True)
+    switch_off(it, off, 0.0)
+
+    assert is_made(it, proposer, ChangePool("q", None, small))
+    assert addresses(small) == exhaust(it, "abcd".replace(off, ""), "q")
+
+
+def test_only_the_first_change_waits_for_a_silent_member() -> None:
+    """Otherwise a hundred new pools would take a minute."""
+    it = formed("abc")
+    switch_off(it, "c", 0.0)
+    assert is_made(it, "a", ChangePool("q", None, Q), 1.0)
+
+    assert is_made(it, "a", ChangePool("r", None, R), 0.1)
+
+
+def test_a_minority_decides_nothing() -> None:
+    """The refusal names the electors that are missing, and the change is not made later."""
+    it = formed("abc")
+    it.cut = {"c"}
+    refusal = it.answer("c", ChangePool("q", None, Q, wait_s=3))
+    assert is_made(it, "a", ChangePool("r", None, R))
+    it.cut = set()
+    it.run(MINUTE_S)
+
+    assert isinstance(refusal, Refusal)
+    assert "waiting for a, b" in refusal.detail
+    assert agree(it, "abc")
+    assert [P, R] == pools(it, "c")
+
+
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_two_proposers_make_their_changes_at_once(seed: int) -> None:
+    """Each needs the promise of the other one."""
+    it = formed("abc", seed=seed)
+    switch_off(it, "c", 0.0 if seed % 2 else NOTICED_S)
+    asked = [it.ask(name, ChangePool(new.name, None, new)) for name, new in (("a", Q), ("b", R))]
+    it.run(SOON_S)
+
+    assert [PoolChanged(Q), PoolChanged(R)] == [it.answers.get(number) for number in asked]
+    assert agree(it, "ab")
+
+
+def test_a_change_is_finished_without_its_proposer() -> None:
+    """A majority has accepted it, and only the proposer knew that."""
+    it = formed("abc")
+    it.lose(Decided)
+    assert is_made(it, "c", ChangePool("q", None, Q), 0.01)
+    it.crash("c")
+    it.lose()
+
+    assert becomes(it, lambda: [P, Q] == pools(it, "a") == pools(it, "b"))
+    restart(it, "c")
+    assert agree(it, "abc")
+
+
+def test_a_vote_that_was_not_decided_is_dropped() -> None:
+    """Its member returns after the others have made another decision with the same number."""
+    it = formed("abc")
+    it.lose(Accept)
+    it.ask("c", ChangePool("q", None, Q), 0.1)
+    switch_off(it, "c", 0.0)
+    it.lose()
+    assert is_made(it, "a", ChangePool("r", None, R))
+    restart(it, "c")
+
+    assert agree(it, "abc")
+    assert [P, R] == pools(it, "c")
+
+
+# Changes that take addresses
+
+
+@pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
+def test_a_pool_loses_addresses_of_present_members_at_once(off_s: float) -> None:
+    """It is shrunk, and another one is deleted."""
+    it = formed("abc")
+    it.lose(SpaceRequest, of="c")
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    switch_off(it, "c", off_s)
+    it.lose()
+
+    assert is_made(it, "b", ChangePool("p", P, SHRUNK))
+    assert is_made(it, "b", ChangePool("q", Q, None))
+    restart(it, "c")
+    assert agree(it, "abc")
+    assert addresses(SHRUNK) == exhaust(it, "abc")
+
+
+@pytest.mark.parametrize(("inner", "is_free"), [("10.0.0.0/28", True), ("10.0.0.240/28", False)])
+def test_a_nested_pool_needs_only_its_owner(inner: str, is_free: bool) -> None:
+    """The outer pool loses these addresses."""
+    it = formed("abc", replace(P, kind="aggregate"))
+    switch_off(it, "c")
+
+    assert is_free == is_made(it, "b", ChangePool("q", None, replace(pool("q", inner), kind="pool")))
+
+
+@pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
+def test_a_change_names_the_absent_owner_and_its_addresses(off_s: float) -> None:
+    """Meanwhile, all other addresses of the pool are given out."""
+    it = formed("abc")
+    (run,) = [run for run in it.ring("a", RING).runs if run.owner.name == "c"]
+    switch_off(it, "c", off_s)
+    number = it.ask("a", ChangePool("p", P, None, wait_s=4), SOON_S)
+    view = progress(it, "a")
+    assert 0 == withheld(it, "ab")
+    it.run(SOON_S)
+
+    refusal = it.answers[number]
+    assert Reason.NOT_READY is refusal.reason
+    assert ("c",) == view.awaited
+    for text in (view.detail, refusal.detail):
+        assert format_range(Family.V4, Range(run.start, run.stop)) in text
+    assert refusal.detail.endswith(("run weaveipam peer remove c", "if this lasts, run weaveipam check"))
+
+
+@pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
+@pytest.mark.parametrize("is_back", [True, False])
+def test_a_waiting_change_lets_others_pass(off_s: float, is_back: bool) -> None:
+    """It goes on by itself when the owner is back, or removed."""
+    it = formed("abc")
+    switch_off(it, "c", off_s)
+    number = it.ask("a", ChangePool("p", P, None, wait_s=600))
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    assert is_made(it, "b", ChangePool("r", None, R))
+    it.run(NOTICED_S)
+    assert 0 == ballots(it, MINUTE_S)
+    assert number not in it.answers
+    if is_back:
+        it.start("c")
+    else:
+        remove(it, "b", "c")
+    it.run(SOON_S)
+
+    assert PoolChanged(None) == it.answers[number]
+
+
+def test_a_waiting_change_is_refused_if_the_owner_uses_the_addresses() -> None:
+    """The owner is isolated, and allocates one meanwhile."""
+    it = formed("abc")
+    it.cut = {"c"}
+    number = it.ask("a", ChangePool("p", P, None, wait_s=600), NOTICED_S)
+    it.allocate("c", "late")
+    it.cut = set()
+
+    assert becomes(it, lambda: number in it.answers)
+    assert "at c by late" in it.answers[number].detail
+
+
+def test_addresses_of_a_closed_member_stay_in_their_pool() -> None:
+    """It may have given some to the member that is away."""
+    it = formed("abcde")
+    switch_off(it, "ae")
+    remove(it, "b", "a")
+    refusal = it.answer("b", ChangePool("p", P, pool("p", "10.0.0.128/25"), wait_s=3))
+
+    assert isinstance(refusal, Refusal)
+    assert "e does not answer" in refusal.detail
+
+
+def test_a_change_waits_quietly_for_a_grant_of_an_absent_member() -> None:
+    """The member was leaving. Its grant never came, and may have had allocations."""
+    it = formed("abc")
+    it.allocate("c", "disk", Allocate("disk", durable=True))
+    it.lose(Grant, of="c")
+    it.ask("c", Leave(), 5.0)
+    switch_off(it, "c")
+    assert {"a", "b"} == owners(it, "a")
+    number = it.ask("a", ChangePool("p", P, None, wait_s=30), 5.0)
+
+    assert ballots(it, 20) <= 10
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    it.run(5)
+    assert "c does not answer" in it.answers[number].detail
+    assert 0 == withheld(it, "ab")
+
+
+@pytest.mark.parametrize("off_s", [0.0, MINUTE_S])
+def test_a_minority_withholds_no_addresses(off_s: float) -> None:
+    """It could not make the decision after which they are given out again."""
+    it = formed("abc")
+    switch_off(it, "bc", off_s)
+    smaller = replace(P, ranges=(replace(ALL, range=Range(FIRST + 64, ALL.range.stop)),))
+    refusal = it.answer("a", ChangePool("p", P, smaller, wait_s=3))
+
+    assert isinstance(refusal, Refusal)
+    assert "b, c" in refusal.detail
+    assert 0 == withheld(it, "a")
+
+
+def test_a_member_that_has_missed_an_exclusion_does_not_give_the_addresses_out() -> None:
+    """Their owner leaves, and transfers them to it before it has the configuration."""
+    small, excluded = pool("p", "10.0.0.0/26"), Range(FIRST + 8, FIRST + 12)
+    without = replace(small, ranges=(replace(small.ranges[0], excluded=(excluded,)),))
+    it = formed("abc", small)
+    it.cut = {"c"}
+    assert is_made(it, "a", ChangePool("p", small, without))
+    it.lose(ConfigShare)
+    it.cut = set()
+    for name in "ba":
+        it.ask(name, Leave(), 10.0)
+    assert [] == [address for address in exhaust(it, "c") if address in excluded]
+    it.lose()
+    it.run(MINUTE_S)
+
+    assert [address for address in addresses(small) if address not in excluded] == exhaust(it, "c")
+
+
+def test_a_member_learns_of_a_pool_that_was_deleted_and_created_again() -> None:
+    """Its pools are the same as before, but the owners are not."""
+    it = formed("abc")
+    small = pool("q", "10.9.0.0/28")
+    it.lose(SpaceRequest, of="c")
+    assert is_made(it, "a", ChangePool("q", None, small))
+    switch_off(it, "c")
+    it.lose()
+    assert is_made(it, "a", ChangePool("q", small, None))
+    assert is_made(it, "b", ChangePool("q", None, small))
+    restart(it, "c")
+
+    assert agree(it, "abc")
+    assert addresses(small) == exhaust(it, "cab", "q")
+
+
+# Electors
+
+
+@pytest.mark.parametrize("seed", range(1, 9))
+@pytest.mark.parametrize("off", "ac")
+def test_an_absent_elector_is_replaced_within_a_minute(off: str, seed: int) -> None:
+    """So new members are admitted after the loss of another one of the first three."""
+    it = formed("abc", more="d", seed=seed)
+    assert "abc" == electors(it, "d")
+    switch_off(it, off, MINUTE_S)
+    assert "abcd".replace(off, "") == electors(it, "d")
+    switch_off(it, "b", 0.0)
+    it.add("e", join="d")
+    it.run(NOTICED_S)
+
+    assert it.status("e").ready
+
+
+def test_a_restarted_elector_stays() -> None:
+    """A restart causes no decision."""
+    it = formed("abc", more="d")
+    before = progress(it, "a")
+    switch_off(it, "c", 10.0)
+    restart(it, "c", MINUTE_S)
+
+    assert before == progress(it, "a")
+
+
+def test_an_elector_is_replaced_by_a_member_that_the_first_one_has_not_admitted() -> None:
+    """Each member is on the rosters of most electors only."""
+    it = formed("abc")
+    it.drop = lambda _name, send: send.target.host == "a" and AdmissionRequest in map(type, messages(send))
+    it.add("d", join="b")
+    it.run(5)
+    switch_off(it, "c", MINUTE_S)
+
+    assert "abd" == electors(it, "d")
+
+
+def test_all_members_are_replaced_and_none_is_removed() -> None:
+    """Each one is switched off a minute after a new one has joined."""
+    it = formed("abc")
+    for old, new, known in zip("abc", "def", "bcd", strict=True):
+        it.add(new, join=known)
+        it.run(5)
+        assert it.status(new).ready
+        switch_off(it, old, MINUTE_S)
+
+    assert "def" == electors(it, "f")
+    assert is_made(it, "f", ChangePool("q", None, Q))
+
+
+# Removals
+
+
+def test_nothing_waits_behind_a_removal() -> None:
+    """Its addresses are freed as soon as the absent member is back."""
+    it = formed("abcde")
+    switch_off(it, "de")
+    view = remove(it, "a", "e")
+    assert (["e"], (), ("d",)) == ([peer.name for peer in view.fenced], view.removed, view.awaited)
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    assert is_made(it, "b", ChangePool("r", None, R))
+    it.add("f", join="a")
+    it.run(5)
+    it.allocate("f", "k")
+    assert "e" in owners(it, "f")
+    it.start("d")
+
+    assert becomes(it, lambda: progress(it, "d", "e").removed, 30.0)
+    assert "e" not in owners(it, "d")
+    assert becomes(it, lambda: agree(it, "abcdf"), 5.0)
+
+
+def test_the_removal_of_the_absent_member_frees_all_addresses() -> None:
+    """One decision takes the addresses of both."""
+    it = formed("abcde")
+    switch_off(it, "de")
+    remove(it, "a", "e")
+    remove(it, "b", "d")
+
+    assert ["d", "e"] == [peer.name for peer in progress(it, "c", "d", "e").removed]
+    it.run(MINUTE_S)
+    assert addresses(P) == exhaust(it, "abc")
+
+
+def test_a_grant_of_a_closed_member_to_an_absent_one_counts() -> None:
+    """Nobody else has heard of it, and the receiver uses the addresses."""
+    it = formed("abcde", pool("p", "10.0.0.0/26"))
+    it.cut = {"d", "e"}
+    it.run(NOTICED_S)
+    used = {it.allocate("d", f"k{number}").addresses[0].range.start for number in range(20)}
+    switch_off(it, "e", 0.0)
+    remove(it, "a", "e")
+    it.run(MINUTE_S)
+    it.cut = set()
+    assert becomes(it, lambda: progress(it, "a", "e").removed)
+    it.run(MINUTE_S)
+
+    assert addresses(pool("p", "10.0.0.0/26")) == sorted((*used, *exhaust(it, "abc")))
+
+
+def test_a_closed_daemon_comes_back_with_a_new_identity() -> None:
+    """It serves at once, and keeps its allocations when the addresses of its former identity are freed."""
+    it = formed("abcde")
+    held, identity = it.allocate("e", "mine"), it.status("e").peer
+    switch_off(it, "de")
+    remove(it, "a", "e")
+    restart(it, "e", NOTICED_S)
+    assert it.status("e").peer > identity
+    fresh = it.allocate("e", "fresh")
+    assert (identity,) == progress(it, "e").fenced
+    it.start("d")
+    assert becomes(it, lambda: (identity,) == progress(it, "a", "e").removed)
+    it.run(MINUTE_S)
+
+    assert held == it.answer("e", Lookup(key="mine")).allocation
+    used = [allocation.addresses[0].range.start for allocation in (held, fresh)]
+    assert addresses(P) == sorted((*used, *exhaust(it, "abcde")))
+
+
+def test_a_member_leaves_while_another_one_is_away() -> None:
+    """Its addresses go to the others without a decision."""
+    it = formed("abcde")
+    switch_off(it, "e")
+    it.ask("d", Leave())
+
+    assert becomes(it, lambda: "d" in it.ended, NOTICED_S)
+    assert {*"abce"} == owners(it, "a")
+    assert becomes(it, lambda: "d" not in electors(it, "a"))
+
+
+def test_lost_electors_come_back_with_later_decisions() -> None:
+    """They take new identities, and only the decisions of the survivors count."""
+    it = formed("abc", more="d")
+    survivors = [it.status(name).peer for name in "cd"]
+    it.cut = {"c", "d"}
+    it.run(NOTICED_S)
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    assert is_made(it, "a", ChangePool("r", None, R))
+    switch_off(it, "ab")
+    assert not remove(it, "c", "ab").removed
+    assert 2 == len(remove(it, "c", "ab", survivors="cd").removed)
+    other = pool("s", "10.9.0.0/25")
+    assert is_made(it, "d", ChangePool("s", None, other))
+    it.cut = set()
+    for name in "ab":
+        it.start(name)
+    it.run(MINUTE_S)
+
+    assert survivors == [it.status(name).peer for name in "cd"]
+    assert agree(it, "abcd")
+    assert [P, other] == pools(it, "a")
+    assert addresses(other) == exhaust(it, "abcd", "s")
+    assert addresses(P) == exhaust(it, "abcd")
+
+
+# Releases
+
+
+def test_a_majority_decides_once_the_last_daemon_is_upgraded() -> None:
+    """Until then, a change waits for all members."""
+    it = formed("abc", previous="abc")
+    for name in "abc":
+        switch_off(it, name, 0.0)
+        assert not is_made(it, "b" if name == "a" else "a", ChangePool("q", None, Q, wait_s=1))
+        it.previous.remove(name)
+        restart(it, name, 30.0)
+    switch_off(it, "b", 0.0)
+
+    assert is_made(it, "c", ChangePool("q", None, Q))
+
+
+@pytest.mark.parametrize("previous", ["a", "c", "d", "abc"])
+def test_all_members_decide_again_after_a_downgrade(previous: str) -> None:
+    """The older daemons take part and propose, whether they are electors or not."""
+    it = formed("abc", more="d")
+    for name in previous:
+        switch_off(it, name, 0.0)
+        it.previous.add(name)
+        restart(it, name, 1.0)
+
+    assert is_made(it, previous[0], ChangePool("q", None, Q, wait_s=MINUTE_S), MINUTE_S)
+    assert agree(it, "abcd")
+    switch_off(it, "b")
+    assert not is_made(it, "d", ChangePool("r", None, R))
+    assert "next-life" not in it.events()
+
+
+def test_an_older_daemon_cannot_catch_up() -> None:
+    """It serves, but decisions wait until it is upgraded again. The refusal says so."""
+    it = formed("abc")
+    switch_off(it, "c", 0.0)
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    it.previous.add("c")
+    restart(it, "c", NOTICED_S)
+    it.allocate("c", "k")
+    assert "c missed a decision before a downgrade" in it.answer("b", ChangePool("r", None, R)).detail
+    switch_off(it, "c", 0.0)
+    it.previous.clear()
+    restart(it, "c")
+
+    assert is_made(it, "b", ChangePool("r", None, R))
+    assert agree(it, "abc")
+
+
+def test_an_older_daemon_joins() -> None:
+    """It can read the configuration once all members decide again."""
+    it = formed("abc")
+    assert is_made(it, "a", ChangePool("q", None, Q))
+    it.previous.add("d")
+    it.add("d", join="a")
+
+    assert becomes(it, lambda: it.status("d").ready)
+    assert becomes(it, lambda: agree(it, "abcd"), 5.0)
+
+
+# Rest
+
+
+def bytes_per_s(it: Cluster, seconds: float) -> float:
+    """Let time pass, and return what a running daemon sends in a second."""
+    it.sent.clear()
+    it.run(seconds)
+    running = sum(host.node is not None for host in it.hosts.values())
+    return sum(len(send.packet) for _, send in it.sent) / seconds / running
+
+
+@pytest.mark.parametrize(("more", "waiting"), [("", "nothing"), ("", "removal"), ("f", "change")])
+def test_a_cluster_rests_while_nodes_are_off(more: str, waiting: str) -> None:
+    """It begins no ballots, and its traffic stays low, also if a client asks again and again."""
+    it = formed("abcde", more=more)
+    switch_off(it, "de")
+    if waiting == "change":
+        it.ask("a", ChangePool("p", P, None, wait_s=3600))
+    it.run(MINUTE_S)
+    for _ in range(3 if waiting == "removal" else 0):
+        assert not remove(it, "b", "e").removed
+    it.run(MINUTE_S)
+    number, early = progress(it, "a").number, bytes_per_s(it, MINUTE_S)
+    for _ in range(2):
+        if waiting == "removal":
+            it.ask("b", RemovePeers(("e",)))
+        assert 0 == ballots(it, MINUTE_S)
+
+    assert number == progress(it, "a").number
+    assert bytes_per_s(it, MINUTE_S) < min(256, 1.2 * early)
+
+
+def test_no_series_of_decisions_waits_for_a_silent_member() -> None:
+    """Gossip shows the member as alive, but its promises are lost."""
+    it = formed("abcde")
+    switch_off(it, "e", MINUTE_S)
+    before = progress(it, "a").number
+    it.lose(Promise, of="d")
+    remove(it, "a", "e")
+    it.run(MINUTE_S)
+    assert MemberState.ALIVE is it.states("a")["d"]
+    assert progress(it, "a").number <= before + 2
+    it.lose()
+
+    assert becomes(it, lambda: progress(it, "a", "e").removed, 5.0)

@@ -1,0 +1,161 @@
+"""A cordoned daemon gives away what it does not use, and still serves."""
+
+from __future__ import annotations
+
+import pytest
+
+from ring.address import Family
+from support.cluster import Cluster, MakeCluster, pool
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.messages.transfer import Grant
+from weaveipam.core.protocol.requests.allocation import Allocate, Release
+from weaveipam.core.protocol.requests.membership import Leave
+from weaveipam.core.protocol.requests.settings import SetCordoned
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.transfer.cordon_plan import FRAGMENTS_MAX
+
+V4, V6 = RingId("default", Family.V4), RingId("default", Family.V6)
+PODS = pool("pods", "10.1.0.0/22")
+NAMES = parse_pool({"name": "names", "ranges": "100::/64"})
+
+
+def _owned(made: Cluster, name: str, ring: RingId = V4) -> int:
+    """How many addresses a daemon owns, as the last one sees it."""
+    runs = made.ring(max(name for name, host in made.hosts.items() if host.node), ring).runs
+    return sum(run.stop - run.start for run in runs if run.owner.name == name)
+
+
+def _cordon(made: Cluster, names: str, *, cordoned: bool = True, wait_s: float = 3) -> None:
+    for name in names:
+        made.answer(name, SetCordoned(cordoned))
+    made.run(wait_s)
+
+
+@pytest.fixture
+def made(cluster: MakeCluster) -> Cluster:
+    """The daemons a to d, with a pool for pods and one for names."""
+    formed = cluster(1)
+    formed.form("abcd", PODS, NAMES)
+    formed.run(5)
+    return formed
+
+
+def test_only_allocations_stay(made: Cluster) -> None:
+    """Durable ones stay too. A released address follows at once, and nothing comes back."""
+    made.allocate("a", "pod")
+    durable = made.allocate("a", "machine", Allocate("machine", durable=True))
+    _cordon(made, "a")
+    assert (2, 0) == (_owned(made, "a"), _owned(made, "a", V6))
+
+    made.answer("a", Release("pod"))
+    made.run(1)
+    assert 1 == _owned(made, "a")
+
+    made.run(30)
+    made.reports.clear()
+    made.run(60)
+    assert set() == made.events()
+    assert durable == made.allocate("a", "machine")
+
+
+def test_a_cordoned_daemon_serves_and_refills_after_the_cordon(made: Cluster) -> None:
+    """It asks for the pod of a DaemonSet, and returns the rest of what it gets."""
+    _cordon(made, "a")
+    made.allocate("a", "agent")
+    made.run(3)
+    assert 1 == _owned(made, "a")
+
+    _cordon(made, "a", cordoned=False)
+    made.cut.add("a")
+    made.allocate("a", "pod")
+
+
+def test_a_sticky_name_outlives_its_host(made: Cluster) -> None:
+    """A name stays while its pod runs. Then it moves, and needs neither its old host nor a removal."""
+    first = made.allocate("a", "pod-1", Allocate("pod-1", sticky=True, sticky_name="db-0"))
+    _cordon(made, "a")
+    assert (1, 1) == (_owned(made, "a"), _owned(made, "a", V6))
+
+    made.answer("a", Release("pod-1"))
+    made.run(2)
+    made.crash("a")
+    second = made.allocate("c", "pod-2", Allocate("pod-2", sticky=True, sticky_name="db-0"))
+
+    assert first.addresses == second.addresses
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_released_address_goes_on_cooling(made: Cluster, *, is_late: bool) -> None:
+    """This also holds if the receiver hears of its address by gossip before it has the grant."""
+    address = made.allocate("a", "pod").addresses[0].range
+    _cordon(made, "a")
+    made.run(10)
+    if is_late:
+        made.lose(Grant)
+    made.answer("a", Release("pod"))
+    made.run(4)
+    spaces = [space for name in "bcd" for space, _ in made.running(name)._local.pools.spaces_in(V4, address)]
+
+    assert [address] == [found for space in spaces for found in space.space.cooling_within(address)]
+
+
+def test_nothing_goes_to_a_member_that_is_off_or_cordoned(made: Cluster) -> None:
+    """The member that is off has stopped a moment ago, and still counts as alive."""
+    before = _owned(made, "b")
+    made.crash("b")
+    _cordon(made, "ac")
+
+    assert [0, before, 0, 1024 - before] == [_owned(made, name) for name in "abcd"]
+
+
+def test_if_all_are_cordoned_each_keeps_its_addresses(made: Cluster) -> None:
+    """They go on asking, and give to the first member that is uncordoned."""
+    _cordon(made, "abcd", wait_s=20)
+    assert [256] * 4 == [_owned(made, name) for name in "abcd"]
+
+    _cordon(made, "b", cordoned=False, wait_s=10)
+    assert 1024 == _owned(made, "b")
+
+
+def test_a_daemon_that_leaves_gives_nothing_to_a_cordoned_one(made: Cluster) -> None:
+    """Its durable allocations would be lost with the next host."""
+    made.allocate("a", "machine", Allocate("machine", durable=True))
+    _cordon(made, "abc")
+    made.answer("a", Leave())
+    made.run(5)
+
+    assert "a" in made.ended
+    assert 1024 == _owned(made, "d")
+
+
+def test_the_gaps_between_many_pods_stay_until_the_pods_go(made: Cluster) -> None:
+    """So a node that is cordoned and not drained adds few ranges to the ring."""
+    for number in range(120):
+        made.allocate("a", f"pod-{number}")
+    for number in range(1, 120, 2):
+        made.answer("a", Release(f"pod-{number}"))
+    _cordon(made, "a", wait_s=20)
+    assert FRAGMENTS_MAX == sum(run.owner.name == "a" for run in made.ring("d", V4).runs)
+
+    for number in range(6, 120, 2):
+        made.answer("a", Release(f"pod-{number}"))
+    made.run(3)
+    assert 3 == _owned(made, "a")
+
+
+def test_a_node_keeps_its_block(cluster: MakeCluster) -> None:
+    """Its bridge has an address there. Spare blocks go, and a new node gets one while this one is off."""
+    made = cluster(1)
+    made.form("abc", parse_pool({"name": "p", "ranges": "10.1.0.0/24", "per_node": "/26"}))
+    made.run(10)
+    gateways = {name: made.allocate(name, "pod").addresses[0].gateway for name in "abc"}
+    for name in "ab":
+        made.answer(name, Release("pod"))
+    _cordon(made, "ab", wait_s=10)
+    assert [64, 64, 128] == [_owned(made, name) for name in "abc"]
+    assert gateways == {name: made.allocate(name, "next").addresses[0].gateway for name in "abc"}
+
+    made.crash("a")
+    made.add("d", join="c")
+    made.run(15)
+    assert made.allocate("d", "pod").addresses[0].gateway not in gateways.values()

@@ -1,0 +1,541 @@
+"""Nodes form a cluster, mostly with `--init consensus=N`, and two clusters meet."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+import pytest
+
+from ring.ring import Peer
+from support.cluster import MakeCluster, MakePool
+from weaveipam.core.node.startup import REJOIN_S
+from weaveipam.core.protocol.codec import encode_record
+from weaveipam.core.protocol.records import BirthVote
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.conflicts import GetCheck
+from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.core.protocol.requests.settings import SetInit, SetJoin, SetWaitReason
+from weaveipam.core.protocol.requests.status import Forming, GetForming, Status
+from weaveipam.core.protocol.values import Birth, BirthBallot, Endpoint, Pool
+
+
+def expecting(made: Any, count: int, pools: tuple[Pool, ...], names: str = "") -> str:
+    """Start so many daemons that know each other and wait for so many. Returns their names."""
+    names = names or "abcdefg"[:count]
+    for name in names:
+        made.add(name, consensus=count, join=",".join(names), pools=pools)
+    return names
+
+
+def ids(made: Any) -> set[str]:
+    """The clusters of the running daemons."""
+    return {made.status(name).cluster_id for name, host in made.hosts.items() if host.node} - {""}
+
+
+@pytest.mark.parametrize("count", [1, 2, 3, 4, 5, 7])
+def test_the_expected_number_forms_one_cluster(cluster: MakeCluster, make_pool: MakePool, count: int) -> None:
+    """Each of the daemons is a seed with a share of the addresses."""
+    made = cluster()
+    names = expecting(made, count, (make_pool("blue", "10.0.0.0/24"),))
+    made.run(3)
+
+    assert [True] * count == [made.status(name).ready for name in names]
+    assert 1 == len(ids(made))
+    assert all(pool.owned >= 256 // count - 16 for name in names for pool in made.status(name).pools)
+
+
+@pytest.mark.parametrize("loss", [0.1, 0.4])
+@pytest.mark.parametrize("seed", range(5))
+def test_forms_under_loss(cluster: MakeCluster, make_pool: MakePool, seed: int, loss: float) -> None:
+    """Lost and repeated packets delay the birth of a cluster, and never cause two."""
+    lossy = cluster(seed, loss=loss)
+    names = expecting(lossy, 3, (make_pool("blue", "10.0.0.0/24"),))
+    lossy.run(20)
+
+    assert [True] * 3 == [lossy.status(name).ready for name in names]
+    assert 1 == len(ids(lossy))
+
+
+def test_a_majority_forms_and_the_others_join(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Two of three daemons form the cluster. The third joins when it starts."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    for name in "ab":
+        made.add(name, consensus=3, join="a,b,c", pools=pools)
+    made.run(3)
+    assert made.status("a").ready
+    assert made.status("b").ready
+    made.add("c", consensus=3, join="a,b,c", pools=pools)
+    made.run(5)
+
+    assert made.status("c").ready
+    assert 1 == len(ids(made))
+    assert "seeds-differ" not in made.events()
+
+
+def test_fewer_than_a_majority_wait(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Two of four form nothing. The status has their number, their names and what may be wrong."""
+    made = cluster()
+    for name in "ab":
+        made.add(name, consensus=4, join="a,b,c,d", pools=(make_pool("blue", "10.0.0.0/24"),))
+    made.run(5)
+    status = made.status("a")
+
+    assert set() == ids(made)
+    assert "forming" == status.state
+    assert "of 4 daemons 3 must agree" in status.why_not_ready
+    assert "knows 2 (a,b)" in status.why_not_ready
+
+
+@pytest.mark.parametrize("count", [2, 4])
+def test_two_halves_never_both_form(cluster: MakeCluster, make_pool: MakePool, count: int) -> None:
+    """Neither half of an even number forms a cluster. After the partition there is one."""
+    made = cluster()
+    made.cut = set("abcd"[: count // 2])
+    names = expecting(made, count, (make_pool("blue", "10.0.0.0/24"),))
+    made.run(10)
+    assert set() == ids(made)
+    made.cut = set()
+    made.run(5)
+
+    assert 1 == len(ids(made))
+    assert all(made.status(name).ready for name in names)
+
+
+def test_votes_survive_a_restart(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """If the forming daemon stops before it tells the others, they wait for it."""
+    made = cluster()
+    made.dies = lambda name: any(key.kind == "Born" for key in made.hosts[name].disk)
+    names = expecting(made, 3, (make_pool("blue", "10.0.0.0/24"),))
+    made.run(3)
+    (dead,) = (name for name in names if made.hosts[name].node is None)
+    others = set(names) - {dead}
+    made.dies = lambda _name: False
+    for name in others:
+        made.crash(name)
+        made.start(name)
+    made.run(10)
+    assert set() == ids(made)
+    assert all(f"waiting for {dead} to form" in made.status(name).why_not_ready for name in others)
+    made.start(dead)
+    made.run(5)
+
+    assert 1 == len(ids(made))
+    assert all(made.status(name).ready for name in names)
+
+
+def test_a_daemon_with_a_vote_of_an_earlier_release_only_joins(
+    cluster: MakeCluster, make_pool: MakePool
+) -> None:
+    """That birth may have been decided, so the daemon forms no other cluster."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    ballot = BirthBallot(2, Peer("c", 1))
+    vote = BirthVote(ballot, ballot, Birth(bytes(16), (ballot.proposer,), pools))
+    for name in "ab":
+        made.add(name, consensus=3, join="a,b,c", pools=pools)
+        made.crash(name)
+    made.hosts["a"].disk[vote.record_key] = encode_record(vote)
+    made.hosts["b"].disk[vote.record_key] = encode_record(BirthVote(ballot, None, None))
+    for name in "ab":
+        made.start(name)
+    made.run(5)
+    assert set() == ids(made)
+    assert "this daemon agreed to a cluster of c" in made.status("a").why_not_ready
+    made.add("c", consensus=3, join="a,b,c", pools=pools)
+    made.run(5)
+
+    assert all(made.status(name).ready for name in "abc")
+
+
+def test_a_daemon_without_its_disk_does_not_vote_again(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """It forms no second cluster with a daemon that met it before, and says why."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    made.drop = lambda name, send: (
+        "c" in {name, send.target.host} and "c" in made.hosts and len(made.hosts["c"].disk) > 1
+    )
+    expecting(made, 3, pools)
+    made.run(3)
+    assert made.status("a").ready
+    assert not made.status("c").ready
+    made.crash("b")
+    made.lose_disk("a")
+    made.drop = lambda _name, _send: False
+    made.start("a")
+    made.run(10)
+
+    assert not made.status("a").ready
+    assert not made.status("c").ready
+    assert "knows an earlier identity of this daemon (a" in made.status("a").why_not_ready
+    assert "does not vote" in made.status("a").why_not_ready
+    made.lose_disk("c")
+    made.crash("a")
+    made.start("a")
+    made.start("c")
+    made.run(10)
+    assert not made.status("a").ready
+    assert "another daemon knew an earlier identity of this one (a" in made.status("a").why_not_ready
+    made.start("b")
+    made.run(5)
+    assert [False, True, False] == [made.status(name).ready for name in "abc"]
+    # Two of three are gone with their disks.
+    assert "majority of the electors" in made.status("a").why_not_ready
+    assert 1 == len(ids(made))
+
+
+@pytest.mark.parametrize("init", [{"seeds": "a,b,c"}, {"consensus": 3}])
+@pytest.mark.parametrize("lost", "abc")
+def test_a_daemon_without_its_disk_does_not_form_alone(
+    cluster: MakeCluster, make_pool: MakePool, lost: str, init: dict[str, Any]
+) -> None:
+    """It waits while it is isolated, and then joins its former cluster."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    for name in "abc":
+        made.add(name, join="a,b,c", pools=pools, **init)
+    made.run(3)
+    before = ids(made)
+    made.cut = {lost}
+    made.lose_disk(lost)
+    made.start(lost)
+    made.run(20)
+    assert "forming" == made.status(lost).state
+    made.cut = set()
+    made.run(10)
+
+    assert made.status(lost).ready
+    assert ids(made) == before
+
+
+def test_more_daemons_than_expected_form_nothing(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Four daemons that expect three could have two majorities. They wait until one of them only joins."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    for name in "abcd":
+        made.add(name, consensus=3, join="a,b,c,d", pools=pools)
+    made.run(5)
+    assert set() == ids(made)
+    assert "more daemons than expected were started with --init consensus=3" in made.status("a").why_not_ready
+    assert "(a,b,c,d)" in made.status("a").why_not_ready
+    made.crash("d")
+    made.hosts["d"].settings = replace(made.hosts["d"].settings, consensus=0)
+    made.start("d")
+    made.run(10)
+
+    assert [True] * 4 == [made.status(name).ready for name in "abcd"]
+    assert 1 == len(ids(made))
+
+
+@pytest.mark.parametrize(
+    ("other", "said"), [({"consensus": 5}, "b with consensus=5"), ({"seeds": "a,b"}, "b with seeds=a,b")]
+)
+def test_different_options_are_reported(
+    cluster: MakeCluster, make_pool: MakePool, other: dict[str, Any], said: str
+) -> None:
+    """Two daemons with different `--init` options form nothing. Both report it, and show it."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    made.add("a", consensus=2, join="b", pools=pools)
+    made.add("b", join="a", pools=pools, **other)
+    made.run(5)
+
+    assert set() == ids(made)
+    assert "seeds-differ" in made.events("a") & made.events("b")
+    assert said in made.status("a").why_not_ready
+    assert "consensus=2" in made.status("b").why_not_ready
+
+
+@pytest.mark.parametrize("other", [{"consensus": 5}, {"seeds": "a,d"}])
+def test_a_late_daemon_with_other_options_joins(
+    cluster: MakeCluster, make_pool: MakePool, other: dict[str, Any]
+) -> None:
+    """It joins whatever its `--init` says, and both sides report the difference."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    expecting(made, 3, pools)
+    made.run(3)
+    made.add("d", join="a", pools=pools, **other)
+    made.run(5)
+
+    assert made.status("d").ready
+    assert 1 == len(ids(made))
+    assert "seeds-differ" in made.events("a") & made.events("d")
+
+
+def test_a_list_of_seeds_replaces_a_vote(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A daemon with a vote on its disk that is started with a list of seeds follows the list."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    made.drop = lambda name, _send: name == "b"
+    expecting(made, 2, pools)
+    made.hosts["b"].node = None
+    made.run(3)
+    made.start("b")
+    made.run(3)
+    for name in "ab":
+        made.crash(name)
+        made.hosts[name].settings = replace(made.hosts[name].settings, consensus=0, seeds=("a", "b"))
+        made.start(name)
+    made.drop = lambda _name, _send: False
+    made.run(5)
+
+    assert [True, True] == [made.status(name).ready for name in "ab"]
+    assert 1 == len(ids(made))
+
+
+def test_two_clusters_report_how_to_become_one(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Both name the two clusters and what to do. Doing it leaves one."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    made.cut = {"a", "b"}
+    for name, seeds in (("a", "a,b"), ("b", "a,b"), ("x", "x,y"), ("y", "x,y")):
+        made.add(name, seeds=seeds, join="a,b,x,y", pools=pools)
+    made.run(3)
+    before = ids(made)
+    assert 2 == len(before)
+    made.cut = set()
+    made.run(30)
+
+    assert before == ids(made)
+    for name in "abxy":
+        shown = " ".join(made.status(name).conflicts)
+        assert all(cluster_id in shown for cluster_id in before)
+        assert "start them with --init observe" in shown
+    for name in "xy":
+        made.lose_disk(name)
+        made.hosts[name].settings = replace(made.hosts[name].settings, seeds=())
+        made.start(name)
+    made.run(70)
+    assert 1 == len(ids(made))
+    assert all(made.status(name).ready and not made.status(name).conflicts for name in "abxy")
+
+
+def test_both_clusters_report_each_other(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """This holds although only one daemon knows the address of the other cluster."""
+    made = cluster()
+    pools = (make_pool("blue", "10.0.0.0/24"),)
+    made.add("a", seeds="a", pools=pools)
+    made.add("x", seeds="x", pools=pools)
+    made.run(3)
+    made.hosts["x"].settings = replace(made.hosts["x"].settings, join=(Endpoint("a", 1),))
+    made.start("x")
+    made.run(10)
+
+    for name in "ax":
+        (problem,) = made.answer(name, GetCheck()).problems
+        assert all(cluster_id in problem.detail for cluster_id in ids(made))
+
+
+@pytest.mark.parametrize("join", ["", "d"])
+def test_the_only_seed_forms_no_second_cluster_without_its_disk(
+    cluster: MakeCluster, make_pool: MakePool, join: str
+) -> None:
+    """It knows no running daemon. But its members contact it while it listens, and it joins them."""
+    made = cluster()
+    made.add("a", seeds="a", join=join, pools=(make_pool("blue", "10.0.0.0/24"),))
+    for name in "bcd":
+        made.add(name, join="a")
+    made.run(5)
+    before = {made.allocate(name, f"{name}1").addresses[0].range for name in "abcd"}
+    formed = made.status("b").cluster_id
+    made.crash("d")
+    made.lose_disk("a")
+    made.run(60)
+    settings = made.hosts["a"].settings
+    made.hosts["a"].settings = replace(settings, allocation=replace(settings.allocation, listen_s=REJOIN_S))
+    made.start("a")
+    made.run(REJOIN_S)
+    made.start("d")
+
+    assert made.status("a").cluster_id == formed
+    made.ask("b", RemovePeers(("a",)), wait_s=5)
+    assert made.allocate("a", "a2").addresses[0].range not in before
+
+
+@pytest.mark.parametrize("why", ["clock", "name"])
+def test_a_daemon_that_its_cluster_refuses_forms_no_other(
+    cluster: MakeCluster, make_pool: MakePool, why: str
+) -> None:
+    """This is the only seed without its disk. Its clock went back, or another host has its name."""
+    made = cluster()
+    made.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
+    made.add("b", join="a")
+    made.run(5)
+    formed = made.status("b").cluster_id
+    settings = made.hosts["a"].settings
+    patient = replace(settings, allocation=replace(settings.allocation, listen_s=REJOIN_S))
+    if why == "clock":
+        made.lose_disk("a")
+        made.run(10)
+        made.hosts["a"].settings, made.hosts["a"].peer = patient, Peer("a", 0)
+    else:
+        made.add("x", join="b")
+        moved = Endpoint("x", 1)
+        made.hosts["x"].settings = replace(patient, endpoint=moved, join=(Endpoint("b", 1),))
+        made.lose_disk("x")
+        made.hosts["x"].peer = Peer("a", 2)
+    refused = "a" if why == "clock" else "x"
+    made.start(refused)
+    made.run(2 * REJOIN_S)
+
+    assert made.status(refused).cluster_id in {"", formed}
+    assert not made.status(refused).ready
+
+
+@pytest.mark.parametrize("alone_s", [0.01, 3.0])
+def test_a_founder_with_an_old_disk_finds_the_others(
+    cluster: MakeCluster, make_pool: MakePool, alone_s: float
+) -> None:
+    """Its disk is from before or just after the birth and names no member, but they contact it."""
+    made = cluster()
+    made.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
+    made.run(alone_s)
+    image = dict(made.hosts["a"].disk)
+    for name in "bc":
+        made.add(name, join="a")
+    made.run(5)
+    made.allocate("a", "a1")
+    made.run(5)
+    made.crash("a")
+    settings = made.hosts["a"].settings
+    made.hosts["a"].settings = replace(settings, allocation=replace(settings.allocation, listen_s=REJOIN_S))
+    made.hosts["a"].disk = image
+    made.start("a")
+    made.run(2 * REJOIN_S)
+
+    assert 1 == len(ids(made))
+    assert made.hosts["a"].peer != Peer("a", 1), "what it gave is not on this disk"
+
+
+def test_join_endpoints_can_change_while_a_daemon_waits(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """It joins as soon as it has the right endpoint, and does not ask the wrong one any more."""
+    made = cluster()
+    made.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
+    made.add("b", join="x")
+    made.run(3)
+    assert "asking x:1" in made.status("b").why_not_ready
+    told = made.answer("b", SetJoin((Endpoint("a", 1),)))
+    assert isinstance(told, Status)
+    made.sent.clear()
+    made.run(3)
+
+    assert made.status("b").ready
+    assert 1 == len(ids(made))
+    assert "x" not in {send.target.host for name, send in made.sent if name == "b"}
+
+
+def test_seeds_can_be_corrected_while_they_wait(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Daemons with a wrong list of seeds form a cluster as soon as they get the right one."""
+    made = cluster()
+    for name in "ab":
+        made.add(name, seeds="a,b,typo", join="a,b", pools=(make_pool("blue", "10.0.0.0/24"),))
+    made.run(3)
+    assert "typo" in made.status("a").why_not_ready
+    for name in "ab":
+        made.answer(name, SetInit(("a", "b")))
+    made.run(3)
+
+    assert [True, True] == [made.status(name).ready for name in "ab"]
+    assert 1 == len(ids(made))
+    made.answer("a", SetInit(("a",), is_first=True))
+    made.run(1)
+    assert 1 == len(ids(made)), "a member forms nothing"
+
+
+def test_a_wait_reason_can_be_set_at_the_start(cluster: MakeCluster) -> None:
+    """The first line of the log has it already."""
+    made = cluster()
+    made.add("a", join="b")
+    made.crash("a")
+    made.hosts["a"].settings = replace(made.hosts["a"].settings, waits_for="asking somebody else")
+    made.reports.clear()
+    made.start("a")
+    made.run(1)
+
+    told = {dict(report.fields)["detail"] for _, report in made.reports if report.event == "waiting"}
+    assert {"asking somebody else"} == told
+
+
+def test_a_daemon_that_is_first_forms_at_once(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """It does not listen first. Its status has the reason that was set, and the daemons that answered."""
+    made = cluster()
+    made.add("a", join="b", pools=(make_pool("blue", "10.0.0.0/24"),))
+    made.add("b", join="a")
+    made.run(1)
+    forming = made.answer("a", GetForming())
+    assert isinstance(forming, Forming)
+    assert [("b", True)] == [(other.peer.name, forming.now - other.at < 1) for other in forming.answered]
+    made.answer("b", SetWaitReason("waiting for a"))
+    assert "waiting for a" == made.status("b").why_not_ready
+
+    status = made.answer("a", SetInit(("a",), is_first=True))
+
+    assert isinstance(status, Status)
+    assert status.ready
+    made.run(1)
+    assert made.status("b").ready
+    formed = made.answer("a", GetForming())
+    assert ((), 1) == (formed.answered, formed.others_alive)
+
+
+def test_a_seed_does_not_count_as_outside_a_cluster(cluster: MakeCluster) -> None:
+    """A seed without a cluster may have one in a moment, as during an upgrade."""
+    made = cluster()
+    made.add("a", join="b,c")
+    made.add("b", join="a", seeds="b,d")
+    made.add("c", join="a")
+    made.run(1)
+    forming = made.answer("a", GetForming())
+
+    assert isinstance(forming, Forming)
+    assert ["c"] == [other.peer.name for other in forming.answered]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(60))
+def test_random_beginnings(cluster: MakeCluster, make_pool: MakePool, seed: int) -> None:
+    """Losses, delays, partitions and crashes between two effects end in one birth, never in two."""
+    rng = Random(seed)
+    count = rng.choice((2, 3, 4, 5))
+    made = cluster(seed, loss=rng.choice((0.0, 0.1, 0.3)))
+    made.late = rng.choice((0.0, 0.2))
+    mortality = rng.choice((0.0, 0.02, 0.08))
+    made.dies = lambda _name: rng.random() < mortality
+    names = expecting(made, count, (make_pool("blue", "10.0.0.0/24"),))
+    births: set[bytes] = set()
+    for _ in range(rng.randint(5, 40)):
+        made.cut = set(rng.sample(names, rng.randint(0, count))) if rng.random() < 1 / 3 else made.cut
+        for name in names:
+            if made.hosts[name].node is None and rng.random() < 1 / 2:
+                made.start(name)
+        made.run(rng.choice((0.01, 0.1, 0.3)))
+        births |= {
+            record for name in names for key, record in made.hosts[name].disk.items() if key.kind == "Born"
+        }
+        assert len(births) <= 1
+    made.dies, made.cut, made.loss, made.late = (lambda _name: False), set(), 0.0, 0.0
+    for name in names:
+        if made.hosts[name].node is None:
+            made.start(name)
+    made.run(15)
+
+    assert all(made.status(name).ready for name in names)
+    assert 1 == len(ids(made))
+
+
+def test_a_newcomer_names_endpoints_that_do_not_answer(cluster: MakeCluster) -> None:
+    """If all its seeds were replaced, its log and its clients get these endpoints."""
+    made = cluster()
+    made.add("new", seeds="x,y", join="x,y")
+    refused = made.answer("new", Allocate("k"))
+    made.run(5)
+    details = [dict(report.fields)["detail"] for _, report in made.reports if report.event == "waiting"]
+
+    assert isinstance(refused, Refusal)
+    assert refused.detail == f"the daemon is not ready: {details[-1]}"
+    assert "waiting for the seeds x,y to form a cluster; no answer from x:1, y:1: if" in str(details[-1])
+    assert 2 == len(details)

@@ -1,0 +1,329 @@
+"""Sticky names and cluster-wide keys while a node is off."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from support.cluster import Cluster, messages, pool
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.keys import kept_key
+from weaveipam.core.protocol.messages.names import NameRequest
+from weaveipam.core.protocol.messages.transfer import Grant
+from weaveipam.core.protocol.messages.voting import Prepare, Promise
+from weaveipam.core.protocol.records import StoredName
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
+from weaveipam.core.protocol.requests.conflicts import GetConflicts
+from weaveipam.core.protocol.requests.membership import GetDecisionProgress, RemovePeers
+from weaveipam.core.protocol.requests.pools import ChangePool
+from weaveipam.core.state.settings import AllocationSettings
+
+
+def formed(names: str = "abcde", *, lan: bool = False, previous: str = "") -> Cluster:
+    """A cluster in which the first daemon owns all name addresses."""
+    it = Cluster()
+    it.previous = set(previous)
+    it.form(names, pool("p", "10.0.0.0/24"))
+    for name, host in it.hosts.items() if lan else ():
+        host.settings = replace(host.settings, allocation=AllocationSettings.preset("lan"))
+        it.start(name)
+    it.run(10)
+    it.ask(names[0], ChangePool("names", None, pool("names", "100::/64")), wait_s=2)
+    it.run(1)
+    return it
+
+
+def sticky(name: str, key: str = "pod") -> Allocate:
+    """A request for a sticky name."""
+    return Allocate(f"{key}/{name}", sticky=True, sticky_name=name, wait_s=4.0)
+
+
+def cluster_key(key: str) -> Allocate:
+    """A request for a cluster-wide key."""
+    return Allocate(key, cluster_wide=True, wait_s=4.0)
+
+
+def ask(it: Cluster, daemon: str, request: Allocate) -> Any:
+    """The answer to a request, which may have to wait."""
+    number = it.ask(daemon, request, wait_s=5)
+    return it.answers[number]
+
+
+def address(answer: Any) -> int:
+    """The address of an answer, which must have one."""
+    assert isinstance(answer, Allocated), answer
+    return answer.allocation.given[0].range.start
+
+
+def records(it: Cluster, daemon: str) -> list[NameRecord]:
+    """The records of names on the disk of a daemon."""
+    stored = map(codec.decode_record, it.hosts[daemon].disk.values())
+    return [record.name for record in stored if isinstance(record, StoredName)]
+
+
+def number(it: Cluster, daemon: str) -> int:
+    """The number of decisions that a daemon knows."""
+    return int(it.answer(daemon, GetDecisionProgress()).number)
+
+
+def delay(it: Cluster, seconds: float, is_slow: Callable[[Any], object]) -> None:
+    """From now on, packets with such messages are late."""
+    it.delay = lambda _name, send: seconds * any(map(is_slow, messages(send)))
+
+
+def upgrade(it: Cluster) -> None:
+    """Start the daemons of the previous release again with this one."""
+    names, it.previous = sorted(it.previous), set()
+    for name in names:
+        it.start(name)
+
+
+@pytest.mark.parametrize("off_s", [0, 30])
+def test_new_names_are_served_while_their_owner_is_off(off_s: int) -> None:
+    """Also before gossip knows that it is off, and at several daemons at once."""
+    it = formed(lan=True)
+    it.crash("a")
+    it.run(off_s)
+    requests = [(sticky, cluster_key)[index % 2](f"n{index}") for index in range(40)]
+    numbers = [it.ask("bcde"[index // 2 % 4], request) for index, request in enumerate(requests)]
+    it.run(2)
+
+    assert len({address(it.answers.get(number)) for number in numbers}) == 40
+
+
+def test_a_name_in_use_stays_with_its_absent_owner() -> None:
+    """Asking for it again and again makes no decisions."""
+    it = formed()
+    had = address(ask(it, "a", cluster_key("old")))
+    it.cut = {"a"}
+    address(ask(it, "b", cluster_key("new")))
+    it.run(20)
+    before = number(it, "b")
+    refusal = ask(it, "b", cluster_key("old"))
+
+    assert refusal.reason is Reason.NOT_READY
+    assert "key old has its addresses at a" in refusal.detail
+    assert number(it, "b") == before
+    assert address(ask(it, "a", cluster_key("old"))) == had
+    it.cut = set()
+    it.run(10)
+    assert address(ask(it, "b", cluster_key("old"))) == had
+
+
+def test_a_daemon_that_is_cut_off_makes_no_new_name() -> None:
+    """The others may take its unused names. Afterwards both sides give the same answer."""
+    it = formed()
+    it.cut = {"a"}
+    refusal = ask(it, "a", cluster_key("k"))
+    given = address(ask(it, "b", cluster_key("k")))
+
+    assert isinstance(refusal, Refusal)
+    assert "key k needs a majority of the electors, and b, c, d" in refusal.detail
+    assert isinstance(ask(it, "a", cluster_key("k")), Refusal)
+    it.cut = set()
+    it.run(10)
+    assert address(ask(it, "a", cluster_key("k"))) == given
+    assert not [report for _, report in it.reports if report.event in {"ownership-lost", "next-life"}]
+
+
+def test_a_released_key_is_new_again() -> None:
+    """Its record ends, so it does not wait for the daemon that had it."""
+    it = formed()
+    address(ask(it, "e", cluster_key("k")))
+    assert [len(records(it, name)) for name in "abcde"] == [1] * 5
+    it.answer("e", Release(key="k"))
+    it.run(0.1)
+    it.crash("e")
+
+    assert not any(records(it, name) for name in "abcd")
+    address(ask(it, "b", cluster_key("k")))
+
+
+def test_a_refused_name_leaves_no_record() -> None:
+    """The name was stored before the request failed."""
+    it = formed()
+    held = [it.ask("b", Allocate(f"k{index}", wait_s=5.0)) for index in range(256)]
+    it.run(8)
+    assert all(isinstance(it.answers[number], Allocated) for number in held)
+
+    assert ask(it, "c", sticky("db")).reason is Reason.EXHAUSTED
+    it.run(3)
+    assert not any(records(it, name) for name in "abcde")
+
+
+def test_new_electors_get_all_names() -> None:
+    """After all first electors are gone, a name in use is still not taken for a new one."""
+    it = formed("abc")
+    address(ask(it, "a", cluster_key("old")))
+    for name in "defg":
+        it.add(name, join="a,b,c")
+    it.run(15)
+    for name in "abc":
+        it.crash(name)
+        it.run(15)
+
+    assert "has its addresses at a" in ask(it, "d", cluster_key("old")).detail
+    address(ask(it, "d", cluster_key("new")))
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_sticky_name_keeps_its_address_when_its_node_is_removed(*, is_running: bool) -> None:
+    """No other key gets it meanwhile, even if the pool is full."""
+    it = formed()
+    had = address(ask(it, "e", sticky("db")))
+    if not is_running:
+        it.answer("e", Release(key="pod/db"))
+    it.run(0.1)
+    it.crash("e")
+    it.run(10)
+    it.ask("a", RemovePeers(("e",)))
+    it.run(2)
+    others = [it.ask("b", Allocate(f"k{index}", wait_s=5.0)) for index in range(256)]
+    it.run(10)
+
+    assert sum(isinstance(it.answers[number], Allocated) for number in others) == 255
+    assert address(ask(it, "c", sticky("db", "next"))) == had
+
+
+def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
+    """The address is not in use twice: the others have only kept it for the name."""
+    it = formed()
+    had = address(ask(it, "e", sticky("db")))
+    it.run(0.1)
+    it.crash("e")
+    it.run(10)
+    it.ask("a", RemovePeers(("e",)))
+    it.run(2)
+    it.start("e")
+    it.run(20)
+
+    assert not [report for _, report in it.reports if report.event == "address-in-use-twice"]
+    assert not it.answer("e", GetConflicts()).foreign
+    assert address(ask(it, "e", sticky("db"))) == had
+    assert ask(it, "b", sticky("db", "next")).reason is Reason.IN_USE
+    it.answer("e", Release(key="pod/db"))
+    assert address(ask(it, "b", sticky("db", "next"))) == had
+    assert [record.kept and record.kept.key for record in records(it, "a")] == [kept_key("db")]
+
+
+def test_a_key_from_before_the_upgrade_ends_its_record() -> None:
+    """The electors got the record from a decision, and not from its owner."""
+    it = formed("abc", previous="c")
+    address(ask(it, "b", cluster_key("k")))
+    upgrade(it)
+    it.run(10)
+    assert all(records(it, name) for name in "abc")
+    it.answer("b", Release(key="k"))
+    it.run(0.1)
+
+    assert not any(records(it, name) for name in "abc")
+
+
+def test_a_key_that_is_released_during_a_start_ends_its_record() -> None:
+    """The daemon has not sent its names again yet."""
+    it = formed("abc")
+    address(ask(it, "b", cluster_key("k")))
+    it.start("b")
+    it.ask("b", Release(key="k"), wait_s=2)
+
+    assert not any(records(it, name) for name in "abc")
+
+
+def test_a_name_that_moves_during_the_switch_to_a_majority_is_stored() -> None:
+    """Its new owner promises before the move, and the former one after it."""
+    it = formed("abcde", previous="e")
+    had = address(ask(it, "b", sticky("db")))
+    it.answer("b", Release(key="pod/db"))
+    before, it.sent = number(it, "a"), []
+
+    def is_call(message: object) -> bool:
+        return isinstance(message, Prepare) and message.names
+
+    it.drop = lambda _name, send: send.target.host == "b" and any(map(is_call, messages(send)))
+    upgrade(it)
+    while not any(is_call(message) for _, send in it.sent for message in messages(send)):
+        it.sent.clear()
+        it.run(0.1)
+    it.run(0.1)
+    assert address(it.answer("c", sticky("db", "next"))) == had
+    it.run(1)
+    assert number(it, "a") == before
+    it.lose()
+    it.run(3)
+    it.cut = {"c"}
+    address(ask(it, "d", sticky("new")))
+
+    assert "has its addresses at c" in ask(it, "d", sticky("db", "third")).detail
+
+
+def test_a_late_record_does_not_bring_back_exchanged_addresses() -> None:
+    """After a removal, the name has the addresses that it had last."""
+    it = formed()
+    it.ask("e", ChangePool("q", None, pool("q", "10.1.0.0/24")), wait_s=1)
+    delay(it, 1.0, lambda message: isinstance(message, NameRequest) and message.entries[0].record.kept)
+    it.answer("e", replace(sticky("db"), wants=(Want(pools=("p",)),)))
+    it.answer("e", Release(key="pod/db"))
+    delay(it, 0.0, bool)
+    other = replace(sticky("db"), wants=(Want(pools=("q",)),), exchange=True)
+    had = address(ask(it, "e", other))
+    it.crash("e")
+    it.run(10)
+    it.ask("a", RemovePeers(("e",)), wait_s=2)
+
+    assert address(ask(it, "c", sticky("db", "next"))) == had
+
+
+@pytest.mark.parametrize("fault", ["elector is off", "owner crashes"])
+def test_a_record_that_outlasts_its_name_ends_later(fault: str) -> None:
+    """Names in use keep theirs."""
+    it = formed("abc")
+    address(ask(it, "b", cluster_key("stays")))
+    address(ask(it, "a", cluster_key("stays too")))
+    address(it.answer("b", cluster_key("ends")))
+    if fault == "elector is off":
+        it.crash("c")
+        it.run(10)
+        it.ask("b", Release(key="ends"), wait_s=2)
+        it.start("c")
+    else:
+        it.lose(NameRequest)
+        it.ask("b", Release(key="ends"), wait_s=2)
+        it.start("b")
+        it.lose()
+    assert len(records(it, "c")) == 3
+    it.run(30)
+
+    assert [len(records(it, name)) for name in "abc"] == [2] * 3
+
+
+def test_new_names_are_served_if_their_grant_to_a_running_daemon_is_lost() -> None:
+    """That daemon owns them by the ring, but cannot give them out while the donor is off."""
+    it = formed("abc")
+    it.lose(Grant)
+    it.cancel("b", it.ask("b", cluster_key("k"), wait_s=0.05))
+    it.crash("a")
+    it.lose()
+    it.run(10)
+    before = number(it, "c")
+
+    address(ask(it, "c", cluster_key("k")))
+    assert number(it, "c") == before + 1
+
+
+@pytest.mark.parametrize("daemons", ["b", "bcd"])
+def test_waiting_clients_do_not_interrupt_a_slow_decision(daemons: str) -> None:
+    """With thousands of names, it takes seconds to list them."""
+    it = formed(lan=True)
+    address(ask(it, "e", cluster_key("old")))
+    it.crash("a")
+    it.run(15)
+    delay(it, 3.0, lambda message: isinstance(message, Promise) and message.names)
+    numbers = [it.ask(name, replace(cluster_key(name), wait_s=8.0)) for name in daemons]
+    it.run(8.1)
+
+    assert len({address(it.answers[number]) for number in numbers}) == len(daemons)

@@ -1,0 +1,103 @@
+"""Messages fill packets as far as possible, and not further."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from ring.address import Family
+from ring.ring import Peer
+from weaveipam.core.gossip.gossip import Gossip
+from weaveipam.core.gossip.packet_security import PacketSecurity
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.node.packets import BULK_BYTES, Packets
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Send
+from weaveipam.core.protocol.keyring import UNSEALED
+from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages.membership import FreeHint, Ping, Rumour
+from weaveipam.core.protocol.messages.transfer import GrantAck
+from weaveipam.core.protocol.values import Endpoint, MemberState
+
+ME, HERE, THERE = Peer("me", 1), Endpoint("me", 1), Endpoint("you", 1)
+PLAIN, CHANGED, NEW = Ping(1, ME, 7), Ping(2, ME, 7, stream=True), GrantAck(1)
+
+
+@pytest.fixture
+def packets() -> Packets:
+    """The packets of a node whose gossip has rumours of forty members."""
+    gossip = Gossip(ME, HERE, GossipSettings(), Random(1), 0.0)
+    for number in range(40):
+        gossip._apply(Rumour(Peer(f"n{number}", 1), Endpoint(f"n{number}", 1), MemberState.ALIVE, 0), 0.0)
+    made = Packets(ME, HERE, codec.WIRE, PacketSecurity(UNSEALED, b""), gossip)
+    made.introduce(b"cluster1")
+    return made
+
+
+def pings(count: int) -> list[Message]:
+    """Pings of some 220 bytes each."""
+    return [Ping(number, Peer("n" * 200, 1), 7) for number in range(count)]
+
+
+def said(sends: list[Send]) -> list[Message]:
+    """All messages in some packets but rumours."""
+    told = [message for send in sends for message in codec.decode_packet(send.packet)[1]]
+    return [message for message in told if not isinstance(message, Rumour)]
+
+
+@pytest.mark.parametrize("count", [0, 1, 6, 7, 30])
+def test_datagrams_have_all_messages_in_order(packets: Packets, count: int) -> None:
+    """They are no larger than allowed, and all but the last are full."""
+    sends = list(packets.sends(THERE, pings(count)))
+
+    assert said(sends) == pings(count)
+    assert {Channel.DATAGRAM} == {send.channel for send in sends}
+    assert max(len(send.packet) for send in sends) <= DATAGRAM_BYTES_MAX
+    assert len(sends) == max(1, -(-count // 6))
+
+
+def test_many_messages_go_on_a_stream(packets: Packets) -> None:
+    """They share one packet there."""
+    many = pings(BULK_BYTES // 200)
+    (bulk,) = packets.sends(THERE, many)
+    (asked,) = packets.sends(THERE, pings(1), stream=True)
+
+    assert [Channel.STREAM] * 2 == [bulk.channel, asked.channel]
+    assert said([bulk]) == many
+    assert list(packets.sends(THERE, [], stream=True)) == []
+
+
+def test_a_long_message_goes_on_a_stream(packets: Packets) -> None:
+    """Those before and after it go in datagrams."""
+    long = Ping(1, Peer("n", 1), 7, (FreeHint("p" * 250, Family.V4, 3),) * 6)
+    sends = list(packets.sends(THERE, [*pings(1), long, *pings(1)]))
+
+    assert [*pings(1), long, *pings(1)] == said(sends)
+    assert [Channel.DATAGRAM, Channel.STREAM, Channel.DATAGRAM] == [send.channel for send in sends]
+
+
+@pytest.mark.parametrize(
+    ("speaks", "expected"),
+    [
+        (None, [(1, [PLAIN]), (2, [NEW, CHANGED]), (1, [PLAIN])]),
+        (1, [(1, [PLAIN, PLAIN])]),
+        (2, [(2, [PLAIN, NEW, CHANGED, PLAIN])]),
+    ],
+)
+@pytest.mark.parametrize("stream", [False, True])
+def test_new_messages_are_dropped_only_for_older_peers(
+    speaks: int | None, expected: list[tuple[int, list[Message]]], *, stream: bool
+) -> None:
+    """A peer of unknown version gets them in packets of their own, so that it can read the others."""
+    wire = codec.Wire(
+        codec.Schema(2, since={"GrantAck": 2, "Ping.stream": 2}, needed=frozenset({"Ping.stream"}))
+    )
+    gossip = Gossip(ME, HERE, GossipSettings(), Random(1), 0.0)
+    made = Packets(ME, HERE, wire, PacketSecurity(UNSEALED, b""), gossip)
+    if speaks is not None:
+        made.read(wire.common.encode_packet(Header(bytes(8), Peer("you", 1), THERE, speaks), ()))
+
+    sends = made.sends(THERE, [PLAIN, NEW, CHANGED, PLAIN], stream=stream)
+
+    assert [(send.packet[0], list(wire.decode_packet(send.packet)[1])) for send in sends] == expected

@@ -1,0 +1,372 @@
+"""Pools are created, changed and deleted while a cluster runs."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ring.address import Family
+from ring.invariants import violations
+from ring.ring import Ring
+from support.cluster import Cluster, MakePool
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import Send
+from weaveipam.core.protocol.messages.transfer import Grant
+from weaveipam.core.protocol.messages.voting import Accept
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release, Want
+from weaveipam.core.protocol.requests.conflicts import GetCheck
+from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools
+from weaveipam.core.protocol.values import Pool, RingId
+
+RING = RingId("default", Family.V4)
+
+
+def pools_at(it: Cluster, name: str) -> tuple[Pool, ...]:
+    """The pools that a daemon knows."""
+    answer = it.answer(name, GetPools())
+    assert isinstance(answer, Pools)
+    return tuple(use.pool for use in answer.pools)
+
+
+def whole(it: Cluster, name: str) -> list[str]:
+    """The errors in a daemon's ring."""
+    domain = [addresses.range for pool in pools_at(it, name) for addresses in pool.ranges]
+    return violations(Ring.of(it.ring(name, RING).runs), sorted(domain))
+
+
+def test_a_new_pool_belongs_to_all_members(three: Cluster, make_pool: MakePool) -> None:
+    """All members know it, and get addresses of it."""
+    it = three
+    fresh = make_pool("q", "10.9.0.0/26")
+    assert PoolChanged(fresh) == it.answer("a", ChangePool("q", None, fresh))
+    it.run(3)
+    for name in "abc":
+        assert fresh in pools_at(it, name)
+        held = it.allocate(name, f"k{name}", Allocate(f"k{name}", wants=(Want(pools=("q",)),)))
+        assert "q" == held.addresses[0].pool
+        assert [] == whole(it, name)
+    assert PoolChanged(fresh) == it.answer("b", ChangePool("q", None, fresh)), "asked again it is done"
+
+
+def test_one_decision_can_create_several_pools(three: Cluster, make_pool: MakePool) -> None:
+    """All their addresses have owners."""
+    it = three
+    fresh = [make_pool(name, f"10.9.{at}.0/26") for at, name in enumerate("qrs")]
+    assert PoolChanged(fresh[0]) == it.answer("a", ChangePool("q", None, fresh[0], beside=tuple(fresh[1:])))
+    it.run(3)
+    for name in "abc":
+        assert set(fresh) <= set(pools_at(it, name))
+        assert [] == whole(it, name)
+
+
+def test_a_pool_grows_and_shrinks(three: Cluster, make_pool: MakePool) -> None:
+    """New addresses can be allocated. Removed ones have no owner."""
+    it = three
+    before, more, less = (make_pool("p", f"10.0.0.0/{length}") for length in (24, 23, 25))
+    assert PoolChanged(more) == it.answer("b", ChangePool("p", before, more))
+    it.run(3)
+    assert all([] == whole(it, name) for name in "abc")
+    assert PoolChanged(less) == it.answer("c", ChangePool("p", more, less))
+    it.run(3)
+    assert all([] == whole(it, name) for name in "abc")
+    keys = [it.allocate("a", f"k{index}") for index in range(128)]
+    assert 128 == len({key.addresses[0].range for key in keys})
+
+
+def test_a_pool_with_addresses_in_use_is_not_deleted(three: Cluster, make_pool: MakePool) -> None:
+    """The refusal names the users, and the pool goes on allocating."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    it.allocate("b", "web")
+    refusal = it.answer("a", ChangePool("p", held, None))
+    assert isinstance(refusal, Refusal)
+    assert Reason.IN_USE is refusal.reason
+    assert "at b by web" in refusal.detail
+    it.run(5)
+    it.allocate("c", "more")
+
+
+def test_a_new_pool_does_not_allocate_addresses_in_use(three: Cluster, make_pool: MakePool) -> None:
+    """A removed member is back with allocations of an earlier pool."""
+    it = three
+    red = make_pool("red", "10.9.0.0/26")
+    wanted = (Want(pools=("red",)),)
+    it.answer("a", ChangePool("red", None, red))
+    held = [it.allocate("c", f"c{number}", Allocate(f"c{number}", wants=wanted)) for number in range(5)]
+    it.crash("c")
+    it.run(5)
+    it.ask("a", RemovePeers(("c",)), wait_s=8)
+    assert PoolChanged(None) == it.answer("a", ChangePool("red", red, None))
+    it.start("c")
+    it.run(5)
+    assert PoolChanged(red) == it.answer("a", ChangePool("red", None, red))
+    given = []
+    for number in range(64):
+        answer = it.answer("abc"[number % 3], Allocate(f"new{number}", wants=wanted, wait_s=5))
+        given += [answer.allocation] if isinstance(answer, Allocated) else []
+
+    assert 64 == len({allocation.addresses[0].range for allocation in held + given}) == len(held) + len(given)
+    assert "address-in-use-twice" not in it.events()
+
+
+def test_a_drained_pool_is_deleted_once_it_is_empty(three: Cluster, make_pool: MakePool) -> None:
+    """Meanwhile it allocates nothing."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    it.allocate("b", "web")
+    number = it.ask("a", ChangePool("p", held, None, drain=True, wait_s=60), wait_s=3)
+    refused = it.answer("c", Allocate("late", wait_s=1))
+    assert isinstance(refused, Refusal)
+    assert number not in it.answers
+    it.answer("b", Release("web"))
+    it.run(5)
+    assert PoolChanged(None) == it.answers[number]
+    assert () == pools_at(it, "a") == pools_at(it, "c")
+
+
+def test_a_draining_pool_does_not_allocate_released_addresses(three: Cluster, make_pool: MakePool) -> None:
+    """No other address is free."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    it.allocate("b", "web")
+    it.allocate("c", "mail")
+    it.ask("a", ChangePool("p", held, None, drain=True, wait_s=60), wait_s=3)
+    it.answer("b", Release("web"))
+    assert isinstance(it.answer("b", Allocate("late", wait_s=1), wait_s=7), Refusal)
+    it.answer("c", Release("mail"))
+    it.run(5)
+    assert () == pools_at(it, "a") == pools_at(it, "b")
+
+
+def test_a_cancelled_change_leaves_no_address_taken(three: Cluster, make_pool: MakePool) -> None:
+    """The daemon assembles a block of another pool at the same time."""
+    it = three
+    fresh = make_pool("q", "10.9.0.0/28")
+    it.answer("a", ChangePool("q", None, fresh))
+    it.allocate("c", "u", Allocate("u", wants=(Want(pools=("q",)),)))
+    change = it.ask("b", ChangePool("q", fresh, None, drain=True, wait_s=100), wait_s=2)
+    assert [] == accounts(it, "abc"), "what is given out no more is accounted for"
+    for number in range(12):
+        it.ask("b", Allocate(f"block{number}", wants=(Want(pools=("p",), prefix_length=27),), wait_s=10))
+        it.run(0.0005 * number)
+        it.cancel("b", change)
+        it.run(1)
+        it.answer("b", Release(f"block{number}"))
+        assert [] == accounts(it, "b")
+        change = it.ask("b", ChangePool("q", fresh, None, drain=True, wait_s=100), wait_s=1)
+
+
+def accounts(it: Cluster, names: str) -> list[str]:
+    """The errors in the counts of some daemons."""
+    problems = (problem for name in names for problem in it.answer(name, GetCheck()).problems)
+    return [problem.detail for problem in problems if problem.kind == "accounts-wrong"]
+
+
+def test_a_withdrawn_change_keeps_cooldowns(three: Cluster, make_pool: MakePool) -> None:
+    """They began before or while the pool was drained."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    for key in ("before", "while", "kept"):
+        it.allocate("b", key)
+    gone = {it.allocate("b", key).addresses[0].range for key in ("before", "while")}
+    it.answer("b", Release("before"))
+    number = it.ask("a", ChangePool("p", held, None, drain=True, wait_s=2), wait_s=1)
+    it.answer("b", Release("while"))
+    it.run(2)
+    assert isinstance(it.answers[number], Refusal)
+    fresh = [it.allocate("b", f"k{index}").addresses[0].range for index in range(8)]
+    assert gone.isdisjoint(fresh)
+
+
+def test_of_two_conflicting_changes_one_succeeds(three: Cluster, make_pool: MakePool) -> None:
+    """
+    Two members create different pools with one name.
+
+    All know the same one, and the other client is refused.
+    """
+    it = three
+    one, other = make_pool("q", "10.8.0.0/24"), make_pool("q", "10.9.0.0/24")
+    numbers = [it.ask("a", ChangePool("q", None, one)), it.ask("b", ChangePool("q", None, other))]
+    it.run(12)
+    answers = [it.answers[number] for number in numbers]
+    (won,) = [answer for answer in answers if isinstance(answer, PoolChanged)]
+    (lost,) = [answer for answer in answers if isinstance(answer, Refusal)]
+    assert Reason.CONFLICT is lost.reason
+    for name in "abc":
+        assert won.pool in pools_at(it, name)
+        assert 2 == len(pools_at(it, name))
+
+
+def test_a_change_needs_all_members_of_a_mixed_cluster(mixed: Cluster, make_pool: MakePool) -> None:
+    """It waits for a member that is away. Then it is withdrawn, with the name of that member."""
+    it = mixed
+    it.cut = {"c"}
+    fresh = make_pool("q", "10.9.0.0/26")
+    refusal = it.answer("a", ChangePool("q", None, fresh, wait_s=3))
+    assert isinstance(refusal, Refusal)
+    assert Reason.NOT_READY is refusal.reason
+    assert "waiting for c" in refusal.detail
+    it.cut = set()
+    it.run(20)
+    assert all(fresh not in pools_at(it, name) for name in "abc")
+    assert PoolChanged(fresh) == it.answer("a", ChangePool("q", None, fresh))
+
+
+def test_a_change_can_be_finished_by_another_member(three: Cluster, make_pool: MakePool) -> None:
+    """That one does not take addresses that are allocated meanwhile."""
+    it = three
+    held, fresh = make_pool("p", "10.0.0.0/24"), make_pool("q", "10.9.0.0/26")
+    it.lose(Accept)
+    it.ask("b", ChangePool("p", held, None, wait_s=60), wait_s=1)
+    it.ask("a", ChangePool("q", None, fresh, wait_s=60), wait_s=3)
+    given = it.answer("c", Allocate("k", wants=(Want(pools=("p",)),), wait_s=0.1))
+    it.drop = lambda _name, _send: False
+    it.run(20)
+    assert fresh in pools_at(it, "c")
+    assert isinstance(given, Allocated) == (held in pools_at(it, "c"))
+
+
+def test_an_accepted_change_is_not_called_withdrawn(three: Cluster, make_pool: MakePool) -> None:
+    """Another ballot may complete it."""
+    it = three
+    fresh, other = make_pool("q", "10.9.0.0/26"), make_pool("r", "10.8.0.0/26")
+    it.drop = lambda name, send: (
+        (name, send.target.host) != ("a", "b")
+        and any(isinstance(message, Accept) for message in codec.decode_packet(send.packet)[1])
+    )
+    number = it.ask("a", ChangePool("q", None, fresh, wait_s=2), wait_s=0.5)
+    it.ask("c", ChangePool("r", None, other, wait_s=60), wait_s=4)
+    it.drop = lambda _name, _send: False
+    it.run(20)
+    assert fresh in pools_at(it, "a")
+    assert PoolChanged(fresh) == it.answers[number]
+
+
+def test_withheld_addresses_are_allocated_again(three: Cluster, make_pool: MakePool) -> None:
+    """The proposer of a change has died, and only one other member heard of it."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    it.drop = lambda name, send: name == "c" and send.target.host == "a"
+    number = it.ask("c", ChangePool("p", held, None, wait_s=60))
+    while number not in it.answers and not it.status("b").pools[0].withheld:
+        it.run(0.001)
+    it.crash("c")
+    it.drop = lambda _name, _send: False
+    it.start("c")
+    assert it.status("b").pools[0].withheld
+    it.run(60)
+    assert all(not it.status(name).pools[0].withheld for name in "abc")
+    assert all(held in pools_at(it, name) for name in "abc")
+
+
+def test_a_disabled_pool_allocates_nothing(three: Cluster, make_pool: MakePool) -> None:
+    """Its users keep their addresses."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    before = it.allocate("a", "web")
+    off = replace(held, disabled=True)
+    it.answer("b", ChangePool("p", held, off))
+    it.run(2)
+    assert before == it.allocate("a", "web")
+    refusal = it.answer("c", Allocate("k"))
+    assert isinstance(refusal, Refusal)
+    assert "pool p is disabled" in refusal.detail
+    it.answer("b", ChangePool("p", off, held))
+    it.run(2)
+    it.allocate("c", "k")
+
+
+def test_pools_survive_restarts(three: Cluster, make_pool: MakePool) -> None:
+    """All daemons restart together, and have the same pools and allocations."""
+    it = three
+    fresh = make_pool("q", "10.9.0.0/26")
+    it.answer("a", ChangePool("q", None, fresh))
+    held = it.allocate("c", "k", Allocate("k", wants=(Want(pools=("q",)),)))
+    for name in "abc":
+        it.crash(name)
+    for name in "abc":
+        it.start(name)
+    it.run(10)
+    assert all(fresh in pools_at(it, name) and [] == whole(it, name) for name in "abc")
+    assert held == it.allocate("c", "k", Allocate("k", wants=(Want(pools=("q",)),)))
+
+
+def test_newcomers_know_the_current_pools(three: Cluster, make_pool: MakePool) -> None:
+    """These are not those of the birth."""
+    it = three
+    fresh = make_pool("q", "10.9.0.0/26")
+    it.answer("a", ChangePool("q", None, fresh))
+    it.answer("a", ChangePool("p", make_pool("p", "10.0.0.0/24"), None))
+    it.add("d", join="a")
+    it.run(8)
+    assert (fresh,) == pools_at(it, "d")
+    it.allocate("d", "k")
+    assert [] == whole(it, "d")
+
+
+def test_pools_that_overlap_are_refused(three: Cluster, make_pool: MakePool) -> None:
+    """The refusal names the common addresses."""
+    refusal = three.answer("a", ChangePool("q", None, make_pool("q", "10.0.0.128/25")))
+    assert isinstance(refusal, Refusal)
+    assert "10.0.0.128/25" in refusal.detail
+
+
+def test_a_change_that_may_be_accepted_is_not_withdrawn(three: Cluster, make_pool: MakePool) -> None:
+    """It goes on, however late it is, and causes no busy loop."""
+    it = three
+    fresh = make_pool("q", "10.9.0.0/26")
+    it.lose(Accept)
+    number = it.ask("a", ChangePool("q", None, fresh, wait_s=1), wait_s=3)
+    assert number not in it.answers
+    it.drop = lambda _name, _send: False
+    it.run(5)
+    assert PoolChanged(fresh) == it.answers[number]
+
+
+def test_allocations_in_open_grants_are_in_use(three: Cluster, make_pool: MakePool) -> None:
+    """A leaver has transferred them, and they keep the pool from being deleted."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    it.allocate("c", "disk", Allocate("disk", durable=True))
+    it.drop = lambda name, send: name == "c" and says(send, Grant)
+    it.answer("c", Leave())
+    it.run(2)
+    refusal = it.answer("a", ChangePool("p", held, None))
+
+    assert isinstance(refusal, Refusal), refusal
+    assert "at c by disk" in refusal.detail
+    it.drop = lambda _name, _send: False
+    it.run(10)
+    refusal = it.answer("a", ChangePool("p", held, None))
+    assert isinstance(refusal, Refusal)
+    assert "by disk" in refusal.detail, "an heir has it"
+
+
+def test_allocations_do_not_arrive_while_a_pool_is_deleted(three: Cluster, make_pool: MakePool) -> None:
+    """The receiver has reported what is in use. Until the end of the decision they count at the donor."""
+    it = three
+    held = make_pool("p", "10.0.0.0/24")
+    it.allocate("c", "disk", Allocate("disk", durable=True))
+    it.drop = lambda name, send: name == "c" and says(send, Grant)
+    it.answer("c", Leave())
+    it.run(2)
+    number = it.ask("a", ChangePool("p", held, None, drain=True, wait_s=5), wait_s=1)
+    it.drop = lambda _name, _send: False
+    it.run(3)
+    assert [] == [
+        allocation.key for name in "ab" for allocation in it.answer(name, GetAllocations()).allocations
+    ]
+    it.run(10)
+
+    refusal = it.answers[number]
+    assert isinstance(refusal, Refusal)
+    assert "at c by disk" in refusal.detail
+    assert ["disk"] == [
+        allocation.key for name in "ab" for allocation in it.answer(name, GetAllocations()).allocations
+    ]
+
+
+def says(send: Send, kind: type) -> bool:
+    """Whether a packet contains a message of a kind."""
+    return any(isinstance(message, kind) for message in codec.decode_packet(send.packet)[1])

@@ -1,0 +1,40 @@
+"""Pools that a request prefers serve it if any member has a free address of them."""
+
+from __future__ import annotations
+
+from support.cluster import MakeCluster
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
+
+GENERAL = parse_pool({"name": "general", "ranges": "10.1.0.0/24"})
+SHOP = parse_pool({"name": "shop", "ranges": "10.2.0.0/29", "namespace_selector": "team=shop"})
+POD = Subject(namespace_labels=(("team", "shop"),))
+
+
+def test_a_new_pool_serves_the_pods_that_it_selects_on_all_nodes(cluster: MakeCluster) -> None:
+    """Nodes that own nothing of it ask for some. Only when it is full, pods get addresses of another pool."""
+    made = cluster(1)
+    made.form("abc", GENERAL, SHOP)
+    made.run(5)
+    pools = [
+        made.answer(name, Allocate(f"{name}{turn}", wait_s=5, subject=POD)).allocation.addresses[0].pool
+        for turn in range(3)
+        for name in "abc"
+    ]
+
+    assert ["shop"] * 5 + ["general"] * 4 == pools
+
+
+def test_the_first_pool_that_a_request_names_comes_first(cluster: MakeCluster) -> None:
+    """Even if the node has only addresses of the second one."""
+    made = cluster(1)
+    made.form("abc", GENERAL, SHOP)
+    made.run(5)
+    want = Want(pools=("shop", "general"))
+    pools = [
+        made.answer(name, Allocate(f"{name}{turn}", wait_s=5, wants=(want,))).allocation.addresses[0].pool
+        for turn in range(3)
+        for name in "abc"
+    ]
+
+    assert ["shop"] * 5 + ["general"] * 4 == pools

@@ -1,0 +1,162 @@
+"""A removed daemon returns with its old disk, and its keys repeat their requests."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from support.cluster import Cluster
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import Send
+from weaveipam.core.protocol.messages.transfer import SpaceRequest
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Lookup, Release
+from weaveipam.core.protocol.requests.conflicts import GetConflicts
+from weaveipam.core.protocol.requests.membership import RemovePeers
+
+
+def address_of(allocation: Any) -> int:
+    """The one address of an allocation."""
+    (one,) = allocation.addresses
+    return int(one.range.start)
+
+
+def remove(it: Cluster, name: str) -> None:
+    """A daemon is gone, and the others take over its addresses."""
+    it.crash(name)
+    it.run(8)
+    while not it.answer("a", RemovePeers((name,))).removed:
+        it.run(0.5)
+    it.run(8)
+
+
+def give_to_another(it: Cluster, address: int) -> None:
+    """Give an address of a removed daemon to another key, and leave free addresses."""
+    for number in range(256):
+        if address_of(it.allocate("ab"[number % 2], f"other{number}")) == address:
+            break
+    else:
+        raise AssertionError("nobody was given it")
+    for name in "ab":
+        for allocation in it.answer(name, GetAllocations()).allocations[:40]:
+            if address_of(allocation) != address:
+                it.answer(name, Release(allocation.key))
+
+
+@pytest.mark.parametrize("request_", [Allocate("box"), Allocate("box", durable=True)])
+def test_a_key_gets_another_address_if_its_own_was_given_away(three: Cluster, request_: Allocate) -> None:
+    """After the next request of the key, its old address has one user."""
+    it = three
+    old = address_of(it.allocate("c", "box", request_))
+    remove(it, "c")
+    give_to_another(it, old)
+    it.start("c")
+    it.run(10)
+    assert it.answer("c", GetConflicts()).twice
+    assert address_of(it.answer("c", Lookup(key="box")).allocation) == old, "its user may still run"
+    new = address_of(it.allocate("c", "box", request_))
+    it.run(5)
+
+    assert new != old
+    assert not it.answer("c", GetConflicts()).twice
+    held = [
+        address_of(allocation)
+        for name in "abc"
+        for allocation in it.answer(name, GetAllocations()).allocations
+    ]
+    assert len(held) == len(set(held))
+
+
+def test_a_key_that_asks_before_its_daemon_serves_waits_for_the_owner(three: Cluster) -> None:
+    """The request is not answered from the old disk."""
+    it = three
+    old = address_of(it.allocate("c", "box"))
+    remove(it, "c")
+    give_to_another(it, old)
+    it.start("c")
+    answer = it.answer("c", Allocate("box"))
+    while isinstance(answer, Refusal):  # the daemon takes another identity meanwhile
+        assert answer.reason is Reason.NOT_READY
+        answer = it.answer("c", Allocate("box"))
+
+    assert isinstance(answer, Allocated)
+    assert address_of(answer.allocation) != old
+
+
+def test_a_key_keeps_an_address_that_its_owner_reserves(three: Cluster) -> None:
+    """No other key got it, so the owner confirms it, also after a restart."""
+    it = three
+    old = address_of(it.allocate("c", "box"))
+    remove(it, "c")
+    it.start("c")
+    it.run(10)
+    assert address_of(it.allocate("c", "box")) == old
+    it.crash("c")
+    it.start("c")
+    assert address_of(it.allocate("c", "box")) == old
+
+
+def says_whose_key(send: Send) -> bool:
+    """Whether a packet asks for an address that a key has already."""
+    told = codec.decode_packet(send.packet)[1]
+    return any(isinstance(message, SpaceRequest) and message.key for message in told)
+
+
+def returned_unheard(it: Cluster, **more: Any) -> int:
+    """Node c is back and serves with free addresses, but cannot reach the owner of the address of `box`."""
+    old = address_of(it.allocate("c", "box", Allocate("box", **more)))
+    remove(it, "c")
+    it.drop = lambda name, send: name == "c" and says_whose_key(send)
+    it.start("c")
+    it.run(10)
+    it.allocate("c", "first")  # brings more than one address
+    it.run(3)
+    return old
+
+
+def test_an_owner_can_answer_until_the_deadline(three: Cluster) -> None:
+    """A late answer still counts if it is in time."""
+    it = three
+    old = returned_unheard(it)
+    number = it.ask("c", Allocate("box"), wait_s=3.0)
+    assert number not in it.answers
+    it.drop = lambda _name, _send: False
+    it.run(4.5)
+
+    assert address_of(it.answers[number].allocation) == old
+
+
+def test_without_the_owners_answer_a_key_gets_a_free_address(three: Cluster) -> None:
+    """It gets one of this daemon at the deadline of its request, and never the old one."""
+    it = three
+    old = returned_unheard(it)
+    answer = it.answer("c", Allocate("box"), wait_s=8.1)
+
+    assert isinstance(answer, Allocated)
+    assert address_of(answer.allocation) != old
+
+
+def test_a_request_does_not_wait_for_a_dead_owner(three: Cluster) -> None:
+    """The key gets a free address of this daemon at once."""
+    it = three
+    old = returned_unheard(it)
+    it.cut = {"c"}
+    it.run(20)
+    number = it.ask("c", Allocate("box"))
+
+    assert address_of(it.answers[number].allocation) != old
+
+
+def test_a_durable_allocation_does_not_change_without_an_answer(three: Cluster) -> None:
+    """Its user needs just this address. So the request is refused, with the name of the owner."""
+    it = three
+    returned_unheard(it, durable=True)
+    refused = it.answer("c", Allocate("box", durable=True), wait_s=8.1)
+
+    assert isinstance(refused, Refusal)
+    assert refused.reason is Reason.NOT_READY
+    assert "owns 10.0.0." in refused.detail
+    assert "has not confirmed that key box still has it" in refused.detail
+    it.drop = lambda _name, _send: False
+    it.allocate("c", "box", Allocate("box", durable=True))

@@ -1,0 +1,146 @@
+"""Daemons of successive releases form one cluster. Those of other releases report each other."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from support.cluster import Cluster, MakeCluster, MakePool
+from weaveipam.core.protocol.codec import WIRE_VERSION, Schema, Wire
+from weaveipam.core.protocol.effects import HangUp, Report
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
+from weaveipam.core.protocol.values import Endpoint, MemberState
+
+SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
+WIRES = {version: Wire(Schema(version, since=SINCE)) for version in (1, 2, 3)}
+PRODUCT = {version: Wire(Schema(version)) for version in (WIRE_VERSION - 1, WIRE_VERSION)}
+"""The release before, and this one."""
+
+
+def start(cluster: Cluster, name: str, version: int, wires: Mapping[int, Wire] = WIRES) -> None:
+    """Start a daemon of some release."""
+    host = cluster.hosts[name]
+    host.settings = replace(host.settings, wire=wires[version])
+    cluster.start(name)
+
+
+def three(
+    cluster: MakeCluster,
+    make_pool: MakePool,
+    version: int,
+    wires: Mapping[int, Wire] = WIRES,
+) -> Cluster:
+    """A cluster of three daemons of one release."""
+    made = cluster()
+    for name in ("a", "b", "c"):
+        made.add(name, seeds="a,b,c", join="a,b,c", pools=(make_pool("p", "10.0.0.0/24"),))
+        start(made, name, version, wires)
+    made.run(3)
+    assert all(made.status(name).members_alive == 3 for name in "abc")
+    return made
+
+
+def spoken(cluster: Cluster, source: str, target: str, seconds: float = 2.0) -> set[int]:
+    """The versions of the packets that one daemon sends to another from now on."""
+    cluster.sent.clear()
+    cluster.run(seconds)
+    sent = [send.packet for name, send in cluster.sent if name == source and send.target.host == target]
+    return {packet[0] for packet in sent}
+
+
+def test_an_upgrade_and_a_downgrade(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Two upgraded daemons use the newer version. After a downgrade they use the older one."""
+    made = three(cluster, make_pool, 1)
+    for name, before, after in (("a", {1}, {1}), ("b", {1, 2}, {2})):
+        made.crash(name)
+        start(made, name, 2)
+        assert spoken(made, "a", "b") <= before
+        assert spoken(made, "a", "b") == after
+        assert spoken(made, "a", "c") == {1}
+
+    made.crash("b")
+    start(made, "b", 1)
+    made.run(1)
+    assert spoken(made, "a", "b") == {1}
+    assert set(made.states("a").values()) == {MemberState.ALIVE}
+    assert not {"bad-packet", "wire-version"} & made.events()
+
+
+def test_the_release_before_shares_a_cluster(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Its first packets have a version that this release does not read, and it then sends the next one."""
+    made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
+    for name, version in (("a", WIRE_VERSION), ("b", WIRE_VERSION - 1)):
+        made.crash(name)
+        start(made, name, version, PRODUCT)
+        made.run(3)
+
+    assert spoken(made, "a", "b") == spoken(made, "b", "a") == {WIRE_VERSION - 1}
+    for name, cidr in (("a", "10.8.0.0/24"), ("b", "10.9.0.0/24")):
+        assert isinstance(made.answer(name, ChangePool(name, None, make_pool(name, cidr))), PoolChanged)
+    assert not {"bad-packet", "wire-version"} & made.events()
+
+
+def test_a_downgrade_is_noticed(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A daemon that gets a version that it cannot read says so, and then gets the other one."""
+    made = three(cluster, make_pool, 2)
+    made.drop = lambda name, _send: name == "b"  # its first packets after the start are lost
+    made.crash("b")
+    start(made, "b", 1)
+    assert spoken(made, "a", "b", 0.5) == {2}
+
+    made.drop = lambda _name, _send: False
+    made.run(2)
+    assert "version-shown" in made.events("b")
+    assert spoken(made, "a", "b") == {1}
+    assert set(made.states("a").values()) == {MemberState.ALIVE}
+
+
+def test_daemons_two_releases_apart_do_not_talk(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Each side counts the other as dead, and reports why."""
+    made = three(cluster, make_pool, 1)
+    made.crash("b")
+    start(made, "b", 3)
+    made.run(30)
+
+    assert {name: made.states(name)["b"] for name in "ac"} == dict.fromkeys("ac", MemberState.DEAD)
+    for name, others in (("a", {"b"}), ("b", {"a", "c"}), ("c", {"b"})):
+        told = [
+            dict(report.fields)
+            for who, report in made.reports
+            if (who, report.event) == (name, "wire-version")
+        ]
+        assert {str(fields["peer"]).partition("#")[0] for fields in told} == others
+        assert len(told) <= 2 * len(others)
+    assert "bad-packet" not in made.events()
+    made.allocate("a", "one")
+    made.allocate("c", "two")
+
+
+def test_packets_of_unknown_versions_change_nothing(cluster: MakeCluster) -> None:
+    """They are answered, reported or dropped."""
+    made = cluster()
+    made.add("a", seeds="a")
+    made.run(1)
+    node = made.hosts["a"].node
+    before = made.status("a")
+    for version in range(2, 256):
+        wire = Wire(Schema(version))
+        header = Header(bytes(8), before.peer._replace(name="x"), Endpoint("x", 1), version)
+        effects = node.receive(wire.own.encode_packet(header, ()), header.endpoint, made.now)
+        assert version == WIRE_VERSION + 1 or all(isinstance(effect, Report | HangUp) for effect in effects)
+
+    assert made.status("a") == before
+
+
+def test_the_routes_process_learns_which_members_are_older(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A member is named until it is upgraded."""
+    made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
+    for name, older in (("a", ("b", "c")), ("b", ("c",)), ("c", ())):
+        made.crash(name)
+        start(made, name, WIRE_VERSION, PRODUCT)
+        made.run(3)
+        view = made.answer("a", GetRouting())
+        assert isinstance(view, RoutingView)
+        assert view.older == older

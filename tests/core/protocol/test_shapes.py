@@ -1,0 +1,40 @@
+"""The encoding of messages does not change within a wire version."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from enum import Enum
+from hashlib import blake2b
+from typing import Any, get_args, get_origin, get_type_hints
+
+from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION
+
+SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51", 3: "3306fdfa9645584f"}
+"""
+Digests of the messages' shapes, by version.
+
+When this test fails a message has changed. If the version has been in a release, raise `WIRE_VERSION`, write
+into `SINCE` what is new, and add a line here; otherwise put the new digest in place of the old one.
+Do the same for a last field that earlier releases may skip; docs/design/compatibility.md says which.
+"""
+
+
+def shape(hint: Any) -> str:
+    """How a value of a type is encoded. Names of classes and fields do not matter."""
+    arguments = ", ".join(shape(argument) for argument in get_args(hint))
+    if arguments:
+        return f"{get_origin(hint).__name__}[{arguments}]"
+    if not isinstance(hint, type) or hint.__module__ in {"builtins", "types"}:
+        return str(hint)
+    if issubclass(hint, Enum):
+        return f"{[member.value for member in hint]}"
+    names = getattr(hint, "_fields", None) or [field.name for field in fields(hint)]  # type: ignore[arg-type]
+    hints = get_type_hints(hint)
+    return f"({', '.join(shape(hints[name]) for name in names)})"
+
+
+def test_no_message_changes_within_a_version() -> None:
+    """If it did, daemons of two releases would refuse each other's packets."""
+    lines = [f"{tag} {shape(message)}" for tag, message in sorted(SCHEMA.messages.items())]
+
+    assert SHAPES[WIRE_VERSION] == blake2b("\n".join(lines).encode(), digest_size=8).hexdigest()

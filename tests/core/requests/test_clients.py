@@ -1,0 +1,238 @@
+"""Answers to clients, searches for them, and refills."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer, Ring, Run, Token
+from support.members import Members, header
+from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.messages.membership import FreeHint
+from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Collect, Release, Released, Want
+from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
+from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.transfer.refill import REFILL_DOUBLINGS_MAX
+from weaveipam.core.transfer.space_query import SpaceQuery
+
+ME, YOU = Peer("me", 1), Peer("you", 1)
+V4 = RingId("default", Family.V4)
+BLUE = PoolSlice("blue", V4)
+BIRTH = Birth(bytes(16), (ME, YOU), (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 4), 30),)),))
+"""Two addresses are mine."""
+HEADER = header(YOU)
+SETTINGS = AllocationSettings(watermark_min=1, pending_max=2)
+ANY = SpaceQuery(BLUE, (), 1)
+
+
+class World:
+    """One node that serves at most two waiting clients."""
+
+    def __init__(self, settings: AllocationSettings = SETTINGS) -> None:
+        members = Members(YOU, hints={YOU: FreeHint("blue", Family.V4, 9)})
+        allocator = Allocator(ME, settings, members, Random(1), 0)
+        self.local = allocator.local
+        self.local.join_cluster(BIRTH)
+        self.readiness = allocator.readiness
+        self.readiness.serving = self.readiness.admitted = True
+        self.waiting = allocator.waiting
+        self.asking = allocator._peer_requests
+        self.searches = allocator._searches
+        self.clients = allocator.clients
+
+    def go_on(self, steps: list[Step], now: float = 0.0) -> list[Step]:
+        """Try clients again whose search has ended. Returns all steps."""
+        while ended := self.searches.take_queries_to_retry():
+            steps = [*steps, *self.clients.retry(now, ended)]
+            steps += self.searches.wake(now)
+        return steps
+
+    def allocate(self, number: int, wait_s: float = 5.0) -> list[Step]:
+        """Ask for any address with a new key."""
+        return self.go_on(self.clients.allocate(number, Allocate(f"k{number}", wait_s=wait_s), 0.0))
+
+    def refuse(self, steps: list[Step], now: float = 0.0) -> list[Step]:
+        """Let the other node refuse all requests."""
+        said: list[Step] = list(steps)
+        while requests := [step.message for step in steps if isinstance(step, Tell)]:
+            (asked,) = requests
+            assert isinstance(asked, SpaceRequest)
+            refusal = SpaceRefusal(asked.request, RefusalReason.NONE_FREE)
+            steps = self.go_on(self.asking.receive(YOU, refusal, now), now)
+            said += steps
+        return said
+
+
+@pytest.fixture
+def world() -> World:
+    """A node that serves and may ask others."""
+    return World()
+
+
+def answers(steps: Sequence[Step]) -> list[object]:
+    """The answers to clients."""
+    return [step.answer for step in steps if isinstance(step, Reply)]
+
+
+def needs(steps: list[Step]) -> list[Need]:
+    """The kinds of addresses that the other node is asked for."""
+    return [
+        step.message.need
+        for step in steps
+        if isinstance(step, Tell) and isinstance(step.message, SpaceRequest)
+    ]
+
+
+def test_a_local_address_is_allocated_at_once(world: World) -> None:
+    """No member is asked. A repeated request gets the same address."""
+    (first,) = answers(world.allocate(1))
+    (again,) = answers(world.clients.allocate(9, Allocate("k1"), 0.0))
+
+    assert isinstance(first, Allocated)
+    assert first == again
+    assert world.clients.release(3, Release("k1"), 0.0)[-1] == Reply(3, Released((first.allocation,)))
+
+
+def test_a_dry_run_allocates_nothing(world: World) -> None:
+    """It finds free addresses here or at others, whatever its key has."""
+    block = Allocate("k1", wants=(Want(prefix_length=31),), dry_run=True)
+    for number in (1, 2):
+        (found,) = answers(world.clients.allocate(number, block, 0.0))
+        assert isinstance(found, Allocated)
+        assert Range(0, 2) == found.allocation.addresses[0].range
+    assert 0 == len(world.local.leases)
+    world.allocate(1)
+    assert needs(world.clients.allocate(3, block, 0.0)) == [Need.FREE]
+
+
+def test_equal_requests_wait_for_one_search(world: World) -> None:
+    """If no address is free here, they wait while others are asked. Too many are refused."""
+    for number in (1, 2):
+        world.allocate(number)
+    steps = [*world.allocate(3), *world.allocate(4)]
+
+    assert answers(steps) == []
+    assert len(world.waiting) == 2
+    assert world.searches.busy
+    (refused,) = answers(world.allocate(5))
+    assert isinstance(refused, Refusal)
+    assert refused.reason is Reason.OVERLOADED
+
+
+def test_a_request_is_refused_after_all_owners(world: World) -> None:
+    """They are asked for free addresses first, and then for cooling ones."""
+    for number in (1, 2):
+        world.allocate(number)
+    steps = world.refuse(world.allocate(3))
+
+    assert needs(steps)[-2:] == [Need.FREE, Need.COOLING]
+    (refused,) = answers(steps)
+    assert isinstance(refused, Refusal)
+    assert refused.reason is Reason.EXHAUSTED
+    assert len(world.waiting) == 0
+
+
+def test_a_waiting_request_gets_a_cooling_address_last(world: World) -> None:
+    """A released address cools down until no owner has another one."""
+    world.allocate(1)
+    world.allocate(2)
+    waits = world.allocate(3)
+    assert needs(waits) == [Need.FREE]
+    steps = world.clients.collect(7, Collect("k1", ()), 0.0)
+    assert len(answers(steps)) == 1
+    assert len(world.waiting) == 1
+    assert world.searches.accepts_cooling(ANY) is False
+
+    steps = world.refuse([step for step in waits if isinstance(step, Tell)])
+    assert [type(answer) for answer in answers(steps)] == [Allocated]
+
+
+def test_a_request_is_refused_at_its_deadline(world: World) -> None:
+    """A cancelled request gets no answer."""
+    world.readiness.serving = False
+    assert world.allocate(1, wait_s=1.0) == []
+    assert world.allocate(2, wait_s=1.0) == []
+    world.waiting.drop(2)
+
+    assert world.clients.wake(0.9) == []
+    (refused,) = answers(world.clients.wake(1.0))
+    assert isinstance(refused, Refusal)
+    assert refused.reason is Reason.NOT_READY
+
+
+def test_a_node_asks_others_once_admitted(world: World) -> None:
+    """Until then, requests without a local address wait."""
+    world.readiness.admitted = False
+    for number in (1, 2):
+        world.allocate(number)
+    assert world.allocate(3) == []
+    world.readiness.admitted = True
+
+    assert needs(world.clients.retry(0.0)) == [Need.FREE]
+    assert answers(world.clients.refuse_waiting("because")) == [Refusal(Reason.NOT_READY, "because")]
+
+
+def test_a_node_that_runs_low_asks_for_a_refill(world: World) -> None:
+    """It asks again after a pause that doubles a few times."""
+    steps = [*world.allocate(1), *world.allocate(2)]
+    assert needs(steps) == [Need.REFILL]
+    now = 0.0
+    pauses: list[float] = []
+    for _ in range(REFILL_DOUBLINGS_MAX + 2):
+        world.refuse(steps, now)
+        pauses.append(world.searches.wake_at - now)
+        now = world.searches.wake_at
+        assert world.searches.refill_all(math.nextafter(now, 0.0)) == []
+        steps = world.searches.refill_all(now)
+        assert needs(steps) == [Need.REFILL]
+
+    for doublings, pause_s in enumerate(pauses):
+        longest_s = SETTINGS.refill_pause_s * 2 ** min(doublings, REFILL_DOUBLINGS_MAX)
+        assert longest_s / 2 <= pause_s <= longest_s
+
+
+def test_a_donor_asks_for_no_refill_at_once() -> None:
+    """It does so after it has used some of its other addresses, or if it has none."""
+    world = World(replace(SETTINGS, watermark_min=2))
+    world.local.give_away(V4, Range(0, 1), YOU)
+    assert world.searches.refill_all(0.0) == []
+    assert needs(world.searches.allocated(BLUE, 0.0)) == [Need.REFILL]
+
+    world = World()
+    world.local.give_away(V4, Range(0, 2), YOU)
+    assert needs(world.searches.refill_all(0.0)) == [Need.REFILL]
+
+
+def test_searches_in_removed_pools_end(world: World) -> None:
+    """There are no refills of these pools either."""
+    for number in (1, 2, 3):
+        world.allocate(number)
+    world.local.set_pools((), (), 0.0)
+
+    world.searches.follow_pools()
+    assert not world.searches.busy
+    assert world.searches.wake_at == math.inf
+
+
+def test_a_pool_with_unknown_owners_is_not_exhausted(world: World) -> None:
+    """A node may learn of a pool before it learns of the owners. The request waits, and then asks them."""
+    ring = RingId("default", Family.V6)
+    green = Pool("green", "default", (PoolRange(Family.V6, Range(0, 4), 126),))
+    world.local.set_pools((*BIRTH.pools, green), (), 0.0)
+    steps = world.go_on(world.clients.allocate(1, Allocate("k", wants=(Want(pools=("green",)),)), 0.0))
+    assert [] == steps
+    world.local.merge(ring, Ring.of([Run(0, 4, Token(1, 0), YOU, YOU)]))
+    asked = world.searches.wake(1.0)
+
+    (request,) = [step.message for step in asked if isinstance(step, Tell)]
+    assert isinstance(request, SpaceRequest)
+    assert request.pool == "green"

@@ -1,0 +1,138 @@
+"""Whether a key may use its addresses again, by the answers of their owners."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from weaveipam.core.gossip.members import Members
+from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.keys import shared_key
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.messages.transfer import RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import (
+    Allocation,
+    Assigned,
+    Birth,
+    Endpoint,
+    MemberState,
+    Pool,
+    PoolRange,
+    RingId,
+)
+from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.reclaim import Reclaimer
+
+ME, YOU = Peer("me", 1), Peer("you", 1)
+V4 = RingId("default", Family.V4)
+BIRTH = Birth(bytes(16), (ME, YOU), (Pool("p", "default", (PoolRange(Family.V4, Range(0, 8), 29),)),))
+"""The lower half is mine, the upper one yours."""
+SETTINGS = AllocationSettings.preset("test")
+HEADER = Header(bytes(8), YOU, Endpoint("you", 1))
+
+
+class World:
+    """One node, and the other member that it knows."""
+
+    def __init__(self) -> None:
+        self.members = Members(ME, Endpoint("me", 1), 0.0)
+        self.local = LocalState(ME, SETTINGS)
+        self.local.join_cluster(BIRTH)
+        giver = Giver(self.members, Random(1), self.local)
+        self.local.readiness.serving = self.local.readiness.admitted = True
+        self.recovery = Reclaimer(self.members, Random(1), self.local, giver)
+        self.confirmation = Confirmation(self.local, self.recovery, self.members)
+
+    def hold(self, *starts: int, size: int = 1, key: str = "k") -> Allocation:
+        """Allocate an address to a key, whoever owns it."""
+        given = tuple(Assigned("p", Family.V4, Range(start, start + size), 29, None) for start in starts)
+        allocation = Allocation(key, "default", given, durable=False)
+        self.local.receive_lease(allocation)
+        return allocation
+
+    def say(self, what: Range, key: str) -> None:
+        """The owner answers that a key there has an address."""
+        self.see(YOU, MemberState.ALIVE)
+        held = Allocation(key, "default", (Assigned("p", Family.V4, what, 29, None),), durable=False)
+        self.recovery.ask_soon(0.0)
+        asked = [step.message for step in self.recovery.wake(0.0) if isinstance(step, Tell)]
+        (request,) = (
+            message for message in asked if isinstance(message, SpaceRequest) and message.within == (what,)
+        )
+        self.recovery.refused(HEADER, SpaceRefusal(request.request, RefusalReason.TAKEN, held), 0.0)
+
+    def see(self, peer: Peer, state: MemberState) -> None:
+        """A member appears, and then gets a state."""
+        for member_state in (MemberState.ALIVE, state):
+            self.members.hear(Rumour(peer, Endpoint(peer.name, 1), member_state, 0), 0.0)
+
+
+@pytest.fixture
+def world() -> World:
+    """A node that owns half of the addresses."""
+    return World()
+
+
+def test_own_addresses_need_no_confirmation(world: World) -> None:
+    """The key may use them again."""
+    assert world.confirmation.of(world.hold(1, 2)) is OwnerAnswer.CONFIRMED
+
+
+def test_containers_of_one_machine_share_an_address(world: World) -> None:
+    """The owner confirms the address for their common key."""
+    held = world.hold(1, 5, 6, key=shared_key("vm"))
+    assert world.confirmation.of(held) is OwnerAnswer.AWAITED
+    world.say(Range(5, 6), shared_key("vm"))
+    assert world.confirmation.of(held) is OwnerAnswer.AWAITED
+    world.say(Range(6, 7), shared_key("vm"))
+    assert world.confirmation.of(held) is OwnerAnswer.CONFIRMED
+
+
+def test_an_address_of_another_key_is_lost(world: World) -> None:
+    """The owner names that key, and grants nothing."""
+    held = world.hold(5)
+    world.say(Range(5, 6), "other")
+
+    assert world.confirmation.of(held) is OwnerAnswer.LOST
+
+
+@pytest.mark.parametrize(
+    ("peer", "state", "answer"),
+    [
+        (YOU, MemberState.ALIVE, OwnerAnswer.AWAITED),
+        (YOU, MemberState.SUSPECT, OwnerAnswer.AWAITED),
+        (YOU, MemberState.DEAD, OwnerAnswer.UNREACHABLE),
+        (Peer("you", 2), MemberState.ALIVE, OwnerAnswer.UNREACHABLE),
+    ],
+)
+def test_only_a_running_owner_is_awaited(
+    world: World, peer: Peer, state: MemberState, answer: OwnerAnswer
+) -> None:
+    """A later identity of the owner does not know what the earlier one has confirmed."""
+    held = world.hold(5)
+    world.see(peer, state)
+
+    assert world.confirmation.of(held) is answer
+
+
+def test_an_address_in_no_pool_is_lost(world: World) -> None:
+    """No owner can confirm it, and the next pool with it may allocate it to any key."""
+    assert world.confirmation.of(world.hold(100)) is OwnerAnswer.LOST
+
+
+def test_the_refusal_names_the_owner(world: World) -> None:
+    """It also has the address, and what to do."""
+    refusal = world.confirmation.why_not(world.hold(5))
+
+    assert refusal.reason is Reason.NOT_READY
+    assert refusal.detail.startswith(
+        "you owns 0.0.0.5 now and has not confirmed that key k still has it. Try again"
+    )

@@ -1,0 +1,177 @@
+"""The sentences for refused requests."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+
+from ring.address import Family, Range
+from ring.changes import grant
+from ring.ring import Peer
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.messages.transfer import Need
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
+from weaveipam.core.requests.explain import why_late, why_none
+from weaveipam.core.requests.resolve import AddressQuery
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.transfer.space_query import Search, SpaceQuery
+from weaveipam.core.transfer.waiting_clients import WaitingClient
+
+ME, OTHER = Peer("me", 1), Peer("other", 1)
+V4 = RingId("default", Family.V4)
+BLUE = PoolSlice("blue", V4)
+BIRTH = Birth(bytes(16), (ME, OTHER), (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),))
+
+
+def holdings() -> LocalState:
+    """The state of a node with half of a /26."""
+    made = LocalState(ME, AllocationSettings())
+    made.join_cluster(BIRTH)
+    made.advise = lambda about: f"start {', '.join(peer.name for peer in about)}"
+    return made
+
+
+def waiting(*, taken: SpaceQuery | None = None) -> WaitingClient:
+    """A request. With `taken`, an owner has said that the addresses of that query are in use."""
+    one = WaitingClient(1, Allocate("k", wait_s=3.0), 3.0)
+    if taken is not None:
+        one.failed[taken] = Search(taken, Need.FREE, taken=(OTHER, 1))
+    return one
+
+
+def test_an_unreachable_owner_is_the_nearest_cause() -> None:
+    """The sentence has the number of its addresses, and the advice about it."""
+    line = AddressQuery(V4, (BLUE,), (), 1)
+    refusal = why_none(holdings(), line, waiting(), {ME})
+
+    assert Reason.EXHAUSTED is refusal.reason
+    assert refusal.detail == (
+        "pool blue has no free address that can be reached: 32 addresses belong to other, which is "
+        "unreachable; start other"
+    )
+
+
+def test_a_running_daemon_is_not_called_unreachable() -> None:
+    """Its earlier identity owns the addresses."""
+    later = Peer(OTHER.name, OTHER.incarnation + 1)
+    detail = why_none(holdings(), AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, later}).detail
+
+    assert f"32 addresses belong to {OTHER}, an earlier identity of other;" in detail
+
+
+def test_a_refused_block_has_a_remedy() -> None:
+    """All members have answered, so only a release or a smaller block helps."""
+    line = AddressQuery(V4, (BLUE,), (), 16)
+    detail = why_none(holdings(), line, waiting(), {ME, OTHER}).detail
+
+    assert "pool blue has no free block of 16 addresses" in detail
+    assert detail.endswith("Release addresses, or ask for a smaller block.")
+
+
+def test_withheld_addresses_are_counted() -> None:
+    """They are not free while a change of their pool waits for the users."""
+    made = holdings()
+    made.set_pools(BIRTH.pools, (RingRanges(V4, (Range(0, 40),)),), 0.0)
+    detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, OTHER}).detail
+
+    assert "40 of 64 addresses are being removed from their pool" in detail
+
+
+def test_the_largest_unreachable_owners_are_named() -> None:
+    """After a few names, the others are counted."""
+    many = tuple(Peer(f"n{i}", 1) for i in range(7))
+    birth = replace(BIRTH, seeds=(ME, *many))
+    made = LocalState(ME, AllocationSettings())
+    made.join_cluster(birth)
+    made.merge(V4, grant(made.rings[V4], Range(0, 4), ME, many[6]))
+    detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME}).detail
+
+    assert (
+        "60 addresses belong to members that do not answer: "
+        "n6 (12), n0 (8), n1 (8), n2 (8), n3 (8) and 2 more"
+    ) in detail
+
+
+def test_a_refused_block_names_the_best_candidate() -> None:
+    """It also has the size of the largest free block of this node."""
+    line = AddressQuery(V4, (BLUE,), (), 64)
+    one = waiting()
+    goal = SpaceQuery(BLUE, (), 64)
+    one.failed[goal] = Search(goal, Need.COOLING, near=(Range(0, 64), 40))
+    detail = why_none(holdings(), line, one, {ME, OTHER}).detail
+
+    assert "this node's largest has 32" in detail
+    assert "the best one, 0.0.0.0/26, has 40 of 64 free" in detail
+
+
+def test_an_address_in_use_is_refused_with_its_node() -> None:
+    """Its owner has said that it is in use."""
+    line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
+    found = why_none(holdings(), line, waiting(taken=SpaceQuery(BLUE, line.within, 1)), {ME, OTHER})
+
+    assert found == Refusal(
+        Reason.IN_USE, "0.0.0.40 is in use at other. Release it there, or ask for another one."
+    )
+
+
+def test_an_address_of_an_unreachable_owner_is_refused_with_its_name() -> None:
+    """The pool is not exhausted then."""
+    line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
+    found = why_none(holdings(), line, waiting(), {ME})
+
+    assert Reason.NOT_OWNER is found.reason
+    assert "0.0.0.40 is owned by other, which is unreachable; start other" in found.detail
+
+
+def test_a_late_refusal_names_the_cause() -> None:
+    """This is the daemon itself before it serves, and other daemons afterwards."""
+    assert "the daemon is not ready: seed b is silent" == why_late(waiting(), None, "seed b is silent")
+    assert "within 3 s. Try" in why_late(waiting(), None, "")
+
+
+def test_a_late_refusal_names_silent_members() -> None:
+    """It includes those of earlier searches for the request."""
+    goal = SpaceQuery(BLUE, (), 1)
+    one = waiting()
+    one.failed[goal] = Search(goal, Need.FREE, silent=[OTHER])
+    search = Search(goal, Need.FREE, tries=Counter({Peer("third", 1): 1}))
+
+    assert "no answer from other, third. Try again." in why_late(one, search, "")
+
+
+def full(*pools: str, within: tuple[Range, ...] = ()) -> str:
+    """The sentence when all addresses of some pools of eight are in use."""
+    made = LocalState(ME, AllocationSettings())
+    starts = range(0, 8 * len(pools), 8)
+    made.join_cluster(
+        Birth(
+            bytes(16),
+            (ME,),
+            tuple(
+                Pool(name, "default", (PoolRange(Family.V4, Range(at, at + 8), 29),))
+                for name, at in zip(pools, starts, strict=True)
+            ),
+        )
+    )
+    made.pools.mark_used(V4, Range(0, 8 * len(pools)))
+    found = why_none(made, AddressQuery(V4, tuple(made.pools.spaces), within, 1), waiting(), {ME})
+    assert Reason.EXHAUSTED is found.reason
+    return found.detail
+
+
+def test_the_full_range_or_pool_is_named() -> None:
+    """A range that was requested comes before its pool. Of many pools, some are named."""
+    assert full("p") == (
+        "pool p is full (8 of 8 in use). Release addresses, or widen the pool: weaveipam pool change p"
+    )
+    assert full("p", within=(Range(0, 4),)) == (
+        "range 0.0.0.0/30 is full (4 of 4 in use). "
+        "Release addresses, or widen the range in the network configuration."
+    )
+    assert full(*"abcdefgh") == (
+        "pools a, b, c, d, e and 3 more are full (64 of 64 in use). Release addresses, or add a pool."
+    )

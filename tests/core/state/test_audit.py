@@ -1,0 +1,93 @@
+"""What `weaveipam check` finds in the state of a daemon."""
+
+from __future__ import annotations
+
+from ring.address import Family, Range
+from ring.ring import EMPTY, Peer
+from weaveipam.core.protocol.records import Lent
+from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
+from weaveipam.core.protocol.values import Allocation, Birth, Loan, Pool, PoolRange, RingId
+from weaveipam.core.state.audit import audit
+from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.state.settings import AllocationSettings
+
+ME, OTHER = Peer("me", 1), Peer("other", 1)
+V4 = RingId("default", Family.V4)
+POOLS = tuple(
+    Pool(
+        name,
+        "default",
+        (PoolRange(Family.V4, Range(start, start + 32), 27, None, (Range(start, start + 1),)),),
+    )
+    for name, start in (("blue", 0), ("green", 32))
+)
+BIRTH = Birth(bytes(16), (ME, OTHER), POOLS)
+
+
+def made() -> LocalState:
+    """A daemon with half of two neighbouring pools. One address is in use, and another is lent."""
+    local = LocalState(ME, AllocationSettings())
+    local.join_cluster(BIRTH)
+    taken = Leasing(local).take(PoolSlice("blue", V4), 1, (), cooling=False)
+    assert taken is not None
+    assigned = local.pools.assigned(V4, taken.range)
+    Leasing(local).lease(Allocation("k", "default", (assigned,), durable=False))
+    local.lend([Lent(Loan(V4, Range(5, 6), "l"), OTHER)], 100.0)
+    return local
+
+
+def test_nothing_is_wrong_with_what_is_right() -> None:
+    """A correct state has no problems."""
+    assert audit(made(), {ME, OTHER}) == []
+
+
+def test_owners_that_are_not_there_are_named() -> None:
+    """Each unreachable owner is one problem, if the members are known already."""
+    (problem,) = audit(made(), {ME})
+
+    assert problem.kind == "owner-away"
+    assert "32 addresses are owned by other#" in problem.detail
+    assert audit(made(), None) == []
+
+
+def test_pods_that_are_gone_are_reported_until_their_release() -> None:
+    """The sentence has the command that works on any host. Keys without addresses do not count."""
+    local = made()
+    local.vanished = ReportVanished(("released", "k"))
+    (problem,) = audit(local, None)
+
+    assert "pod-gone" == problem.kind
+    assert "seem to be gone: 0.0.0.1. " in problem.detail
+    assert problem.detail.endswith(": weaveipam release --node me --address 0.0.0.1")
+    local.vanished = ReportVanished(("released",))
+    assert [] == audit(local, None)
+
+
+def test_pods_without_an_allocation_are_reported() -> None:
+    """The sentence has each address, and the key that has it too."""
+    local = made()
+    pods = (UnallocatedPod("shop/web", "0.0.0.9"), UnallocatedPod("shop/db", "0.0.0.1", "k"))
+    local.vanished = ReportVanished((), pods)
+    (problem,) = audit(local, None)
+
+    assert "pod-unallocated" == problem.kind
+    assert "to them: shop/web (0.0.0.9), shop/db (0.0.0.1, also of k). Other" in problem.detail
+
+
+def test_accounts_that_do_not_add_up_are_found() -> None:
+    """So are an address that is free and lent at once, and an allocation that is not counted."""
+    local = made()
+    local.pools.spaces[PoolSlice("blue", V4)].space.add(Range(5, 6))
+    local.pools.spaces[PoolSlice("green", V4)].used += 1
+
+    assert ["accounts-wrong", "accounts-wrong"] == [problem.kind for problem in audit(local, None)]
+
+
+def test_a_ring_with_a_gap_is_found() -> None:
+    """An address without an owner is a problem."""
+    local = made()
+    local.rings._rings[V4] = EMPTY
+
+    assert "ring-unsound" in {problem.kind for problem in audit(local, None)}

@@ -1,0 +1,40 @@
+"""Which IPv6 pools serve clients that name no family."""
+
+from __future__ import annotations
+
+import pytest
+
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.values import Pool
+from weaveipam.core.state.families import marked, serving_all
+
+FOUR = parse_pool({"name": "four", "ranges": "10.0.0.0/24"})
+SIX = parse_pool({"name": "six", "ranges": "fd00::/64"})
+OLD_FOUR = parse_pool({"name": "four", "ranges": "10.0.0.0/24", "gateway": "none"})
+OLD_SIX = parse_pool({"name": "six", "ranges": "fd00::/64", "gateway": "none"})
+"""As release 0.1.0 created it."""
+
+
+@pytest.mark.parametrize("is_initial", [True, False])
+@pytest.mark.parametrize(
+    ("four", "six", "serves"),
+    [
+        pytest.param(OLD_FOUR, OLD_SIX, True, id="of 0.1.0"),
+        pytest.param(OLD_FOUR, marked(OLD_SIX, OLD_SIX), True, id="of 0.1.0, changed"),
+        pytest.param(OLD_FOUR, marked(OLD_SIX, None), False, id="new"),
+        pytest.param(OLD_FOUR, marked(OLD_SIX, marked(OLD_SIX, None)), False, id="new, changed"),
+        pytest.param(OLD_FOUR, SIX, False, id="with a default gateway"),
+        pytest.param(OLD_FOUR, marked(OLD_SIX, SIX), False, id="had a default gateway"),
+        pytest.param(FOUR, OLD_SIX, False, id="in a later cluster"),
+    ],
+)
+def test_only_an_ipv6_pool_of_the_first_release_serves_all(
+    four: Pool, six: Pool, *, serves: bool, is_initial: bool
+) -> None:
+    """This holds whether the cluster was formed with its IPv4 pool or without pools."""
+    assert serves == ("six" in serving_all((four, six), (four,) if is_initial else ()))
+
+
+def test_the_pools_that_a_cluster_was_formed_with_serve_all() -> None:
+    """Their gateways do not matter."""
+    assert {"four", "six"} == serving_all((FOUR, SIX), (FOUR, SIX))

@@ -1,0 +1,36 @@
+"""The state of a node's network, and the inspections that clients wait for."""
+
+from __future__ import annotations
+
+from ring.address import Family
+from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, Probe, ReportNetwork
+from weaveipam.core.state.inspections import INSPECTIONS_MAX, Inspections
+
+
+def test_an_inspection_is_wanted_once_and_is_open_until_its_own_report() -> None:
+    """A report of a look that began earlier does not end it."""
+    inspections, first, second = Inspections(), Inspection(Depth.HOST, 1), Inspection(Depth.HOST, 2)
+
+    assert [1, 0, 1] == [len(inspections.want(asked)) for asked in (first, first, second)]
+    inspections.take(ReportNetwork(NodeNetwork(), (first,)))
+    assert [False, True] == [inspections.is_open(asked) for asked in (first, second)]
+    assert [] == inspections.want(first)
+
+
+def test_the_last_findings_cost_nothing() -> None:
+    """The page and the metrics ask for them all the time. They do not need the probes."""
+    inspections = Inspections()
+    inspections.take(ReportNetwork(NodeNetwork(routes=True, probes=(Probe("b", Family.V4),))))
+
+    assert ([], False) == (inspections.want(Inspection()), inspections.is_open(Inspection()))
+    assert NodeNetwork(routes=True) == inspections.shown(Inspection())
+    assert inspections.network == inspections.shown(Inspection(Depth.PACKETS, 1))
+
+
+def test_the_earliest_inspections_are_dropped() -> None:
+    """The memory does not grow with the number of checks."""
+    inspections = Inspections()
+    for number in range(INSPECTIONS_MAX + 1):
+        inspections.want(Inspection(Depth.HOST, number))
+
+    assert [False, True] == [inspections.is_open(Inspection(Depth.HOST, number)) for number in (0, 1)]

@@ -1,0 +1,57 @@
+"""The names that an elector stores."""
+
+from __future__ import annotations
+
+from ring.address import Family
+from ring.ring import Token
+from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.effects import Durability
+from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply
+from weaveipam.core.protocol.records import StoredName
+from weaveipam.core.protocol.values import Allocation, RingId
+from weaveipam.core.state.name_store import NameStore
+from weaveipam.core.state.sticky_names import name_address
+
+KEPT = Allocation("name/db", "default", (), durable=True, name="db")
+
+
+def record(epoch: int, kept: Allocation | None = None, name: str = "db") -> NameRecord:
+    """The record of a name."""
+    return NameRecord(RingId("default", Family.V6), name_address(name), Token(0, epoch), kept)
+
+
+def test_a_record_is_on_stable_storage_before_the_reply() -> None:
+    """A repeated request is answered without a write."""
+    store = NameStore()
+    entries = [NameEntry(7, NameAction.STORE, record(1))]
+    (write,), reply = store.answer(entries)
+
+    assert (write.put, write.durability) == ((StoredName(record(1)),), Durability.HOST)
+    assert store.answer(entries) == ([], reply)
+    assert reply == NameReply((7,))
+
+
+def test_the_order_of_records_does_not_matter() -> None:
+    """The higher token counts, and then the record with addresses."""
+    records = [record(1, KEPT), record(2), record(2, KEPT)]
+
+    assert NameStore(records).all() == NameStore(reversed(records)).all() == (record(2, KEPT),)
+    assert NameStore(records[:2]).all() == (record(2),)
+
+
+def test_a_late_end_leaves_a_later_use_alone() -> None:
+    """The end of the later use deletes it."""
+    store = NameStore([record(2)])
+
+    assert store.answer([NameEntry(1, NameAction.END, record(1))])[0] == []
+    (write,), _ = store.answer([NameEntry(2, NameAction.END, record(2))])
+    assert write.delete == (StoredName(record(2)).record_key,)
+    assert store.all() == ()
+
+
+def test_a_look_stores_nothing() -> None:
+    """It says which names have a record."""
+    store = NameStore([record(2)])
+    looks = [NameEntry(1, NameAction.LOOK, record(0)), NameEntry(2, NameAction.LOOK, record(0, name="new"))]
+
+    assert store.answer(looks) == ([], NameReply((1, 2), in_use=(1,)))

@@ -1,0 +1,65 @@
+"""What prevents a daemon from leaving, in sentences for operators."""
+
+from __future__ import annotations
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from weaveipam.core.protocol.values import Allocation, Assigned, Birth, Pool, PoolRange, RingId
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.transfer.leave_obstacles import (
+    SHOWN_MAX,
+    obstacles,
+    owned,
+    why_not_begin,
+    why_not_end,
+    why_not_give,
+)
+
+RING = RingId("default", Family.V4)
+ME, OTHER = Peer("me", 1), Peer("other", 1)
+POOL = Pool("blue", "default", (PoolRange(Family.V4, Range(0, 64), 26),))
+
+
+class World:
+    """A node that owns half of a pool."""
+
+    def __init__(self) -> None:
+        self.local = LocalState(ME, AllocationSettings())
+        self.local.join_cluster(Birth(bytes(16), (ME, OTHER), (POOL,)))
+        ((_, self.mine),) = owned(self.local)
+
+    def lease(self, key: str, address: int, *, durable: bool) -> None:
+        """Allocate an address to a key here."""
+        assigned = Assigned("blue", Family.V4, Range(address, address + 1), 26, None)
+        self.local.receive_lease(Allocation(key, "default", (assigned,), durable))
+
+
+def test_a_daemon_without_pods_can_leave() -> None:
+    """Nothing is in the way of one that owns some addresses, of which only durable allocations are in use."""
+    world = World()
+    world.lease("claim", world.mine.start, durable=True)
+
+    assert ["", "", ""] == [why(world.local) for why in (why_not_begin, why_not_give, why_not_end)]
+    assert [] == obstacles(world.local)
+
+
+def test_pods_prevent_a_leave() -> None:
+    """The refusal names them with their addresses, up to a limit."""
+    world = World()
+    for number in range(SHOWN_MAX + 2):
+        world.lease(f"pod{number}", world.mine.start + number, durable=False)
+
+    assert "can release the allocations of pod" in why_not_begin(world.local)
+    assert " and 2 more; drain this node first" in why_not_begin(world.local)
+    assert SHOWN_MAX + 2 == len(obstacles(world.local))
+
+
+def test_foreign_addresses_prevent_a_leave() -> None:
+    """A key that has one must be released first, durable or not."""
+    world = World()
+    theirs = next(run.start for run in world.local.rings[RING] if run.owner == OTHER)
+    world.lease("claim", theirs, durable=True)
+
+    for why in (why_not_begin, why_not_give, why_not_end):
+        assert "another daemon owns: claim (" in why(world.local)

@@ -1,0 +1,135 @@
+"""Limits of HTTP connections, with idle clients and clients that wait for an answer."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+import pytest
+
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.status import Members
+from weaveipam.daemon.http.application import Serving, application, serve
+from weaveipam.daemon.http.connections import Limits
+
+Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+ASK = b"GET /v1/members HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer t\r\n\r\n"
+
+
+@dataclass
+class Server:
+    """An API on a port. Its answers wait for a gate."""
+
+    reports: list[Report] = field(default_factory=list)
+    gate: asyncio.Event = field(default_factory=asyncio.Event)
+    asked: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(0))
+    port: int = 0
+    serving: Serving | None = None
+    writers: list[asyncio.StreamWriter] = field(default_factory=list)
+
+    async def open(self, limits: Limits) -> None:
+        """Starts to serve."""
+        listening = socket.create_server(("127.0.0.1", 0))
+        self.port = listening.getsockname()[1]
+        api = application(self._ask, _metrics, token="t")  # noqa: S106 - of this test
+        self.serving = await serve(api, [listening], self.reports.append, limits)
+
+    async def _ask(self, _: Request) -> Answer:
+        self.asked.release()
+        await self.gate.wait()
+        return Members(())
+
+    async def connect(self) -> Connection:
+        """Opens a connection without a request."""
+        made = await asyncio.open_connection("127.0.0.1", self.port)
+        self.writers.append(made[1])
+        return made
+
+    async def wait(self) -> Connection:
+        """Opens a connection whose request has arrived, and waits for the gate."""
+        made = await self.connect()
+        made[1].write(ASK)
+        await self.asked.acquire()
+        return made
+
+    @property
+    def events(self) -> list[str]:
+        """The reported events."""
+        return [report.event for report in self.reports]
+
+
+async def _metrics() -> bytes:
+    return b""
+
+
+async def _rest(connection: Connection) -> bytes:
+    """All bytes until the other side closes, which must happen soon."""
+    async with asyncio.timeout(30):
+        with suppress(ConnectionError):
+            return await connection[0].read()
+    return b""
+
+
+async def _answer(connection: Connection) -> bytes:
+    """The first line of an answer."""
+    async with asyncio.timeout(30):
+        return await connection[0].readline()
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[Server]:
+    """An API that does not serve yet."""
+    made = Server()
+    yield made
+    made.gate.set()
+    for writer in made.writers:
+        writer.close()
+        with suppress(ConnectionError):
+            await writer.wait_closed()
+    if made.serving is not None:
+        await made.serving.cleanup()
+
+
+async def test_a_new_connection_replaces_the_longest_idle(server: Server) -> None:
+    """Connections with a running request stay, however many new ones arrive."""
+    await server.open(Limits(connections_max=3))
+    waiting = await server.wait()
+    silent = [await server.connect() for _ in range(4)]
+    gone = [await _rest(connection) for connection in silent[:2]]
+    late = await server.wait()
+    server.gate.set()
+
+    assert [b"", b""] == gone
+    assert [b"HTTP/1.1 200 OK\r\n"] * 2 == [await _answer(waiting), await _answer(late)]
+    assert ["http-crowded"] * 3 == server.events
+
+
+async def test_a_connection_with_a_request_is_never_replaced(server: Server) -> None:
+    """If all connections have a request, the new one is closed. After an answer there is room again."""
+    await server.open(Limits(connections_max=2))
+    waiting = [await server.wait() for _ in range(2)]
+    refused = await _rest(await server.connect())
+    server.gate.set()
+    answers = [await _answer(task) for task in waiting]
+    late = await server.wait()
+
+    assert b"" == refused
+    assert [b"HTTP/1.1 200 OK\r\n"] * 3 == [*answers, await _answer(late)]
+
+
+@pytest.mark.parametrize("said", [b"", ASK[:-2]])
+async def test_a_connection_without_a_request_is_closed(server: Server, said: bytes) -> None:
+    """Half a request does not count. The answer to a whole one may take any time."""
+    await server.open(Limits(first_request_s=0.5))
+    waiting = await server.wait()
+    silent = await server.connect()
+    silent[1].write(said)
+
+    assert b"" == await _rest(silent)
+    assert ["http-silent"] == server.events
+    server.gate.set()
+    assert b"HTTP/1.1 200 OK\r\n" == await _answer(waiting)

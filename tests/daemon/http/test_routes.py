@@ -1,0 +1,159 @@
+"""The long poll for owners of addresses, on a real unix socket, with a double for the node."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import aiohttp
+import pytest
+
+from ring.address import Family, Range
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.routing import GetRouting, MemberAddresses, RoutingView
+from weaveipam.core.protocol.values import Pool, PoolRange
+from weaveipam.routing.owners import read
+
+PROMPT_S = 10.0
+"""Far longer than an answer takes, and far shorter than a client without news waits."""
+LONG = "wait=60"
+
+
+ANSWER = RoutingView(
+    name="a",
+    state="ready",
+    known=True,
+    pools=(Pool("p", "default", (PoolRange(Family.V4, Range(0, 256), 24, 1),)),),
+    unrouted=(),
+    members=(MemberAddresses("a", "192.0.2.1", ((Family.V4, Range(0, 256)),), ()),),
+)
+
+
+@dataclass
+class Daemon:
+    """Returns the answer that a test has set."""
+
+    answer: Answer = ANSWER
+    asked: asyncio.Queue[Request] = field(default_factory=asyncio.Queue)
+    busy: asyncio.Event = field(default_factory=asyncio.Event)
+    """Whether its node always has inputs, or none."""
+
+    async def ask(self, request: Request) -> Answer:
+        """Returns the present answer."""
+        self.asked.put_nowait(request)
+        return self.answer
+
+    async def turned(self) -> None:
+        """Returns when the node had an input, as the driver does."""
+        await self.busy.wait()
+
+
+@pytest.fixture
+async def daemon() -> Daemon:
+    """A daemon without requests so far, which is busy."""
+    busy = Daemon()
+    busy.busy.set()
+    return busy
+
+
+async def ask(client: aiohttp.ClientSession, *parameters: str) -> Any:
+    """The answer, within a moment."""
+    async with asyncio.timeout(PROMPT_S), client.get("/v1/routes?" + "&".join(parameters)) as response:
+        assert (200, "application/json") == (response.status, response.content_type)
+        return await response.json()
+
+
+async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aiohttp.ClientSession) -> None:
+    """The same holds for a request with another version."""
+    answer = await ask(client, LONG)
+    version = answer.pop("version")
+    gateway = {"family": 4, "range": "0.0.0.0/24", "prefix_length": 24, "gateway": "0.0.0.1"}
+    assert answer == {
+        "name": "a",
+        "state": "ready",
+        "ready": True,
+        "older": [],
+        "known": True,
+        "pools": [{"name": "p", "network": "default", "ranges": [gateway], "masquerade": None}],
+        "unrouted": {},
+        "members": [{"name": "a", "host": "192.0.2.1", "owned": ["0.0.0.0/24"], "lent": []}],
+    }
+    again = await ask(client, LONG, "after=other", "pools=q,p,q")
+    assert version == again["version"]
+    assert "a" == read(again).owned[0].member, "the routes process understands it"
+    assert GetRouting() == await daemon.asked.get()
+    assert GetRouting(("p", "q")) == await daemon.asked.get()
+
+
+@pytest.mark.slow
+async def test_a_request_with_the_present_version_waits(
+    daemon: Daemon, client: aiohttp.ClientSession
+) -> None:
+    """An equal answer is no change, even after a restart of the daemon."""
+    version = (await ask(client))["version"]
+    waiting = asyncio.ensure_future(ask(client, LONG, f"after={version}"))
+    for answer in (ANSWER, replace(ANSWER)):
+        daemon.answer = answer
+        for _ in range(2):
+            await daemon.asked.get()
+    assert not waiting.done()
+    daemon.answer = replace(ANSWER, state="leaving")
+    told = await waiting
+    assert ("leaving", False) == (told["state"], told["ready"])
+    assert version != told["version"]
+
+
+async def test_an_idle_node_gets_no_requests(daemon: Daemon, client: aiohttp.ClientSession) -> None:
+    """The answer is requested again only after the node had an input."""
+    version = (await ask(client))["version"]
+    daemon.busy.clear()
+    assert version == (await ask(client, f"after={version}", "wait=0.15"))["version"]
+    assert daemon.asked.qsize() < 5, "one look of the first client, and one at each end of the wait"
+    waiting = asyncio.ensure_future(ask(client, LONG, f"after={version}"))
+    for _ in range(4):
+        await daemon.asked.get()
+    daemon.answer = replace(ANSWER, state="leaving")
+    daemon.busy.set()
+    assert "leaving" == (await waiting)["state"]
+
+
+async def test_a_wait_ends_with_the_same_answer(daemon: Daemon, client: aiohttp.ClientSession) -> None:
+    """This happens when the time is over. A wait of 0 seconds returns at once."""
+    before = await ask(client)
+    assert before == await ask(client, "wait=0.15", f"after={before['version']}")
+    count = daemon.asked.qsize()
+    assert before == await ask(client, "wait=0", f"after={before['version']}")
+    assert count + 1 == daemon.asked.qsize()
+
+
+async def test_waiting_requests_end_with_the_daemon(daemon: Daemon, client: aiohttp.ClientSession) -> None:
+    """They are answered at once, because the daemon waits for running requests when it stops."""
+    version = (await ask(client))["version"]
+    waiting = asyncio.ensure_future(client.get(f"/v1/routes?{LONG}&after={version}"))
+    for _ in range(2):
+        await daemon.asked.get()
+    daemon.answer = Refusal(Reason.NOT_READY, "the daemon is stopping")
+    async with asyncio.timeout(PROMPT_S), await waiting as response:
+        assert 503 == response.status
+
+
+@pytest.mark.parametrize(
+    ("query", "named"),
+    [
+        ("wait=soon", "wait"),
+        ("wait=-1", "wait"),
+        ("wait=nan", "wait"),
+        ("wait=3601", "wait"),
+        ("pools=", "pool"),
+        ("pools=p,,q", "pool"),
+        ("pools=" + 64 * "p", "pool"),
+        ("pool=p", "pool"),
+        ("after=1&after=2", "after"),
+    ],
+)
+async def test_invalid_parameters_are_refused(client: aiohttp.ClientSession, query: str, named: str) -> None:
+    """The message names the parameter."""
+    async with client.get(f"/v1/routes?{query}") as response:
+        assert 400 == response.status
+        assert (await response.json())["detail"].startswith(named)

@@ -1,0 +1,281 @@
+"""Converting the bodies and parameters of requests."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ring.address import Family, Range, parse_address
+from weaveipam.core.protocol.requests.allocation import Allocate, Lookup, Release, Want
+from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.schema import InvalidError
+
+V4 = parse_address("10.0.0.16")[1]
+V6 = parse_address("fd00::1")[1]
+REQUESTS: list[tuple[dict[str, object], Allocate]] = [
+    ({"key": "k"}, Allocate("k", wants=(Want(),))),
+    (
+        dict.fromkeys(
+            ("network", "pool", "family", "address", "addresses", "prefix_length", "durable", "labels")
+        )
+        | {"key": "k"},
+        Allocate("k", wants=(Want(),)),
+    ),
+    (
+        {
+            "key": "k",
+            "network": "blue",
+            "pool": "p",
+            "family": 6,
+            "durable": True,
+            "labels": {"b": "", "a": "x"},
+        },
+        Allocate(
+            "k",
+            network="blue",
+            wants=(Want(Family.V6, ("p",)),),
+            durable=True,
+            labels=(("a", "x"), ("b", "")),
+        ),
+    ),
+    (
+        {"key": "k", "family": "dual", "pool": "p"},
+        Allocate("k", wants=(Want(Family.V4, ("p",)), Want(Family.V6, ("p",)))),
+    ),
+    ({"key": "k", "prefix_length": 28}, Allocate("k", wants=(Want(prefix_length=28),))),
+    ({"key": "k", "kind": "loopback"}, Allocate("k", wants=(Want(kind="loopback"),))),
+    ({"key": "k", "ttl": 3600}, Allocate("k", wants=(Want(),), ttl_s=3600)),
+    ({"key": "k", "ttl": None}, Allocate("k", wants=(Want(),))),
+    ({"key": "k", "name": "db-0", "sticky": True}, Allocate("k", wants=(Want(),), name="db-0", sticky=True)),
+    (
+        {"key": "k", "address": "10.0.0.16"},
+        Allocate("k", wants=(Want(Family.V4, within=(Range(V4, V4 + 1),)),)),
+    ),
+    (
+        {"key": "k", "addresses": ["fd00::1", "10.0.0.16"], "pool": "p"},
+        Allocate(
+            "k",
+            wants=(
+                Want(Family.V6, ("p",), (Range(V6, V6 + 1),)),
+                Want(Family.V4, ("p",), (Range(V4, V4 + 1),)),
+            ),
+        ),
+    ),
+    (
+        {"key": "k", "address": "10.0.0.16", "prefix_length": 28, "family": 4},
+        Allocate("k", wants=(Want(Family.V4, within=(Range(V4, V4 + 16),), prefix_length=28),)),
+    ),
+]
+
+
+@pytest.mark.parametrize(
+    ("document", "request_"), REQUESTS, ids=lambda value: json.dumps(value, default=str)[:60]
+)
+def test_an_allocation_is_read_as_documented(document: dict[str, object], request_: Allocate) -> None:
+    """Every field of the body reaches the request, and null is the same as an absent field."""
+    assert request_ == schema.allocate_request(document)
+
+
+@pytest.mark.parametrize(
+    ("document", "named"),
+    [
+        ({}, "key: missing"),
+        ({"key": ""}, "key: "),
+        ({"key": 7}, "key: "),
+        ({"key": "k" * 513}, "key: "),
+        ({"key": "ü" * 257}, "key: expected at most 512 bytes"),
+        ({"key": "a\nb"}, "key: "),
+        ({"key": "\ud800"}, "key: "),
+        ({"key": "k", "poool": "p"}, "no 'poool'; did you mean pool"),
+        ({"key": "k", "pool": ["p"]}, "pool: "),
+        ({"key": "k", "network": 1}, "network: "),
+        ({"key": "k", "family": 5}, "family: "),
+        ({"key": "k", "family": "4"}, "family: "),
+        ({"key": "k", "family": True}, "family: "),
+        ({"key": "k", "family": 4.0}, "family: "),
+        ({"key": "k", "family": [4]}, "family: "),
+        ({"key": "k", "family": 6, "address": "10.0.0.1"}, "family: "),
+        ({"key": "k", "family": "dual", "address": "10.0.0.1"}, "dual"),
+        ({"key": "k", "family": "dual", "prefix_length": 28}, "dual"),
+        ({"key": "k", "address": "10.0.0"}, "address: "),
+        ({"key": "k", "addresses": "10.0.0.1"}, "addresses: "),
+        ({"key": "k", "addresses": []}, "addresses: "),
+        ({"key": "k", "addresses": ["10.0.0"]}, "addresses: "),
+        ({"key": "k", "addresses": [7]}, "addresses: "),
+        ({"key": "k", "addresses": ["10.0.0.1", "10.0.0.1"]}, "twice"),
+        ({"key": "k", "addresses": [f"10.0.0.{n}" for n in range(17)]}, "1 to 16"),
+        ({"key": "k", "addresses": ["10.0.0.1"], "address": "10.0.0.1"}, "leave out"),
+        ({"key": "k", "addresses": ["10.0.0.1"], "family": 4}, "leave out"),
+        ({"key": "k", "addresses": ["10.0.0.1"], "prefix_length": 32}, "leave out"),
+        ({"key": "k", "address": 7}, "address: "),
+        ({"key": "k", "address": "10.0.0.17", "prefix_length": 28}, "starts at 10.0.0.16"),
+        ({"key": "k", "address": "10.0.0.17", "prefix_length": 33}, "prefix_length: "),
+        ({"key": "k", "prefix_length": 129}, "prefix_length: "),
+        ({"key": "k", "prefix_length": -1}, "prefix_length: "),
+        ({"key": "k", "prefix_length": True}, "prefix_length: "),
+        ({"key": "k", "prefix_length": 28.0}, "prefix_length: "),
+        ({"key": "k", "durable": 1}, "durable: "),
+        ({"key": "k", "sticky": "yes"}, "sticky: "),
+        ({"key": "k", "ttl": 0}, "ttl: "),
+        ({"key": "k", "ttl": 1.5}, "ttl: "),
+        ({"key": "k", "ttl": True}, "ttl: "),
+        ({"key": "k", "ttl": "1h"}, "ttl: "),
+        ({"key": "k", "ttl": 1 << 40}, "ttl: "),
+        ({"key": "k", "labels": ["a"]}, "labels: "),
+        ({"key": "k", "labels": {"a": 1}}, "labels: "),
+        ({"key": "k", "labels": {"": "x"}}, "labels: "),
+        ({"key": "k", "labels": {str(number): "" for number in range(65)}}, "labels: "),
+    ],
+    ids=lambda value: repr(value)[:60],
+)
+def test_a_wrong_allocation_is_refused_by_field(document: dict[str, object], named: str) -> None:
+    """Unknown, missing, wrong and contradictory fields are refused by name."""
+    with pytest.raises(InvalidError) as refused:
+        schema.allocate_request(document)
+
+    assert named in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b"[]",
+        b"null",
+        b"{",
+        b"\xff{}",
+        b'{"key": NaN}',
+        b'{"key": Infinity}',
+        b'{"key": "a", "key": "b"}',
+        b"[" * 100_000,
+        b'{"key":' * 100_000,
+        b"9" * 10_000,
+    ],
+    ids=lambda body: repr(body[:20]),
+)
+def test_a_body_is_a_json_object(body: bytes) -> None:
+    """Other values, other bytes, and JSON that parsers read differently are refused."""
+    with pytest.raises(InvalidError):
+        schema.parse_body(body)
+
+
+@given(st.binary(max_size=200))
+def test_any_bytes_are_read_or_refused(body: bytes) -> None:
+    """Any body gives a request or an InvalidError."""
+    with contextlib.suppress(InvalidError):
+        assert isinstance(schema.allocate_request(schema.parse_body(body)), Allocate)
+
+
+JSON = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=8),
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=4), inner, max_size=3),
+    max_leaves=6,
+)
+FIELDS = (
+    "key",
+    "network",
+    "pool",
+    "family",
+    "address",
+    "addresses",
+    "prefix_length",
+    "durable",
+    "labels",
+    "sticky",
+    "ttl",
+    "other",
+)
+
+
+@given(st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5), st.text(max_size=5))
+def test_any_document_is_read_or_refused(document: dict[str, object], key: str) -> None:
+    """Any values in known fields give a request or an InvalidError."""
+    with contextlib.suppress(InvalidError):
+        assert isinstance(schema.allocate_request({"key": key, **document}), Allocate)
+
+
+@pytest.mark.parametrize("name", ["pool", "network", "namespace", "range"])
+def test_parameters_of_lists_are_limited(name: str) -> None:
+    """Other members get them in a packet, which cannot have longer ones."""
+    with pytest.raises(InvalidError, match=f"^{name}: expected 1 to"):
+        schema.list_request({name: "x" * 5000})
+
+
+def test_a_lookup_is_for_an_address_or_a_key() -> None:
+    """Text that can be an address is looked up as one."""
+    assert Lookup(address=parse_address("10.0.0.1")) == schema.lookup_request("10.0.0.1", None)
+    assert Lookup(address=parse_address("fd00::1"), network="b") == schema.lookup_request("fd00::1", "b")
+    assert Lookup(key="cni/net/1/eth0") == schema.lookup_request("cni/net/1/eth0", None)
+
+
+@pytest.mark.parametrize(
+    ("document", "request_"),
+    [
+        ({}, RemovePeers(("n7",))),
+        ({"also": ["n8", "n2", "n7"], "force": True}, RemovePeers(("n2", "n7", "n8"), forced=True)),
+        ({"survivors": ["b", "a"]}, RemovePeers(("n7",), survivors=("a", "b"))),
+        ({"survivors": []}, RemovePeers(("n7",), survivors=())),
+        ({"survivors": None}, RemovePeers(("n7",))),
+    ],
+    ids=repr,
+)
+def test_a_removal_is_read_as_documented(document: dict[str, object], request_: RemovePeers) -> None:
+    """The names in the path and in the body are removed together. Without `survivors` none are assumed."""
+    assert request_ == schema.remove_request("n7", document)
+
+
+def test_a_daemon_of_a_long_name_can_be_removed() -> None:
+    """Its name can be a whole DNS name."""
+    name = "n." + "a" * 60 + ".example.org"
+    assert RemovePeers((name,), survivors=(name,)) == schema.remove_request(name, {"survivors": [name]})
+
+
+@pytest.mark.parametrize(
+    ("document", "named"),
+    [
+        ({"names": ["n8"]}, "there is no 'names'"),
+        ({"also": "n8"}, "also: "),
+        ({"also": [8]}, "also: "),
+        ({"also": [""]}, "also: "),
+        ({"force": 1}, "force: "),
+        ({"survivors": "a,b"}, "survivors: "),
+    ],
+    ids=repr,
+)
+def test_a_wrong_removal_is_refused_by_field(document: dict[str, object], named: str) -> None:
+    """The message names the field."""
+    with pytest.raises(InvalidError) as refused:
+        schema.remove_request("n7", document)
+
+    assert named in str(refused.value)
+
+
+def test_a_release_names_a_key_or_an_address() -> None:
+    """Both together are refused, and so is neither."""
+    assert Release(key="k") == schema.release_request("k", None, None)
+    assert Release(address=parse_address("::1"), network="b") == schema.release_request(None, "::1", "b")
+    for key, address in (("k", "::1"), (None, None)):
+        with pytest.raises(InvalidError):
+            schema.release_request(key, address, None)
+
+
+@pytest.mark.parametrize(
+    ("document", "named"),
+    [
+        ({"range": "10.0.0.8"}, "owner"),
+        ({"owner": "n1"}, "range"),
+        ({"range": "10.0.0.9/29", "owner": "n1"}, "range"),
+        ({"range": "10.0.0.8", "owner": ""}, "owner"),
+        ({"range": "10.0.0.8", "owner": "n1", "network": 5}, "network"),
+        ({"range": "10.0.0.8", "owner": "n1", "force": True}, "force"),
+    ],
+)
+def test_a_wrong_resolution_is_refused_by_field(document: dict[str, object], named: str) -> None:
+    """The message names the field."""
+    with pytest.raises(InvalidError, match=named):
+        schema.resolve_request(document)

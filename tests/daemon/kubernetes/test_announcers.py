@@ -1,0 +1,307 @@
+"""The choice of the nodes that announce addresses."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from ipaddress import ip_address, ip_interface
+from typing import Any
+
+import pytest
+
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.abilities import Abilities, Conflict, Link, LinkState
+from weaveipam.daemon.kubernetes.announcers import (
+    Choice,
+    Cluster,
+    Election,
+    Node,
+    Service,
+    without_own_conflicts,
+)
+from weaveipam.daemon.kubernetes.candidates import EXCLUDED, Rules
+from weaveipam.kube.announced import Announced, Announcers
+
+
+def host(*addresses: str, state: LinkState = "up", **more: Any) -> Abilities:
+    """A node whose interfaces eth0, eth1 and so on have these addresses. `state` is that of the last one."""
+    links = [
+        Link(f"eth{n}", tuple(map(ip_interface, texts.split())), f"mac of {texts}", is_default=n == 0)
+        for n, texts in enumerate(addresses)
+    ]
+    return Abilities((*links[:-1], links[-1]._replace(state=state)), **more)
+
+
+NODES = {"a": Node(["10.0.0.1"]), "b": Node(["10.0.0.2"]), "c": Node(["10.0.0.3"]), "z": Node(["10.9.0.1"])}
+HOSTS = {name: host(f"10.0.0.{n}/24 fd00::a:{n}/64") for n, name in enumerate("abc", 1)}
+HOSTS["z"] = host("10.9.0.1/24")
+DMZ = Announced("192.0.2.200", "local")
+WITH_DMZ = {**HOSTS, "b": host("10.0.0.2/24", "192.0.2.2/24"), "c": host("10.0.0.3/24", "192.0.2.3/24")}
+LOCAL = Announced("10.0.0.200", "local", "10.0.0.0/24")
+REMOTE = Announced("192.0.2.1", "remote")
+
+
+def service(endpoints: Collection[str], entry: Announced = LOCAL, *, is_local: bool = False) -> Service:
+    """A Service with one address. Each letter of `endpoints` is a node."""
+    return Service(f"default/{endpoints}", [entry], is_local, [*endpoints])
+
+
+def choice(
+    *services: Service,
+    me: str = "a",
+    live: str = "abcz",
+    nodes: Mapping[str, Node] = NODES,
+    hosts: Mapping[str, Abilities] = HOSTS,
+    labels: Mapping[str, Mapping[str, str]] | None = None,
+    **pool: object,
+) -> Choice:
+    """The choice for the only address of these Services. `pool` has settings of its pool."""
+    ranges = [services[0].addresses[0].address]
+    rules = Rules(
+        [parse_pool({"name": "p", "ranges": ranges, "services": "local", **pool})], services[0].announcers
+    )
+    profiles = {name: rules.applied(node, (labels or {}).get(name, {})) for name, node in hosts.items()}
+    cluster = Cluster(
+        nodes, [*live], profiles, servers=[ip_address("198.18.0.1")], is_mixed=hosts.keys() < nodes.keys()
+    )
+    (found,) = Election(me, cluster, rules).choices(services)
+    return found
+
+
+def test_all_nodes_agree() -> None:
+    """They choose the same node, also from another segment, and only that node takes the address."""
+    choices = {me: choice(service("abcz"), me=me) for me in NODES}
+
+    (node,) = {found.node for found in choices.values()}
+    assert [node] == [me for me, found in choices.items() if found.here]
+
+
+def test_the_ports_of_all_sharers_answer() -> None:
+    """If those of one are not known, none is closed."""
+    web, dns = service("a")._replace(ports=["80/TCP"]), service("b")._replace(ports=["53/UDP"])
+
+    assert ["53/UDP", "80/TCP"] == choice(web, dns).ports
+    assert choice(web, service("c")).ports is None
+
+
+def test_addresses_spread_and_stay() -> None:
+    """Each node of the segment gets its share, and only the addresses of a lost node move."""
+    services = [service("abcz", Announced(f"fd00::{number}", "local")) for number in range(1, 301)]
+    before, after = (
+        [found.node for found in Election("a", Cluster(NODES, [*live], HOSTS), Rules()).choices(services)]
+        for live in ("abcz", "abz")
+    )
+
+    assert {"a", "b", "c"} == set(before)
+    assert min(Counter(before).values()) > 70
+    assert {"c"} == {old for old, new in zip(before, after, strict=True) if old != new}
+
+
+@pytest.mark.parametrize(
+    ("services", "live", "node", "why"),
+    [
+        ([service("b")], "abcz", "b", "has a ready endpoint"),
+        ([service("b")], "az", "a", "forwards"),
+        ([service("z")], "az", "a", "forwards"),
+        ([service([""])], "a", "a", "forwards"),
+        ([service("b", is_local=True)], "acz", None, "is Local"),
+        ([service("")], "abcz", None, "no endpoint"),
+        ([service("z")], "z", None, "are down"),
+        ([service("x")], "xc", "c", "forwards"),
+        ([service("ab", is_local=True), service("bc", is_local=True)], "abc", "b", "endpoint"),
+        ([service("a", is_local=True), service("c", is_local=True)], "abc", "a", "endpoint"),
+        (
+            [
+                service("a", is_local=True)._replace(created="2026"),
+                service("c", is_local=True)._replace(created="2025"),
+            ],
+            "abc",
+            "c",
+            "endpoint",
+        ),
+        ([service("a", is_local=True), service("c")], "abc", "a", "endpoint"),
+        ([service("", is_local=True), service("c")], "abc", "c", "endpoint"),
+        ([service("a", Announced("10.0.0.2", "local"))], "abc", None, "address of the node b"),
+    ],
+)
+def test_policies(services: list[Service], live: str, node: str | None, why: str) -> None:
+    """The node fits the endpoints and policies of all sharers, or the choice says why there is none."""
+    found = choice(*services, live=live)
+
+    assert node == found.node
+    assert why in found.why
+
+
+def test_a_pod_that_is_not_ready_comes_last() -> None:
+    """Its routes process may not run, so another node is chosen if one can serve."""
+    nodes = {**NODES, "b": NODES["b"]._replace(is_ready=False)}
+
+    assert "a" == choice(service("b"), nodes=nodes, live="ab").node
+    assert "b" == choice(service("b", is_local=True), nodes=nodes).node
+
+
+def test_an_excluded_node_announces_nothing() -> None:
+    """This holds for local and remote addresses, unless it ignores the label."""
+    labels = {"a": {EXCLUDED: ""}}
+    remote = choice(service("a", REMOTE), labels=labels)
+    ignoring = {**HOSTS, "a": HOSTS["a"]._replace(ignores_label=True)}
+
+    assert "b" == choice(service("a"), labels=labels, live="ab").node
+    assert (False, True) == (remote.here, EXCLUDED in remote.why)
+    assert "ignore_exclude_label" in choice(service("a"), labels=dict.fromkeys("abc", labels["a"])).why
+    assert choice(service("a"), labels=labels, hosts=ignoring).here
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "is_local", "here"),
+    [("", False, True), ("a", True, True), ("b", True, False), ("", True, False)],
+)
+def test_remote_addresses(endpoints: str, *, is_local: bool, here: bool) -> None:
+    """Each node has them, but with the policy Local only if it has an endpoint."""
+    assert here == choice(service(endpoints, REMOTE, is_local=is_local)).here
+
+
+@pytest.mark.parametrize(
+    ("address", "subnet", "mode"),
+    [("fd00::9", "", "local"), ("192.0.2.1", "", "remote"), ("10.9.0.9", "10.9.0.0/24", "local")],
+)
+def test_auto(address: str, subnet: str, mode: str) -> None:
+    """An address is local if it is in the network of a node."""
+    assert mode == choice(service("a", Announced(address, "auto", subnet))).mode
+
+
+def test_a_remote_address_can_need_endpoints() -> None:
+    """Nodes with the setting withdraw it."""
+    hosts = {name: node._replace(needs_endpoints=True) for name, node in HOSTS.items()}
+
+    assert "NoEndpoints" == choice(service("", REMOTE), hosts=hosts).reason
+    assert choice(service("b", REMOTE), hosts=hosts).here
+
+
+@pytest.mark.parametrize("me", NODES)
+@pytest.mark.parametrize(
+    ("changed", "node", "why"),
+    [
+        ({}, "b", "has a ready endpoint"),
+        ({"b": host("10.0.0.2/24", "192.0.2.2/24", state="down")}, "c", "forwards"),
+        ({"b": host("10.0.0.2/24", "192.0.2.2/24", state="recovering")}, "c", "forwards"),
+        ({"b": host("10.0.0.2/24", "192.0.2.2/24", state="recovering"), "c": HOSTS["c"]}, "b", "endpoint"),
+        ({"b": WITH_DMZ["b"]._replace(is_running=False)}, "c", "forwards"),
+        ({"b": WITH_DMZ["b"]._replace(failures={ip_address(DMZ.address): "no"})}, "c", "forwards"),
+        ({"b": host("10.0.0.2/24", "192.0.2.2/24", state="down"), "c": HOSTS["c"]}, None, "down: eth1 of b"),
+        ({"b": WITH_DMZ["b"]._replace(is_running=False), "c": HOSTS["c"]}, None, "does not run on b"),
+        ({"b": WITH_DMZ["b"]._replace(conflicts={ip_address(DMZ.address): Conflict("m")})}, None, "host m"),
+    ],
+)
+def test_a_second_interface(me: str, changed: dict[str, Abilities], node: str | None, why: str) -> None:
+    """All daemons choose a node that can use that network now, or say why there is none."""
+    found = choice(service("ab", DMZ), me=me, hosts={**WITH_DMZ, **changed})
+
+    assert (node, node is not None, node == me) == (found.node, found.announced, found.here)
+    assert why in found.why
+
+
+@pytest.mark.parametrize(
+    ("pool", "node", "device"),
+    [
+        ({"announcer_selector": "dmz=yes"}, "c", "eth1"),
+        ({"node_selector": "dmz=yes"}, "c", "eth1"),
+        ({"announcer_selector": "edge", "node_selector": "dmz=yes"}, "z", "eth0"),
+        ({"announcer_selector": "none"}, None, None),
+        ({"announcer_interfaces": ["eth[1-9]"]}, "b", "eth1"),
+        ({"announcer_interfaces": ["eth0"]}, "b", "eth0"),
+        ({"announcer_interfaces": ["eth"]}, None, None),
+    ],
+)
+def test_the_pool_chooses(pool: dict[str, Any], node: str | None, device: str | None) -> None:
+    """Its selector and interfaces come before the networks of nodes."""
+    labels = {"c": {"dmz": "yes"}, "z": {"edge": ""}}
+    found = choice(service("b", DMZ), hosts=WITH_DMZ, labels=labels, **pool)
+
+    assert (node, device) == (found.node, found.device)
+
+
+def test_the_first_entry_of_a_group_counts() -> None:
+    """A later one does not add interfaces to a node. A pool with announcers replaces all entries."""
+    web = service("b", DMZ)._replace(announcers=(Announcers("edge", ("bond0",)), Announcers()))
+    labels = {"b": {"edge": ""}}
+
+    assert "c" == choice(web, hosts=WITH_DMZ, labels=labels).node
+    assert "b" == choice(web, hosts=WITH_DMZ, labels=labels, announcer_selector="edge").node
+
+
+def test_a_spare_interface_is_not_published() -> None:
+    """A pod can take it without a change of the profile. If a pool names it, its state is the reason."""
+    spare = HOSTS["a"]._replace(links=(*HOSTS["a"].links, Link("eth7", (), "mac", "down")))
+    found = choice(service("a", DMZ), hosts={**HOSTS, "a": spare}, announcer_interfaces=["eth7"])
+
+    assert HOSTS["a"] == Rules().applied(spare, {})
+    assert "the link is down: eth7 of a" == found.why
+
+
+def test_an_address_outside_all_networks() -> None:
+    """It goes to the interface with the default route."""
+    found = choice(service("b", Announced("198.51.100.9", "local")), hosts=WITH_DMZ)
+
+    assert ("b", "eth0") == (found.node, found.device)
+
+
+@pytest.mark.parametrize("mode", ["local", "remote"])
+@pytest.mark.parametrize(
+    ("address", "why"),
+    [
+        ("10.0.0.254", "gateway"),
+        ("198.18.0.1", "API server"),
+        ("10.9.0.1", "node z"),
+        ("192.0.2.3", "node c"),
+    ],
+)
+def test_addresses_that_no_node_takes(address: str, why: str, mode: Any) -> None:
+    """It is enough that one node has the address or needs it, even one that is off."""
+    hosts = {**WITH_DMZ, "z": HOSTS["z"]._replace(gateways=(ip_address("10.0.0.254"),))}
+    found = choice(service("a", Announced(address, mode)), hosts=hosts, live="ab")
+
+    assert ("AddressInUse", False, None) == (found.reason, found.here, found.chosen)
+    assert why in found.why
+
+
+def test_addresses_that_the_controller_leaves_out() -> None:
+    """An API server on a node is not among them: a Service can use a node's address through kube-proxy."""
+    hosts = {**HOSTS, "z": HOSTS["z"]._replace(gateways=(ip_address("10.9.0.254"), ip_address("fe80::1")))}
+    servers = [ip_address("10.0.0.2"), ip_address("198.18.0.1")]
+    cluster = Cluster(NODES, "a", hosts, servers=servers, gateways=[ip_address("10.0.0.254")])
+
+    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == Election("a", cluster, Rules()).in_use().keys()
+
+
+def test_the_previous_node_is_no_other_host() -> None:
+    """It is known by its hardware address, or by its own address if it has no profile."""
+    first, second, third = (ip_address(f"10.0.0.{number}") for number in (200, 201, 202))
+    conflicts = {
+        first: Conflict(HOSTS["b"].links[0].hardware),
+        second: Conflict("old", (ip_address("10.0.0.3"),)),
+        third: Conflict("printer", (ip_address("10.0.0.77"),)),
+    }
+    cluster = Cluster(NODES, "abc", {"b": HOSTS["b"]})
+
+    assert [third] == [*without_own_conflicts(HOSTS["a"]._replace(conflicts=conflicts), cluster).conflicts]
+
+
+@pytest.mark.parametrize("old", ["a", "bc", "cz"])
+def test_during_an_upgrade(old: str) -> None:
+    """A node of the earlier release is chosen just when it chooses itself: by the hash among all nodes."""
+    hosts = {name: node for name, node in HOSTS.items() if name not in old}
+    me = min(hosts)
+    for number in range(100, 130):
+        web = service("abcz", Announced(f"10.0.0.{number}", "local"))
+
+        assert choice(web).node == choice(web, me=me, hosts=hosts).node
+        assert (
+            choice(service("abcz", Announced(f"198.51.100.{number}", "local")), me=me, hosts=hosts).node
+            in hosts
+        )
+
+
+def test_only_nodes_of_the_earlier_release_are_selected() -> None:
+    """They would leave the address to the upgraded node, so it stays there until they are upgraded too."""
+    assert choice(service("a"), hosts={"a": HOSTS["a"]}, node_selector="dmz=yes").here

@@ -1,0 +1,44 @@
+"""The events of a Node that waits for its daemon, on a real API server."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from ring.ring import Peer
+from simulations.apiserver import ApiServer
+from simulations.installation import install
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.status import Status
+from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import EVENTS, Client
+from weaveipam.kube.events import CLUSTER_NAMESPACE
+
+WAITING = Status(Peer("node-20", 1), False, "syncing", "waiting for n1", "", 1, 1, (), 0, 0, (), "")
+
+
+@pytest.mark.slow
+async def test_a_node_says_what_it_waits_for(api_server: ApiServer) -> None:
+    """The rights of the manifest suffice. Each reason has one event, and so has the end of the wait."""
+    admin = from_kubeconfig([api_server.kubeconfig])
+    async with asyncio.timeout(60), Client(admin) as client:
+        access = replace(admin, certificate=None, key=None, token=await install(client, {}), _tls=None)
+
+        async def events() -> list[tuple[str, str]]:
+            listing = await client.listing(EVENTS, CLUSTER_NAMESPACE, fields="involvedObject.name=node-20")
+            return sorted((event["type"], event["message"].rpartition(": ")[2]) for event in listing.items)
+
+        async def ask(_request: Request) -> Answer:
+            later = (replace(WAITING, why_not_ready="waiting for n2"), replace(WAITING, ready=True))
+            return (WAITING, *later)[len(await events())]
+
+        await tell_why_waiting("node-20", access, ask, look_s=0.05)
+
+        assert [
+            ("Normal", "weaveipam gives out addresses"),
+            ("Warning", "waiting for n1"),
+            ("Warning", "waiting for n2"),
+        ] == await events()

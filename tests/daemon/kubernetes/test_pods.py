@@ -1,0 +1,158 @@
+"""The directory of pods, on a real API server that also stops and refuses."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.apiserver import ApiServer
+from support.patience import PATIENCE_S
+from weaveipam.core.protocol.effects import Report
+from weaveipam.daemon.kubernetes.pods import LAST_APPLIED, MIRRORED, PAUSE_S, Directory
+from weaveipam.kube.access import Access, from_kubeconfig
+from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
+
+pytestmark = pytest.mark.slow
+
+ACCOUNTS = Kind("serviceaccounts")
+SHORT_S = 0.2
+"""How long the directory waits where no answer can come."""
+
+
+def pod(name: str, node: str = "node-1", **about: Any) -> Object:
+    """A new pod on a node."""
+    containers = [{"name": "main", "image": "none"}]
+    spec = {"nodeName": node, "containers": containers, "terminationGracePeriodSeconds": 0}
+    return {"metadata": {"name": name, **about}, "spec": spec}
+
+
+@asynccontextmanager
+async def following(access: Access, reports: list[Report]) -> AsyncIterator[Directory]:
+    """The directory of node-1, which follows the API server."""
+    async with Client(access) as client:
+        directory = Directory(client, "node-1", reports.append, PATIENCE_S)
+        task = asyncio.ensure_future(directory.follow())
+        try:
+            yield directory
+        finally:
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await task
+
+
+async def until(holds: Callable[[], bool]) -> None:
+    """Waits until a condition is true."""
+    async with asyncio.timeout(PATIENCE_S):
+        while not holds():  # noqa: ASYNC110  # another program makes it true
+            await asyncio.sleep(0.01)
+
+
+async def test_pods_are_found(any_kubeconfig: Path) -> None:
+    """The directory has the pods of its own node. Another UID is another pod."""
+    access, reports = from_kubeconfig([any_kubeconfig]), list[Report]()
+    annotations = {"weaveipam.io/pools": "fast", LAST_APPLIED: "{}"}
+    async with Client(access) as client, following(access, reports) as directory:
+        await client.create(NAMESPACES, {"metadata": {"name": "shop", "labels": {"tier": "gold"}}})
+        # Of a group that the server does not have, or its garbage collector would delete the pod.
+        owner = {"apiVersion": "example.org/v1", "kind": "ReplicaSet", "name": "web", "uid": "1"}
+        new = pod("web", labels={"app": "web"}, annotations=annotations, ownerReferences=[owner])
+        made = await client.create(PODS, new, "shop")
+
+        found = await directory.find("shop", "web", made["metadata"]["uid"])  # perhaps before the watch
+
+        assert found.pod is not None
+        assert found.namespace is not None
+        assert ({"app": "web"}, {"weaveipam.io/pools": "fast"}) == (found.pod.labels, found.pod.annotations)
+        assert "gold" == found.namespace.labels["tier"]
+        assert not found.pod.name_returns
+
+        await client.create(PODS, pod("static", annotations={MIRRORED: "of-the-kubelet"}), "shop")
+        await client.create(PODS, pod("elsewhere", node="node-2"), "shop")
+        await until(lambda: len(directory.pods()) == 2)
+        assert {"web", "static"} == {each.name for each in await directory.list_pods()}
+        mirrored = (await directory.find("shop", "static", "of-the-kubelet")).pod
+        assert mirrored is not None
+        assert mirrored.name_returns
+        assert (await directory.find("shop", "web", "another")).pod is None, "another pod of this name"
+        assert (await directory.find("shop", "none")).pod is None
+        for name in ("web", "static", "elsewhere"):
+            await client.delete(PODS, name, "shop")
+        await until(lambda: not directory.pods())
+    assert [] == reports
+
+
+async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> None:
+    """The others are found in memory. An unknown one waits for a limited time, and the log names it."""
+    access, reports = from_kubeconfig([own_api_server.kubeconfig]), list[Report]()
+    async with Client(access) as client, following(access, reports) as directory:
+        await client.create(PODS, pod("known"), "default")
+        await until(lambda: bool(directory.pods()))
+        await until(lambda: directory._namespaces.recall("", "default") is not None)
+        found = await directory.find("default", "known")
+        directory.wait_s = SHORT_S
+        own_api_server.stop()
+        try:
+            assert found == await directory.find("default", "known")
+            since = time.monotonic()
+            assert (None, found.namespace) == await directory.find("default", "unknown", "some")
+            assert time.monotonic() - since >= SHORT_S
+        finally:
+            await asyncio.to_thread(own_api_server.start)
+        await client.delete(PODS, "known", "default")
+    (report,) = reports
+    assert ("pod-unknown", "default/unknown") == (report.event, dict(report.fields)["pod"])
+
+
+async def test_a_server_that_does_not_answer() -> None:
+    """It only accepts connections. A pod waits once, for what is said about it and its namespace."""
+    reports = list[Report]()
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        access = Access(f"http://127.0.0.1:{silent.getsockname()[1]}")
+        async with following(access, reports) as directory:
+            directory.wait_s, since = SHORT_S, time.monotonic()
+            assert (None, None) == await directory.find("shop", "web", "1")
+            assert time.monotonic() - since >= SHORT_S
+    assert ["pod-unknown"] == [report.event for report in reports]
+
+
+async def test_a_server_that_fails_gets_few_requests() -> None:
+    """Otherwise the nodes of a large cluster would keep it overloaded."""
+    asked_at: list[float] = []
+
+    async def fail(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if b"/namespaces/shop/pods/web " in await reader.readuntil(b"\r\n\r\n"):
+            asked_at.append(time.monotonic())
+        writer.write(b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(fail, "127.0.0.1", 0) as server:
+        access = Access(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        async with following(access, []) as directory, asyncio.TaskGroup() as group:
+            finding = group.create_task(directory.find("shop", "web", "1"))
+            await until(lambda: len(asked_at) >= 4)
+            finding.cancel()
+    for number, (before, after) in enumerate(pairwise(asked_at)):
+        assert after - before >= PAUSE_S * 2**number
+
+
+async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
+    """The log has one warning, with the right that is missing."""
+    access, reports = from_kubeconfig([any_kubeconfig]), list[Report]()
+    async with Client(access) as client:
+        await client.create(ACCOUNTS, {"metadata": {"name": "old"}}, "default")
+        made = await client.create(Kind("serviceaccounts/old/token"), {"spec": {}}, "default")
+    old = Access(access.server, authority=access.authority, token=made["status"]["token"])
+    async with following(old, reports) as directory:
+        for _ in range(3):
+            assert (None, None) == await directory.find("default", "web", "1")
+    (report,) = reports  # a wait would have added one
+    assert "pods-unread" == report.event
+    assert "cannot" in str(dict(report.fields)["detail"])

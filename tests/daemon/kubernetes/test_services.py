@@ -1,0 +1,143 @@
+"""The Services that nodes announce, on real API servers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+
+import pytest
+import yaml
+
+from simulations.apiserver import ApiServer
+from simulations.installation import ACCOUNT, apply, install
+from weaveipam.daemon.kubernetes.announcers import Node, Service
+from weaveipam.daemon.kubernetes.services import Facts, Services, read_facts, write_facts
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, Announcers, text_of
+from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.objects import Condition, with_conditions
+
+RIGHTS = Path(__file__).parents[3] / "deploy" / "services" / "node-rights.yaml"
+GOOD = Announced("192.0.2.5", "local", "192.0.2.0/24", 24)
+DAMAGED = [
+    Announced("192.0.2.1", "local", length=0),
+    Announced("192.0.2.2", "local", "x"),
+    Announced("192.0.2.3", []),  # type: ignore[arg-type] # it is damaged
+]
+NAME = "announced"
+
+Until = Callable[[Callable[[Services], object]], Awaitable[Services]]
+
+
+@contextlib.asynccontextmanager
+async def following(client: Client) -> AsyncIterator[Until]:
+    """Follows the Services. Yields a function that waits for a condition."""
+    changed = asyncio.Event()
+    services = Services(client, changed.set, refused_s=0.2)
+
+    async def until(holds: Callable[[Services], object]) -> Services:
+        while not holds(services):
+            await changed.wait()
+            changed.clear()
+        return services
+
+    async with asyncio.timeout(120), asyncio.TaskGroup() as group:
+        task = group.create_task(services.follow())
+        yield until
+        task.cancel()
+
+
+@contextlib.asynccontextmanager
+async def a_service(client: Client) -> AsyncIterator[None]:
+    """A Service without a selector, whose record has damaged entries."""
+    record = Condition(RECORD, True, "Assigned", text_of([*DAMAGED, GOOD]))
+    about = {"name": NAME, "labels": {LABEL: "true"}}
+    spec = {"type": "LoadBalancer", "ports": [{"port": 80}], "externalTrafficPolicy": "Local"}
+    await client.create(SERVICES, {"metadata": about, "spec": spec}, "default")
+    try:
+        status = {
+            "loadBalancer": {"ingress": [{"ip": entry.address} for entry in (*DAMAGED, GOOD)]},
+            "conditions": with_conditions({"metadata": {"generation": 0}}, record),
+        }
+        await client.patch(SERVICES, NAME, {"status": status}, "default", part="status")
+        yield
+    finally:
+        await client.delete(SERVICES, NAME, "default")
+
+
+def has(*endpoints: str) -> Callable[[Services], bool]:
+    """Whether the only Service has these endpoints."""
+    wanted = [Service(f"default/{NAME}", [GOOD], is_local=True, endpoints=[*endpoints], ports=("80/TCP",))]
+
+    def holds(services: Services) -> bool:
+        facts = services.facts()
+        return facts is not None and wanted == [
+            s._replace(endpoints=[*s.endpoints], created="") for s in facts.services
+        ]
+
+    return holds
+
+
+def endpoint(node: str, *, ready: bool) -> Object:
+    """An endpoint of an EndpointSlice."""
+    return {"addresses": ["10.32.0.1"], "conditions": {"ready": ready}, "nodeName": node}
+
+
+@pytest.mark.slow
+async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
+    """Other endpoints are left out, and so are damaged entries of the record."""
+    about = {"name": NAME, "labels": {LABEL: "true", "kubernetes.io/service-name": NAME}}
+    endpoints = [endpoint("a", ready=True), endpoint("b", ready=False)]
+    part = {"metadata": about, "addressType": "IPv4", "endpoints": endpoints}
+    async with Client(from_kubeconfig([any_kubeconfig])) as client, a_service(client):
+        kind = SLICES[0]
+        async with following(client) as until:
+            await until(has(""))
+            await client.create(kind, part, "default")
+            await until(has("a"))
+            await client.delete(kind, NAME, "default")
+            assert "" == (await until(has(""))).trouble
+
+
+@pytest.mark.nightly
+async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """Without the rights there are no Services, and the reason says what to apply."""
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as admin, a_service(admin):
+        table = yaml.safe_load(own_api_server.kubeconfig.read_text())
+        table["users"][0]["user"] = {"token": await install(admin, {"a": "192.0.2.1"})}
+        (tmp_path / "kubeconfig").write_text(yaml.safe_dump(table))
+        async with Client(from_kubeconfig([tmp_path / "kubeconfig"])) as client, following(client) as until:
+            services = await until(lambda services: services.facts() == Facts((), {}))
+            assert "apply deploy/services" in services.trouble
+
+            await apply(admin, RIGHTS)
+            await until(has(""))
+
+            await admin.delete(
+                Kind("clusterrolebindings", "rbac.authorization.k8s.io"), f"{ACCOUNT}-announce"
+            )
+            await until(lambda services: services.facts() == Facts((), {}))
+
+
+def test_facts_on_the_disk(tmp_path: Path) -> None:
+    """They are read as they were written. Without Services there is no file, and a damaged one is ignored."""
+    file = tmp_path / "facts"
+    service = Service("a/b", [GOOD], is_local=True, endpoints=["a"])
+    facts = Facts([service], {"a": Node(["192.0.2.1"])}, ["192.0.2.9"])
+
+    write_facts(file, facts)
+    assert facts == read_facts(file)
+    file.write_text(json.dumps([[facts.services[0][:4]], facts.nodes]))  # as earlier releases stored them
+    assert facts._replace(servers=()) == read_facts(file)
+    limited = facts._replace(services=[service._replace(announcers=(Announcers("dmz", ("eth1",)),))])
+    write_facts(file, limited)
+    assert limited == read_facts(file)
+    write_facts(file, Facts((), {}))
+    assert not file.exists()
+    for text in ("", "{}", "[[7], {}]", "[[], []]"):
+        file.write_text(text)
+        assert read_facts(file) is None

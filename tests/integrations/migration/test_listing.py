@@ -1,0 +1,179 @@
+"""Reading lists of addresses in use."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ring.address import format_address
+from weaveipam.integrations.migration.listing import read_list
+
+
+def test_each_line_is_an_address_with_an_optional_key() -> None:
+    """Comments are ignored, and so are prefix lengths of single addresses."""
+    text = b"# in use\n10.0.0.1\n\n10.0.0.2/24\tvm/1 # old\r\nFD00::1/64 vm/1\n"
+    found = read_list(text, "list")
+
+    assert [
+        ("10.0.0.1", "imported/10.0.0.1", "list:2"),
+        ("10.0.0.2", "vm/1", "list:4"),
+        ("fd00::1", "vm/1", "list:5"),
+    ] == [(format_address(*entry.address), entry.holder, entry.where) for entry in found.entries]
+    assert () == found.faults
+
+
+@pytest.mark.parametrize(
+    ("line", "why"),
+    [
+        (b"10.0.0", "'10.0.0' is not an address"),
+        (b"10.0.0.1/", "no prefix length after the slash"),
+        (b"10.0.0.1/33", "no prefix length after the slash"),
+        (b"10.0.0.1/" + b"9" * 5000, "no prefix length after the slash"),
+        (b"10.0.0.1-10.0.0.9", "is not an address"),
+        (b"10.0.0.1,fd00::1", "'fd00::1' is a second address"),
+        (b"10.0.0.1 010.0.0.2", "'010.0.0.2' is a second address"),
+        (b"10.0.0.1 a b", "found 3 words"),
+        (b"10.0.0.1 \xff", "the line is not UTF-8; save the file as UTF-8"),
+        (b"10.0.0.1,,vm/1", "found 3 words"),
+        (b"10.0.0.0/27 vm/1", "a block of 32 addresses, and a key can have 16"),
+        (b"fd00::/64", "a block of 18446744073709551616 addresses"),
+        (b"10.0.0.0/31 a", "10.0.0.0/31 may be one address or two"),
+        (b'10.0.0.1,"' + b"a" * 140_000, "the line cannot be read: field larger than field limit"),
+    ],
+)
+def test_a_wrong_line_is_a_fault(line: bytes, why: str) -> None:
+    """The fault has its number, and the other lines are read."""
+    found = read_list(b"10.0.1.1\n" + line + b"\n10.0.1.2", "list")
+
+    assert ["list:2"] == [item.where for item in found.faults]
+    assert why in found.faults[0].detail
+    assert len(found.faults[0].detail) < 200
+    assert ["list:1", "list:3"] == [entry.where for entry in found.entries]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        b"ip,name\r\n10.0.0.1,vm/1\r\n10.0.0.2,vm/2\r\n",
+        b'"IP address";"Name";\n"10.0.0.1";"vm/1";\n10.0.0.2;vm/2;;\n;;\n',
+        b"sep=,\nname,ip\nvm/1,10.0.0.1\nvm/2,10.0.0.2\n",
+        b",ip,name\n,10.0.0.1,vm/1\n,10.0.0.2,vm/2\n",
+        b"Address\tName\n10.0.0.1\tvm/1\n10.0.0.2\tvm/2\n",
+        b"IP address   Host name\n10.0.0.1 vm/1\n10.0.0.2 vm/2\n",
+        b"Server,Management IP\nvm/1,10.0.0.1\nvm/2,10.0.0.2\n",
+        b"ip,name,comment\n10.0.0.1,vm/1,old box\n10.0.0.2,vm/2 # new, fast\n",
+        b'Note;Name;IP-Adresse\nrack #3;vm/1;10.0.0.1\n"was\n10.0.0.9;a";vm/2;10.0.0.2\n;;\n',
+        b"MAC address\tGateway IP\tIP\tname\tkey\n\t10.0.0.9\t10.0.0.1\ta\tvm/1\n\t\t10.0.0.2\tb\tvm/2",
+        b"IP address  name  comment\n10.0.0.1 vm/1 old box\n10.0.0.2 vm/2\n",
+        b"# in use\r10.0.0.1 vm/1\r10.0.0.2 vm/2\r",
+        b"\xef\xbb\xbf10.0.0.1 vm/1\n10.0.0.2 vm/2",
+        "10.0.0.1 vm/1\n10.0.0.2 vm/2".encode("utf-16"),
+        b"10.0.0.1 vm/1 # Z\xfcrich\n10.0.0.2 vm/2",
+    ],
+)
+def test_lists_as_other_programs_save_them(text: bytes) -> None:
+    """Byte order marks, encodings, line ends, separators and headings change nothing."""
+    found = read_list(text, "list")
+
+    assert () == found.faults
+    assert [("10.0.0.1", "vm/1"), ("10.0.0.2", "vm/2")] == [
+        (format_address(*entry.address), entry.holder) for entry in found.entries
+    ]
+
+
+@pytest.mark.parametrize("text", [b'{"addresses": []}', b"ip,name\n\n"])
+def test_headings_without_an_address_are_a_fault(text: bytes) -> None:
+    """Otherwise the import of a file in another format would succeed without any address."""
+    found = read_list(text, "list")
+
+    assert () == found.entries
+    assert ["list:1"] == [fault.where for fault in found.faults]
+    assert "no line below this one has an address" in found.faults[0].detail
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        b"010.032.000.014 ipmi-1",
+        b"10.32.0.300,ip",
+        b"fd00::g address",
+        b"ipmi dhcp",
+        b"ip-10-0-0-1 none",
+        b'[{"address": "10.0.0.1", "key": "vm/1"}]',
+    ],
+)
+def test_a_wrong_first_line_is_no_heading(line: bytes) -> None:
+    """It is a fault, as any other line."""
+    found = read_list(line + b"\n10.32.0.215 ipmi-2", "list")
+
+    assert (["list:1"], ["list:2"]) == ([f.where for f in found.faults], [e.where for e in found.entries])
+
+
+def test_a_heading_names_the_columns() -> None:
+    """All columns of addresses are read, and the result names the others."""
+    found = read_list(b"IPv4,IPv6,name,owner\n10.0.0.1,fd00::1,a,me\n,fd00::2,,\n", "list")
+
+    assert [("10.0.0.1", "a"), ("fd00::1", "a"), ("fd00::2", "imported/fd00::2")] == [
+        (format_address(*entry.address), entry.holder) for entry in found.entries
+    ]
+    assert ((), {"ignored_columns": "'owner'"}) == (found.faults, found.facts)
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        (b"ip,name,note\n,a,10.0.0.1", "no address in the column 'ip'"),
+        (b"ip,note,name\n10.0.0.1,old, slow,a", "more cells than list:1 has headings"),
+        (b'ip,name,note\n10.0.0.1,a,"old\n10.0.0.2,b,', "this line and the next 1 cannot be read"),
+        (b"Old IP,New IP,name\n10.0.0.1,10.0.0.2,a", "several headings in list:1 mention an address"),
+    ],
+)
+def test_a_row_that_does_not_fit_the_heading_is_a_fault(text: bytes, why: str) -> None:
+    """No address is guessed."""
+    found = read_list(text, "list")
+
+    assert ((), ["list:2"]) == (found.entries, [fault.where for fault in found.faults])
+    assert why in found.faults[0].detail
+
+
+def test_a_key_may_be_its_own_address() -> None:
+    """Inventories name a machine so if it has no other name."""
+    assert ["10.0.0.1"] == [entry.holder for entry in read_list(b"10.0.0.1/24 10.0.0.1", "list").entries]
+
+
+def test_a_comma_may_be_part_of_a_key() -> None:
+    """After a blank it separates nothing."""
+    assert ["a,b"] == [entry.holder for entry in read_list(b"10.0.0.1 a,b", "list").entries]
+
+
+@pytest.mark.parametrize(
+    ("line", "last", "count"),
+    [
+        (b"10.32.0.48/28 vm", "10.32.0.63", 16),
+        (b"fd00::8/126 vm", "fd00::b", 4),
+        (b"10.32.0.49/28 vm", "10.32.0.49", 1),
+        (b"10.32.0.48/32 vm", "10.32.0.48", 1),
+    ],
+)
+def test_a_block_is_taken_whole(line: bytes, last: str, count: int) -> None:
+    """An address without host bits is a block. Otherwise its prefix length is that of its link."""
+    found = read_list(line, "list")
+
+    assert (count, last) == (len(found.entries), format_address(*found.entries[-1].address))
+    assert {"vm"} == {entry.holder for entry in found.entries}
+
+
+def test_damaged_utf16_is_one_fault() -> None:
+    """Its lines cannot be separated, so the fault is that of the file."""
+    assert [("list", "the file is damaged UTF-16: save it as UTF-8")] == [
+        (item.where, item.detail) for item in read_list(b"\xff\xfe1\x000", "list").faults
+    ]
+
+
+@given(st.binary())
+def test_any_bytes_are_a_list(text: bytes) -> None:
+    """Nothing is raised, and no line is both an address and a fault."""
+    found = read_list(text, "list")
+
+    assert {entry.where for entry in found.entries}.isdisjoint(item.where for item in found.faults)

@@ -1,0 +1,144 @@
+"""The pools and advertisements of MetalLB become tables of pools."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from weaveipam.config.pools import parse_pool
+from weaveipam.integrations.migration.entries import FormatError
+from weaveipam.integrations.migration.metallb import (
+    ANNOUNCER_LABEL,
+    BGP,
+    LAYER_2,
+    POOL,
+    POOL_LABEL,
+    read_metallb,
+)
+
+Object = dict[str, Any]
+
+
+def made(kind: str, name: str, labels: Object | None = None, **spec: Any) -> Object:
+    """An object of MetalLB."""
+    about = {"name": name, "labels": labels}
+    return {"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": about, "spec": spec or None}
+
+
+def pool(name: str = "lan", labels: Object | None = None, **spec: Any) -> Object:
+    """An IPAddressPool."""
+    return made(POOL, name, labels, **{"addresses": ["192.0.2.0/28"], **spec})
+
+
+def match(**labels: str) -> Object:
+    """A label selector."""
+    return {"matchLabels": labels}
+
+
+def read(*objects: Object) -> tuple[dict[str, Object], dict[tuple[str, str], str]]:
+    """The valid tables by name, and the gaps by object and setting."""
+    setup = read_metallb(objects)
+    tables = {parse_pool(table).name: table for table in setup.pools}
+    return tables, {gap[:2]: gap.detail for gap in setup.gaps}
+
+
+def test_the_usual_setup_has_no_gaps() -> None:
+    """An advertisement without a spec covers all pools. Ranges are read as MetalLB reads them."""
+    addresses = ["192.0.2.240 - 192.0.2.250", "198.51.100.9/24", "2001:DB8::1-2001:db8::9", "203.0.113.1/32"]
+    ranges = ["192.0.2.240-192.0.2.250", "198.51.100.0/24", "2001:db8::1-2001:db8::9", "203.0.113.1"]
+    tables, gaps = read(pool(addresses=addresses), made(LAYER_2, "all"), pool(addresses=addresses))
+    assert (tables, gaps) == ({"lan": {"name": "lan", "ranges": ranges, "services": "local"}}, {})
+    assert not any(part.excluded or part.gateway for part in parse_pool(tables["lan"]).ranges)
+
+
+@pytest.mark.parametrize(
+    ("text", "excluded"),
+    [
+        ("10.0.0.0/23", ["10.0.0.0", "10.0.0.255-10.0.1.0", "10.0.1.255"]),
+        ("10.0.0.250-10.0.1.0", ["10.0.0.255-10.0.1.0"]),
+        ("10.0.0.16/28", None),
+        ("fd00::/119", None),
+    ],
+)
+def test_buggy_addresses(text: str, excluded: list[str] | None) -> None:
+    """Only .0 and .255 are excluded, wherever the range begins and ends."""
+    assert read(pool(addresses=[text], avoidBuggyIPs=True))[0]["lan"].get("exclude") == excluded
+
+
+def test_advertisements_choose_mode_nodes_and_interfaces() -> None:
+    """Names and selectors of pools add up, and so do the nodes and interfaces of several advertisements."""
+    tables, gaps = read(
+        *(pool(name) for name in ("named", "routed", "both", "silent")),
+        pool("labelled", {"zone": "dmz"}),
+        made(
+            LAYER_2, "a", ipAddressPools=["named", "both", "lost"], ipAddressPoolSelectors=[match(zone="dmz")]
+        ),
+        made(LAYER_2, "b", ipAddressPools=["named"], interfaces=["eth1"]),
+        made(BGP, "c", ipAddressPools=["routed", "both"], aggregationLength=32, communities=["65535:1"]),
+        made("BGPPeer", "router", myASN=64500),
+    )
+    modes = {"both": "auto", "labelled": "local", "named": "local", "routed": "remote", "silent": "auto"}
+    assert {name: table["services"] for name, table in tables.items()} == modes
+    assert "announcer_interfaces" not in tables["named"]
+    assert tables["silent"]["announcer_selector"] == ANNOUNCER_LABEL
+    assert gaps.keys() == {
+        *((f"{BGP} c", ""), (f"{BGP} c", "communities"), ("BGPPeer router", "")),
+        *((f"{LAYER_2} a", "ipAddressPools"), (f"{POOL} both", ""), (f"{POOL} silent", "")),
+    }
+
+    tables, gaps = read(
+        pool(),
+        made(LAYER_2, "a", nodeSelectors=[match(rack="1"), match(edge="yes")], interfaces=["eth0.7"]),
+        made(LAYER_2, "b", nodeSelectors=[match(rack="2")], interfaces=["br-lan"]),
+    )
+    assert tables["lan"]["announcer_selector"] == "rack in (1,2)"
+    assert tables["lan"]["announcer_interfaces"] == ["br-lan", r"eth0\.7"]
+    assert "Left out: 'edge=yes'" in gaps[f"{POOL} lan", "nodeSelectors"]
+    assert (f"{POOL} lan", "interfaces") in gaps
+
+
+def test_services_are_chosen_as_before() -> None:
+    """A pool without `autoAssign` selects no Service, whatever its `serviceAllocation` says."""
+    allocation = {
+        "priority": 5,
+        "namespaces": ["shop", "blog"],
+        "namespaceSelectors": [match(team="x")],
+        "serviceSelectors": [match(app="a"), match(app="b")],
+    }
+    tables, gaps = read(
+        pool(serviceAllocation=allocation),
+        pool("manual", autoAssign=False, serviceAllocation=allocation),
+        made(LAYER_2, "all"),
+    )
+    assert tables["lan"]["namespace_selector"] == "kubernetes.io/metadata.name in (blog,shop)"
+    assert (tables["lan"]["service_selector"], tables["manual"]["service_selector"]) == (
+        "app in (a,b)",
+        POOL_LABEL,
+    )
+    settings = {"serviceAllocation", "serviceAllocation.priority", "serviceAllocation.namespaceSelectors"}
+    assert gaps.keys() == {
+        *((f"{POOL} lan", key) for key in settings),
+        (f"{POOL} manual", "serviceAllocation"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("objects", "said"),
+    [
+        ([made(LAYER_2, "all")], "there is no IPAddressPool"),
+        ([pool(addresses=["192.0.2.9-192.0.2.1"])], "IPAddressPool lan: addresses: .* ends before"),
+        ([pool(addresses="192.0.2.0/24")], "must be a list"),
+        ([pool(addresses=[])], "addresses is empty"),
+        ([pool(autoAssign="false")], "must be true or false"),
+        ([pool(autoassign=False)], "Did you mean autoAssign"),
+        ([pool(serviceAllocation={"namespace": ["a"]})], "Did you mean namespaces"),
+        ([pool(addresses=["10.0.0.0/8"], avoidBuggyIPs=True)], "too large"),
+        ([pool(), pool(autoAssign=False)], "two different objects"),
+        ([pool(), made(LAYER_2, "a", nodeSelector=[])], "L2Advertisement a: .*Did you mean nodeSelectors"),
+    ],
+)
+def test_wrong_objects_are_refused(objects: list[Object], said: str) -> None:
+    """No pool is created with other settings than its author meant."""
+    with pytest.raises(FormatError, match=said):
+        read_metallb(objects)

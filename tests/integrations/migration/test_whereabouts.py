@@ -1,0 +1,119 @@
+"""Ranges and addresses in use are read from the objects of whereabouts."""
+
+from typing import Any
+
+import pytest
+
+from ring.address import format_address, format_range
+from support.cluster_objects import Object, attachment_definition, container, pod, range_pool
+from weaveipam.integrations.migration.cluster import Cluster
+from weaveipam.integrations.migration.entries import Attachment, FormatError
+from weaveipam.integrations.migration.whereabouts import read_whereabouts, shortened
+
+RANGE = {"type": "whereabouts", "range": "10.10.0.10-10.10.0.99/24"}
+STORAGE = attachment_definition("db/storage", name="storage-net", ipam=RANGE)
+USED = range_pool("10.10.0.0/24", {10: (1, "db/web-0"), 11: (2, "db/web-1"), 12: (3, "db/gone")})
+PODS = [pod("db/web-0", "node-1"), pod("db/web-1", "node-2")]
+
+
+def holders(found: Cluster) -> dict[str, Any]:
+    """Who has each address."""
+    return {format_address(*entry.address): entry.holder for entry in found.entries}
+
+
+def test_nodes_and_networks_come_from_other_objects() -> None:
+    """An address whose pod is not there has no node."""
+    found = read_whereabouts([USED, STORAGE, *PODS])
+    assert {
+        f"10.10.0.{number + 9}": Attachment(container(number), "", "storage-net") for number in (1, 2, 3)
+    } == (holders(found))
+    assert ["node-1", "node-2", ""] == [entry.node for entry in found.entries]
+    assert {"namespace": "db", "pod": "web-0"} == dict(found.entries[0].labels)
+
+
+def test_the_status_of_a_pod_decides_between_networks() -> None:
+    """Two networks can use one range. Multus notes the interface too, and adds a missing name."""
+    backup = attachment_definition("db/backup", ipam=RANGE)
+    status = {"name": "db/backup", "interface": "net2", "ips": ["10.10.0.10"], "mac": "02:00:00:00:00:01"}
+    found = read_whereabouts([USED, STORAGE, backup, pod("db/web-0", "node-1", status)])
+    assert Attachment(container(1), "net2", "backup") == holders(found)["10.10.0.10"]
+    assert Attachment(container(2), "", "") == holders(found)["10.10.0.11"]
+
+
+def test_new_releases_record_the_interface() -> None:
+    """It needs no status then."""
+    found = read_whereabouts([range_pool("fd00::/64", {5: (1, "db/web-0")}, ifname="net7"), *PODS])
+    assert {"fd00::5": Attachment(container(1), "net7", "")} == holders(found)
+
+
+def test_each_address_has_one_pool() -> None:
+    """A pool of a range inside another one, and one of a part of a node, is no pool of its own."""
+    slices = {**USED, "kind": "NodeSlicePool", "metadata": {"name": "all"}, "spec": {"range": "10.20.0.0/16"}}
+    inner = [range_pool(cidr, {}) for cidr in ("10.10.0.0/25", "10.20.3.0/24", "fd00::/64")]
+    found = read_whereabouts([*inner, slices, USED, *PODS])
+    assert {"10.10.0.0-24": "10.10.0.0/24", "all": "10.20.0.0/16", "fd00---64": "fd00::/64"} == {
+        pool.name: format_range(pool.family, pool.range) for pool in found.pools
+    }
+    assert {"none"} == {pool.settings["gateway"] for pool in found.pools}
+
+
+@pytest.mark.parametrize(
+    ("name", "address"),
+    [("10.10.0.40", "10.10.0.40"), ("lan-10.10.0.40", "10.10.0.40"), ("fd00--7", "fd00::7")],
+)
+def test_reservations_count_too(name: str, address: str) -> None:
+    """They are the same addresses as in the pools, except after a crash of whereabouts."""
+    reserved: Object = {
+        "apiVersion": "whereabouts.cni.cncf.io/v1alpha1",
+        "kind": "OverlappingRangeIPReservation",
+        "metadata": {"name": name},
+        "spec": {"containerid": container(9), "podref": "db/web-0", "ifname": "net1"},
+    }
+    found = read_whereabouts([USED, reserved, *PODS])
+    assert Attachment(container(9), "net1", "") == holders(found)[address]
+
+
+def test_two_networks_can_have_given_out_the_same_address() -> None:
+    """Neither pod is left out, so that the import lists the second one."""
+    other = {**range_pool("10.10.0.0/24", {10: (7, "db/web-1")}), "metadata": {"name": "lan-10.10.0.0-24"}}
+    found = read_whereabouts([range_pool("10.10.0.0/24", {10: (1, "db/web-0")}), other, *PODS])
+    assert [Attachment(container(1)), Attachment(container(7))] == [entry.holder for entry in found.entries]
+    assert 1 == len(found.pools)
+
+
+def test_damaged_objects_are_reported() -> None:
+    """The others are read."""
+    wrong = range_pool("10.10.1.0/24", {300: (1, "db/web-0"), 7: (2, "db/web-0")})
+    broken = {**STORAGE, "spec": {"config": "{"}}
+    found = read_whereabouts([wrong, broken, range_pool("10.10.2.0/99", {}), *PODS])
+    assert ["10.10.1.7"] == list(holders(found))
+    whys = " ".join(f"{fault.where}: {fault.detail}" for fault in found.faults)
+    assert "'300' is no position" in whys
+    assert "NetworkAttachmentDefinition storage: the JSON in it is damaged" in whys
+    assert "no prefix length" in whys
+
+
+@pytest.mark.parametrize(("objects", "why"), [(PODS, "no IPPool"), ([USED], "no Pod")])
+def test_missing_kinds_are_named(objects: list[Object], why: str) -> None:
+    """Whereabouts alone does not say on which node an address is."""
+    with pytest.raises(FormatError, match=why):
+        read_whereabouts(objects)
+
+
+def test_pods_are_shortened_without_a_difference() -> None:
+    """The command can read those of a large cluster."""
+    status = {"name": "db/storage", "interface": "net1", "ips": ["10.10.0.10"]}
+    objects = [USED, STORAGE, pod("db/web-0", "node-1", status)]
+    assert read_whereabouts(objects) == read_whereabouts(
+        [{"apiVersion": found["apiVersion"], "kind": found["kind"], **shortened(found)} for found in objects]
+    )
+
+
+def test_misspelt_keys_leave_no_address_free_unnoticed() -> None:
+    """One of a pool stops the import, and one of an address is a fault."""
+    pool, pods = range_pool("10.0.0.0/24", {1: (1, "a/b")}, ifName="net1"), pod("a/b", "node-1")
+    assert ["Did you mean ifname?"] == [fault.detail[-20:] for fault in read_whereabouts([pool, pods]).faults]
+
+    pool["spec"]["Allocations"] = pool["spec"].pop("allocations")
+    with pytest.raises(FormatError, match="Did you mean allocations"):
+        read_whereabouts([pool, pods])

@@ -1,0 +1,124 @@
+"""The client of NetBox's REST API."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import aclosing
+from pathlib import Path
+
+import pytest
+
+from simulations.netbox import database
+from simulations.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
+from support.broken_server import broken_server
+from weaveipam.integrations.manager import AbsentError, ManagerError
+from weaveipam.integrations.netbox.client import (
+    ADDRESSES,
+    DeniedError,
+    NetBox,
+    RejectedError,
+    api_url,
+    token_reader,
+)
+from weaveipam.integrations.netbox.marks import Mark
+
+
+@pytest.mark.parametrize("end", ["", "/", "/api", "/api/", "/ "])
+def test_the_url_may_end_in_any_way(end: str) -> None:
+    """The API is below the path of NetBox."""
+    assert str(api_url(f"https://example.org/netbox{end}")) == "https://example.org/netbox/api/"
+
+
+@pytest.mark.parametrize("url", ["", "example.org", "ftp://example.org", "http://[", "http://a:secret@b"])
+def test_a_wrong_url_is_refused(url: str) -> None:
+    """The message does not repeat a password."""
+    with pytest.raises(ManagerError, match="URL of NetBox") as caught:
+        api_url(url)
+    assert "secret" not in str(caught.value)
+
+
+async def test_no_other_server_is_asked(server: NetBoxServer, netbox: NetBox) -> None:
+    """All pages are read although `next` names another server, and a redirect to it is a message."""
+    for last in range(7):
+        server.database.add(database.ADDRESSES, address=f"192.0.2.{last}/24")
+    async with NetBoxServer() as other:
+        server.page_max, server.public_url, server.login_url = 2, other.url, f"{other.url}/login/"
+        assert len(await netbox.records(ADDRESSES, {}, bool)) == 7
+        server.expired.add(TOKEN)
+        with pytest.raises(DeniedError, match=r"redirects to .*/login/.*token is wrong"):
+            await netbox.records(ADDRESSES, {}, bool)
+        assert other.requests == []
+
+
+async def test_paging_ends_if_its_filter_is_ignored(server: NetBoxServer, netbox: NetBox) -> None:
+    """The same page again is an error."""
+    for last in range(2):
+        server.database.add(database.ADDRESSES, address=f"192.0.2.{last}/24")
+    server.page_max, server.database.ignored_filters = 1, {"id__gt"}
+    with pytest.raises(DeniedError, match="ignores"):
+        await netbox.records(ADDRESSES, {}, bool)
+
+
+async def test_a_token_can_be_replaced(server: NetBoxServer, tmp_path: Path) -> None:
+    """Both versions work, the file is read again, and no message has the token."""
+    file = tmp_path / "token"
+    server.expired.add(OLD_TOKEN)
+    async with aclosing(NetBox(server.url, token_reader(file, {}))) as netbox:
+        for text, why in (
+            (None, "cannot read"),
+            ("", "no token"),
+            ("a\nb", "damaged"),
+            (OLD_TOKEN, "expired"),
+        ):
+            if text is not None:
+                file.write_text(text)
+            with pytest.raises(DeniedError, match=why) as caught:
+                await netbox.ask("GET", ADDRESSES)
+            assert OLD_TOKEN not in str(caught.value)
+        server.expired.clear()
+        for text in (OLD_TOKEN, f"{TOKEN}\r\n", f"\ufeffBearer {TOKEN}"):
+            file.write_text(text)
+            assert await netbox.records(ADDRESSES, {}, bool) == []
+
+
+async def test_only_safe_requests_are_repeated(server: NetBoxServer, netbox: NetBox) -> None:
+    """A GET is repeated after status 500, and a POST only after 429."""
+    server.faults += [Fault(500, "GET"), Fault(429, "POST"), Fault(500, "POST"), Fault(409, "POST")]
+    assert await netbox.records(ADDRESSES, {}, bool) == []
+    with pytest.raises(AbsentError, match="status 500"):
+        await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
+    with pytest.raises(RejectedError, match="status 409"):
+        await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
+    assert [method for method, _ in server.requests] == ["GET", "GET", "POST", "POST", "POST"]
+
+
+async def test_a_slow_or_wrong_server_is_named(server: NetBoxServer) -> None:
+    """A request has a time limit, and a wrong path is no missing record."""
+    async with aclosing(NetBox(f"{server.url}/wrong", lambda: TOKEN)) as netbox:
+        with pytest.raises(DeniedError, match="Correct the URL"):
+            await netbox.ask("GET", ADDRESSES)
+    server.delay_s = 60
+    async with aclosing(NetBox(server.url, lambda: TOKEN, timeout_s=0.05)) as netbox:
+        with pytest.raises(AbsentError, match=r"within 0\.05 s"):
+            await netbox.ask("GET", ADDRESSES)
+
+
+@pytest.mark.parametrize("text", ["ä/<b>&\"'", "a\0b\nc\udcff", "x" * 500, "end \u00a0 ", ""])
+async def test_netbox_stores_a_description_unchanged(netbox: NetBox, text: str) -> None:
+    """Otherwise the mirror would write it again in each round."""
+    mark = Mark.of("a cluster] with a strange name")
+    description = mark.describe(text)
+    await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24", "description": description})
+
+    (record,) = await netbox.records(ADDRESSES, mark.filters, mark.is_on)
+    assert record["description"] == description
+
+
+async def test_a_broken_connection_is_an_absence() -> None:
+    """Wherever the connection breaks, the error says that NetBox does not answer."""
+    listening = socket.create_server(("127.0.0.1", 0))
+    url = f"http://127.0.0.1:{listening.getsockname()[1]}"
+    async with broken_server(listening) as server, aclosing(NetBox(url, lambda: TOKEN)) as netbox:
+        for _ in server.breaks():
+            with pytest.raises(AbsentError, match="does not answer"):
+                await netbox.ask("GET", "status/")

@@ -1,0 +1,446 @@
+"""Sources and the mirror, with two real daemons and the NetBox test server."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import re
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from click.testing import CliRunner
+
+from simulations.hosts.cluster import plan_cluster
+from simulations.hosts.processes import Daemon
+from simulations.hosts.relay import Relay
+from simulations.netbox.database import ADDRESSES, PREFIXES, RANGES, TAGS, TENANTS, VRFS
+from simulations.netbox.server import TOKEN, Fault, NetBoxServer
+from support.patience import PATIENCE_S
+from weaveipam.cli.program import program
+from weaveipam.client.blocking import Client
+from weaveipam.config.netbox import load_netbox
+from weaveipam.core.protocol.reports import Level
+from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
+from weaveipam.integrations.manager import SHARING_LABEL
+from weaveipam.integrations.netbox.client import NetBox
+from weaveipam.integrations.netbox.cluster import Cluster
+from weaveipam.integrations.netbox.main import Synchroniser
+from weaveipam.integrations.netbox.metrics import serving
+from weaveipam.system.log import Log
+
+pytestmark = pytest.mark.slow
+Build = Callable[..., Synchroniser]
+
+
+@contextmanager
+def pair(directory: Path) -> Iterator[list[Daemon]]:
+    """Runs the daemons a and b."""
+    with Relay(["a", "b"]) as relay:
+        plans = plan_cluster(["a", "b"], relay, directory, ("pods=10.32.0.0/24",))
+        with Daemon(plans[0]) as a, Daemon(plans[1]) as b:
+            a.start()
+            b.start()
+            a.wait_ready(PATIENCE_S)
+            b.wait_ready(PATIENCE_S)
+            yield [a, b]
+
+
+@pytest.fixture(scope="module")
+def daemons(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Daemon]]:
+    """A cluster in which each test uses pools of its own."""
+    with pair(tmp_path_factory.mktemp("nb")) as running:
+        yield running
+
+
+@pytest.fixture
+def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> Build:
+    """Makes a synchroniser beside daemon a, as after a start."""
+
+    def make(**flags: object) -> Synchroniser:
+        config = load_netbox(
+            {"url": server.url, "cluster": "c", "socket": str(daemons[0].socket), **flags}, {}, None
+        )
+        log = Log("json", Level.DEBUG, io.StringIO())
+        return Synchroniser(config, netbox, Cluster(Client(config.socket)), log)
+
+    return make
+
+
+def create(daemon: Daemon, name: str, ranges: object, **settings: object) -> None:
+    """Creates a pool."""
+    daemon.ask("POST", "/v1/pools?wait=14", {"name": name, "ranges": ranges, **settings})
+
+
+def allocate(daemon: Daemon, pool: str, key: str, **more: object) -> dict[str, Any]:
+    """The first address of a new allocation. It waits until the daemon knows the pool."""
+    answers: list[Any] = []
+
+    def ask() -> bool:
+        answers.append(daemon.ask("POST", "/v1/allocations", {"key": key, "pool": pool, **more}))
+        return True
+
+    daemon.wait(ask, "an address", PATIENCE_S)
+    return dict(answers[0]["addresses"][0])
+
+
+def pool_of(daemon: Daemon, name: str) -> dict[str, Any]:
+    """A pool as the API shows it."""
+    return next(pool for pool in daemon.ask("GET", "/v1/pools") if pool["name"] == name)
+
+
+def described(server: NetBoxServer, table: str = ADDRESSES) -> dict[str, str]:
+    """The description of each address or prefix."""
+    return {each.get("address") or each["prefix"]: each["description"] for each in server.database.all(table)}
+
+
+async def until(holds: Callable[[], object], sync: Synchroniser | None = None) -> None:
+    """Waits for a condition. Runs rounds of `sync` meanwhile, since addresses may be in transfer."""
+    end = time.monotonic() + PATIENCE_S
+    while not holds():
+        assert time.monotonic() < end, sync and sync.problems
+        await (sync.once() if sync else asyncio.sleep(0.02))
+
+
+async def kinds(sync: Synchroniser) -> list[str]:
+    """The kinds of all differences, sorted."""
+    return sorted(difference.kind for difference in await sync.differences())
+
+
+async def test_a_pool_grows_ahead_of_need(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """A pool takes a block when it is low, then one of its second prefix, and says when all are full."""
+    for prefix in ("10.1.0.0/28", "10.2.0.0/28", "10.2.0.0/29"):
+        server.database.add(PREFIXES, prefix=prefix)
+    sync = build(source=tuple(f"pool=grow,prefix=10.{n}.0.0/28,block=29,low=3" for n in (1, 2)))
+
+    assert (await sync.once(), sync.added) == ([], ["10.1.0.0/29"])
+    server.requests.clear()
+    assert (await sync.once(), server.requests) == ([], [])
+    for number in range(13):
+        given = allocate(daemons[number % 2], "grow", f"grow-{number}")
+        await sync.once()
+    await until(lambda: "no free" in "".join(sync.problems["source"]), sync)
+
+    assert pool_of(daemons[0], "grow")["ranges"] == ["10.1.0.0/29", "10.1.0.8/29", "10.2.0.8/29"]
+    assert pool_of(daemons[0], "grow")["gateways"] == ["10.1.0.1", "10.1.0.9", "10.2.0.9"]
+    assert given["prefix_length"] == 29
+    assert described(server, PREFIXES)["10.2.0.8/29"] == "[weaveipam-block:c] pool grow"
+    assert "10.2.0.0/28 has no free /29" in sync.problems["source"][0]
+
+
+async def test_a_crash_neither_leaks_nor_doubles(server: NetBoxServer, build: Build) -> None:
+    """The next process adds the block whose answer was lost, and takes no other."""
+    server.database.add(PREFIXES, prefix="10.3.0.0/16")
+    server.faults.append(Fault(502, "POST", carried_out=True))
+    source = "pool=crash,prefix=10.3.0.0/16"
+    assert "status 502" in (await build(source=source).once())[0]
+
+    sync = build(source=source)
+    assert await kinds(sync) == ["unused-block"]
+    assert (await sync.once(), sync.added) == ([], ["10.3.0.0/24"])
+    assert list(described(server, PREFIXES)) == ["10.3.0.0/16", "10.3.0.0/24"]
+    assert await kinds(sync) == []
+
+
+async def test_blocks_spare_what_is_in_use(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """Addresses and ranges in NetBox, and ranges of pools, are left out. The pool keeps its settings."""
+    server.database.add(PREFIXES, prefix="10.4.0.0/24")
+    server.database.add(RANGES, start_address="10.4.0.8/24", end_address="10.4.0.17/24")
+    server.database.add(ADDRESSES, address="10.4.0.20/24")
+    dns = {"nameservers": ["10.0.0.53"]}
+    create(daemons[0], "lan", "10.4.0.2-10.4.0.3", prefix_length=24, dns=dns, vlan=7, labels={"a": "b"})
+    sync = build(source="pool=lan,prefix=10.4.0.0/24,block=29,low=8,subnet=prefix,gateway=10.4.0.1")
+    assert await kinds(sync) == ["low", "unknown-block"]
+
+    assert (await sync.once(), sync.added) == ([], ["10.4.0.4/30", "10.4.0.16/29"])
+
+    pool = pool_of(daemons[0], "lan")
+    assert (pool["excluded"], pool["definition"]["labels"]) == (["10.4.0.16/31", "10.4.0.20"], {"a": "b"})
+    given = allocate(daemons[0], "lan", "lan", address="10.4.0.23")
+    assert (given["prefix_length"], given["gateway"], given["dns"], given["vlan"]) == (24, "10.4.0.1", dns, 7)
+
+
+async def test_blocks_spare_what_the_token_cannot_view(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Also at both ends of a block. Addresses that the mirror has written are ours."""
+    server.database.add(PREFIXES, prefix="10.41.0.0/24")
+    for last in (0, 5, 15):
+        server.database.add(ADDRESSES, address=f"10.41.0.{last}/24", description="secret")
+    ends = {"start_address": "10.41.0.8/24", "end_address": "10.41.0.9/24"}
+    server.database.add(RANGES, **ends, mark_populated=True, description="secret")
+    server.database.add(ADDRESSES, address="10.41.0.3/24", description="[weaveipam:c] web on a")
+    server.constraint = lambda record: record["description"] != "secret"
+
+    assert await build(source="pool=hidden,prefix=10.41.0.0/24,block=28,subnet=none,manual=true").once() == []
+
+    assert pool_of(daemons[0], "hidden")["excluded"] == [
+        "10.41.0.0",
+        "10.41.0.5",
+        "10.41.0.8/31",
+        "10.41.0.15",
+    ]
+
+
+@pytest.mark.parametrize(("name", "page_max"), [("fd00:42::", 1000), ("fd00:43::", 20)])
+async def test_a_large_block_with_hidden_addresses_waits(
+    daemons: list[Daemon], server: NetBoxServer, build: Build, name: str, page_max: int
+) -> None:
+    """NetBox only tells about its beginning. No other block is taken meanwhile."""
+    server.page_max, pool = page_max, f"large-{page_max}"
+    server.database.add(PREFIXES, prefix=f"{name}/48")
+    server.database.add(ADDRESSES, address=f"{name}9/64")
+    server.constraint = lambda record: "address" not in record
+    sync = build(source=f"pool={pool},prefix={name}/48,manual=true")
+    for _ in range(2):
+        assert f"NetBox hides {name}9 from the token" in (await sync.once())[0]
+
+    server.constraint = lambda _: True
+    assert (await sync.once(), sync.added) == ([], [f"{name}/64"])
+    assert f"{name}9" in pool_of(daemons[0], pool)["excluded"]
+
+
+async def test_a_block_that_the_token_cannot_view_stops_the_source(
+    server: NetBoxServer, build: Build
+) -> None:
+    """It cannot be checked, and further ones would use up the prefix."""
+    server.database.add(PREFIXES, prefix="10.44.0.0/16")
+    server.constraint = lambda record: not record["description"]
+    sync = build(source="pool=unseen,prefix=10.44.0.0/16,manual=true")
+    for _ in range(2):
+        assert "cannot view the new block 10.44.0.0/24" in (await sync.once())[0]
+
+    server.constraint = lambda _: True
+    assert (await sync.once(), sync.added) == ([], ["10.44.0.0/24"])
+
+
+async def test_a_block_that_another_pool_has_is_skipped(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """The source goes on with the next one."""
+    server.database.add(PREFIXES, prefix="10.46.0.0/16")
+    create(daemons[0], "earlier", "10.46.0.0/24", manual=True)
+    sync = build(source="pool=later,prefix=10.46.0.0/16,manual=true")
+
+    assert (await sync.once(), sync.added) == ([], ["10.46.1.0/24"])
+
+
+async def test_records_get_fields_and_tags(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """Blocks and addresses have fields of their own. An older record gets them when it is changed."""
+    server.database.add(PREFIXES, prefix="10.45.0.0/16")
+    server.database.add(ADDRESSES, address="10.45.0.9/24", description="[weaveipam:c] old")
+    server.database.add(TAGS, slug="k8s")
+    server.database.custom_fields = {ADDRESSES: {"team": True}, PREFIXES: {"zone": True}}
+    settings: dict[str, object] = {"source": "pool=tagged,prefix=10.45.0.0/16,manual=true", "tags": ("k8s",)}
+    assert "prefix_fields" in (await build(**settings).once())[0]
+
+    settings["prefix_fields"] = '{"custom_fields": {"zone": 3}}'
+    assert await build(**settings).once() == []
+    for last in (9, 10):
+        allocate(daemons[0], "tagged", f"tagged-{last}", address=f"10.45.0.{last}")
+    fields = {"custom_fields": {"team": "web"}, "role": "vip"}
+    assert await build(**settings, mirror="tagged", address_fields=fields).once() == []
+
+    (old, new), block = server.database.all(ADDRESSES), server.database.all(PREFIXES)[1]
+    assert (block["custom_fields"], block["tags"]) == ({"zone": 3}, [{"slug": "k8s"}])
+    assert {**fields, "tags": [{"slug": "k8s"}]}.items() <= new.items()
+    assert (old["custom_fields"], old["description"]) == ({"team": "web"}, "[weaveipam:c] tagged-9 on a")
+
+
+async def test_a_network_is_a_vrf(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """Blocks of both families come from the VRF, and records go there, with the tenant."""
+    daemons[0].ask("POST", "/v1/networks?wait=14", {"name": "red"})
+    vrf, tenant = (
+        server.database.add(VRFS, name="Röt & co")["id"],
+        server.database.add(TENANTS, slug="t")["id"],
+    )
+    server.database.add(PREFIXES, prefix="10.5.0.0/24")
+    keys = "pool=red,network=red,subnet=none,manual=true"
+    sources = (f"{keys},prefix=10.5.0.0/24,block=30", f"{keys},prefix=FD00:5::/48")
+    sync = build(source=sources, mirror="red", vrfs="red=Röt & co", tenant="t")
+    assert "no prefix 10.5.0.0/24 in VRF 'Röt & co'" in (await sync.once())[0]
+    for prefix in ("10.5.0.0/24", "fd00:5::/48"):
+        server.database.add(PREFIXES, prefix=prefix, vrf=vrf)
+
+    assert (await sync.once(), sync.added) == ([], ["10.5.0.0/30", "fd00:5::/64"])
+    given = allocate(daemons[0], "red", "red", network="red", address="10.5.0.0")
+    assert await sync.once() == []
+
+    assert (given["prefix_length"], given["gateway"]) == (32, None)
+    ours = server.database.all(ADDRESSES) + server.database.all(PREFIXES)[3:]
+    assert [(each["vrf"], each["tenant"]) for each in ours] == [(vrf, tenant)] * 3
+
+
+async def test_special_pools_take_only_what_helps(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """A pool with a limit takes nothing. One with `per_node` keeps a block for another node."""
+    server.database.add(PREFIXES, prefix="10.6.0.0/16")
+    create(daemons[0], "limited", "10.7.0.0/29", limit=1)
+    create(daemons[0], "nodes", "10.7.1.0/24", per_node=["/25"])
+    await until(lambda: len(pool_of(daemons[0], "nodes")["blocks"] or ()) == 2)
+    sync = build(source=("pool=limited,prefix=10.6.0.0/16", "pool=nodes,prefix=10.6.0.0/16"), mirror="nodes")
+    allocate(daemons[1], "nodes", "nodes")
+
+    (problem,) = await sync.once()
+
+    assert ("has the setting limit" in problem, sync.added) == (True, ["10.6.0.0/24"])
+    daemons[1].ask("DELETE", "/v1/allocations/nodes")
+    await until(lambda: not described(server), sync)
+
+
+async def test_the_mirror_follows_the_cluster(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Addresses and blocks of all members are written in bulk, repaired, and deleted. Texts stay texts."""
+    a, b = daemons
+    server.page_max = 20
+    create(a, "bulk", "10.8.0.0/22")
+    for number in range(60):
+        allocate(a, "bulk", f"bulk-{number}")
+    pod = allocate(b, "bulk", "p", labels={"namespace": "shop", "pod": "web-0"})["address"] + "/22"
+    odd = allocate(b, "bulk", 'ä<b>&"x"=%s')["address"] + "/22"
+    block = allocate(a, "bulk", "rack", prefix_length=28)["range"]
+    sync = build(mirror="bulk")
+    assert await kinds(sync) == ["missing"] * 63
+
+    assert await sync.once() == []
+    assert [method for method, _ in server.requests if method != "GET"] == ["POST"] * 3
+    assert described(server)[pod] == "[weaveipam:c] Pod shop/web-0 on b"
+    assert described(server)[odd] == '[weaveipam:c] ä<b>&"x"=%s on b'
+    assert described(server, PREFIXES) == {block: "[weaveipam:c] rack on a"}
+    server.requests.clear()
+    assert (await sync.once(), server.requests) == ([], [])
+
+    before = described(server)
+    server.database.all(ADDRESSES)[0].update(description="[weaveipam:c] edited", comments="kept")
+    a.ask("DELETE", "/v1/allocations/rack")
+    await until(lambda: not described(server, PREFIXES), build(mirror="bulk"))
+    assert (described(server), server.database.all(ADDRESSES)[0]["comments"]) == (before, "kept")
+
+
+async def test_the_mirror_names_services(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """A shared address has the sharing key. The dummy addresses of shares are left out."""
+    a = daemons[0]
+    create(a, "balanced", "10.99.0.0/24")
+    create(a, "shares", SHARES_RANGE, manual=True)
+    service = {"namespace": "shop", "service": "web"}
+    allocate(a, "balanced", "own", labels=service)
+    allocate(a, "balanced", "shared", labels={SHARING_LABEL: "dns"})
+    allocate(a, "shares", "share", labels={**service, SHARING_LABEL: "dns"})
+
+    assert await build(mirror=["balanced", "shares"]).once() == []
+    assert sorted(described(server).values()) == [
+        "[weaveipam:c] Service shop/web",
+        "[weaveipam:c] Services with the sharing key dns",
+    ]
+
+
+async def test_records_of_others_are_left_alone(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Also if NetBox ignores filters, or a user has removed our mark. One bad record stops no other."""
+    create(daemons[0], "mixed", "10.9.0.0/24")
+    for last in range(10, 16):
+        allocate(daemons[0], "mixed", f"mixed-{last}", address=f"10.9.0.{last}")
+    others = {"10.9.0.10/32": "printer", "10.9.0.99/24": "[weaveipam:C] of another cluster"}
+    for address, description in others.items():
+        server.database.add(ADDRESSES, address=address, description=description)
+    server.database.refused, server.database.ignored_filters = {"10.9.0.12"}, {"description__isw", "address"}
+    sync = build(mirror="mixed")
+
+    assert "cannot write 2 of the records" in (await sync.once())[0]
+    assert (await kinds(sync), len(described(server))) == (["refused", "taken"], 6)
+    next(each for each in server.database.all(ADDRESSES) if ".15/" in each["address"])["description"] = "mine"
+    for last in range(10, 16):
+        daemons[0].ask("DELETE", f"/v1/allocations/mixed-{last}")
+
+    await until(lambda: len(described(server)) == 3, sync)
+    assert (described(server), await sync.once()) == ({**others, "10.9.0.15/24": "mine"}, [])
+
+
+async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
+    """While the token has expired, allocations go on. Afterwards each is written once, despite faults."""
+    create(daemons[0], "down", "10.10.0.0/24")
+    server.expired.add(TOKEN)
+    sync = build(mirror="down", interval=0.01)
+    async with asyncio.TaskGroup() as tasks, serving(sync, "127.0.0.1", 0) as port:
+        task = tasks.create_task(sync.run())
+        for number in range(3):
+            allocate(daemons[1], "down", f"down-{number}")
+        await until(lambda: len(sync.mirror.backlog()) == 3 and sync.problems["mirror"])
+        async with aiohttp.request("GET", f"http://127.0.0.1:{port}/metrics") as response:
+            assert re.search(r"^weaveipam_netbox_backlog 3", await response.text(), re.MULTILINE)
+        async with aiohttp.request("GET", f"http://127.0.0.1:{port}/healthz") as response:
+            assert "Token expired" in (await response.json())["problems"]["mirror"][0]
+
+        server.faults += [Fault(409, "POST"), Fault(500, "POST", carried_out=True), Fault(429)]
+        server.expired.clear()
+        await until(lambda: not sync.problems["mirror"])
+        task.cancel()
+
+    assert (len(described(server)), sync.mirror.backlog()) == (3, [])
+
+
+async def test_a_silent_member_deletes_nothing(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Its records stay, new ones are written, and a pool gets its block."""
+    a, b = daemons
+    server.database.add(PREFIXES, prefix="10.12.0.0/16")
+    create(a, "silent", "10.11.0.0/24")
+    allocate(b, "silent", "at-b")
+    allocate(a, "silent", "at-a")
+    await build(mirror="silent").once()
+    b.kill()
+    try:
+        await until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
+        allocate(a, "silent", "later")
+        problems = await build(mirror="silent", source="pool=waits,prefix=10.12.0.0/16").once()
+    finally:
+        b.start()
+        b.wait_ready(PATIENCE_S)
+        await until(lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"})
+
+    assert problems == ["no record is deleted, because b did not answer"]
+    assert (len(described(server)), len(described(server, PREFIXES))) == (3, 2)
+    assert "waits" in {pool["name"] for pool in a.ask("GET", "/v1/pools")}
+
+
+@pytest.mark.parametrize("how", ["leave", "peer remove b"])
+async def test_records_go_with_their_member(
+    server: NetBoxServer, build: Build, tmp_path_factory: pytest.TempPathFactory, how: str
+) -> None:
+    """A member that has left, or was removed, no longer holds deletions back."""
+    with pair(tmp_path_factory.mktemp("nb")) as (a, b):
+        allocate(b, "pods", "at-b")
+        sync = build(mirror="*", socket=str(a.socket))
+        await until(lambda: described(server), sync)
+        if how == "leave":
+            b.ask("DELETE", "/v1/allocations/at-b")
+        else:
+            b.kill()
+            await until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
+        socket = (b if how == "leave" else a).socket
+        result = CliRunner().invoke(program, [*how.split(), "--socket", str(socket)])
+        assert result.exit_code == 0, result.output
+
+        await until(lambda: not described(server), sync)
+
+
+@pytest.mark.parametrize(("number", "gateway"), [(13, "10.13.0.6"), (14, "none")])
+async def test_old_ranges_keep_their_gateway(
+    daemons: list[Daemon], server: NetBoxServer, build: Build, number: int, gateway: str
+) -> None:
+    """A gateway of the whole pool does not apply to a block that is a subnet of its own."""
+    name = f"gateway-{number}"
+    server.database.add(PREFIXES, prefix=f"10.{number}.128.0/17")
+    create(daemons[0], name, f"10.{number}.0.0/29", gateway=gateway)
+
+    assert await build(source=f"pool={name},prefix=10.{number}.128.0/17").once() == []
+
+    assert set(pool_of(daemons[0], name)["gateways"]) == {gateway, f"10.{number}.128.1"} - {"none"}

@@ -1,0 +1,91 @@
+"""Which facts about a host are findings."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from ipaddress import ip_address, ip_network
+from typing import Any
+
+import pytest
+
+from weaveipam.routing.check.diagnosis import Drop, Facts, Lookup, Way, diagnose, packets
+from weaveipam.routing.check.verdicts import Device
+
+POOL = ip_network("10.32.0.0/16")
+UPLINK = Lookup(Device("eth0.7", 2), 1500, ip_address("192.0.2.1"))
+OURS = Lookup(Device("weaveipam0", 3), 1450, route=ip_network("10.32.1.0/24"), protocol=87)
+FAR = Way("b", POOL, ip_address("10.32.1.128"), OURS, ip_address("198.51.100.2"), UPLINK)
+NEAR = FAR._replace(member="c", to_address=OURS._replace(device=UPLINK.device), node=ip_address("192.0.2.3"))
+HEALTHY = Facts(own=UPLINK.source, port=6785, mtu=1450, protocol=87, prefixes=[POOL], ways=[FAR, NEAR])
+
+
+def said(**changes: Any) -> str:
+    """The findings of the healthy host after some changes, one on each line."""
+    reports = diagnose(replace(HEALTHY, **changes))
+    return "\n".join(f"{report.event}: {dict(report.fields)['why']}" for report in reports)
+
+
+def routed(**changes: Any) -> dict[str, Any]:
+    """The change in which another route wins."""
+    return {"ways": [FAR._replace(to_address=OURS._replace(**changes))]}
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {},
+        {"strict": ["eth0.7"]},
+        {"strict": ["eth0.7"], "borrows": True, "ways": [NEAR]},
+        {"mtu": 1500, "ways": [NEAR]},
+        {"has_own": False, "ways": [NEAR]},
+        routed(protocol=12),
+        routed(protocol=3, route=ip_network("10.32.1.128/32")),
+        routed(protocol=3, route=ip_network("0.0.0.0/0")),
+        routed(protocol=2, table=255, is_local=True),
+        {"ways": [FAR._replace(node=None, to_address=Lookup(is_blocked=True))]},
+        {"drops": dict.fromkeys(packets(HEALTHY)[:1], Drop("iptables", "POLICY-OF-ONE-POD"))},
+    ],
+)
+def test_these_hosts_are_healthy(changes: dict[str, Any]) -> None:
+    """Strict filters, routes of BGP daemons and of single pods, and network policies break nothing."""
+    assert not said(**changes)
+
+
+@pytest.mark.parametrize(
+    ("changes", "kind", "words"),
+    [
+        ({"not_forwarding": ["eth0.7"]}, "forwarding-off", "net.ipv4.conf.eth0/7.forwarding=1"),
+        ({"not_forwarding": ["default"]}, "forwarding-off", "from new pods"),
+        ({"strict": ["eth0.7"], "borrows": True}, "reverse-path-strict", "rp_filter=2"),
+        (routed(protocol=3, table=52), "route-overridden", "ip rule add to 10.32.0.0/16 lookup main"),
+        (routed(protocol=3), "route-overridden", "ip route del 10.32.1.0/24 proto 3"),
+        (routed(is_blocked=True), "route-overridden", "are refused"),
+        ({"mtu": 1500}, "mtu-too-large", "mtu = 1450"),
+        ({"has_own": False}, "node-behind-nat", "--node-address 192.0.2.1"),
+    ],
+)
+def test_each_cause_has_one_finding_with_its_command(changes: dict[str, Any], kind: str, words: str) -> None:
+    """Also if several ways show it."""
+    (line,) = said(**changes).splitlines()
+
+    assert line.startswith(kind)
+    assert words in line
+
+
+@pytest.mark.parametrize(
+    ("hook", "drop", "command"),
+    [
+        ("forward", Drop("inet firewalld", "x", "firewalld"), "--zone=trusted --add-source=10.32.0.0/16"),
+        ("forward", Drop("iptables", "x", "ufw"), "ufw route allow from 10.32.0.0/16"),
+        ("forward", Drop("iptables-legacy", "x"), "iptables-legacy -I FORWARD -s 10.32.0.0/16 -j ACCEPT"),
+        ("input", Drop("inet firewalld", "x", "firewalld"), "--add-port=6785/udp"),
+        ("input", Drop("inet filter", "x"), "nft insert rule inet filter x udp dport 6785 accept"),
+        ("output", Drop("iptables", "x"), "iptables -I OUTPUT -p udp --dport 6785 -j ACCEPT"),
+    ],
+)
+def test_the_command_fits_the_firewall(hook: str, drop: Drop, command: str) -> None:
+    """A manager of rules would undo a change that is made without it."""
+    drops = {packet: drop for packet in packets(HEALTHY) if packet.hook == hook}
+
+    (line,) = said(drops=drops, forward_accept=False).splitlines()
+    assert command in line

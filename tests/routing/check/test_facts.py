@@ -1,0 +1,82 @@
+"""The facts that are read from a real kernel lead to the right findings."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+
+from simulations.hosts.namespaces import why_unavailable
+from simulations.hosts.place import within
+from simulations.hosts.segments import Segments
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.routing.check.diagnosis import diagnose, packets
+from weaveipam.routing.check.facts import read_drops, read_facts
+from weaveipam.routing.check.nftables import Nftables
+from weaveipam.routing.owners import read
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.skipif(why_unavailable() is not None, reason=f"{why_unavailable()}"),
+]
+
+VIEW = read(
+    {
+        "version": "1",
+        "name": "a",
+        "state": "ready",
+        "ready": True,
+        "known": True,
+        "unrouted": {},
+        "pools": [{"name": "pods", "ranges": [{"range": "10.32.0.0/16"}, {"range": "fd00:32::/64"}]}],
+        "members": [
+            {"name": "a", "host": "172.30.0.1", "owned": ["10.32.0.0/24"], "lent": ["10.32.1.7"]},
+            {"name": "b", "host": "172.30.0.2", "owned": ["10.32.1.0/24"], "lent": []},
+            {"name": "c", "host": "172.30.1.1", "owned": ["10.32.2.0/24", "fd00:32::/96"], "lent": []},
+        ],
+    }
+)
+HEALTHY = """
+    ip link add weaveipam0 mtu 1450 up type vxlan id 87 dstport 6785
+    sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=2 net.ipv4.conf.eth0.rp_filter=1
+    ip route add unreachable 10.32.0.0/24 proto 87 metric 2087
+    ip route add 10.32.1.0/24 via 172.30.0.2 proto 87 metric 2087
+    ip route add 10.32.2.0/24 dev weaveipam0 proto 87 metric 2087
+    ip route add fd00:32::/96 dev weaveipam0 proto 87 metric 2087
+"""
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ("true", ""),
+        ("sysctl -qw net.ipv4.conf.all.rp_filter=0", "reverse-path-strict: eth0"),
+        ("sysctl -qw net.ipv4.conf.weaveipam0.forwarding=0", "forwarding-off: weaveipam0"),
+        ("ip route add 10.32.2.0/24 dev eth0", "route-overridden: ip route del 10.32.2.0/24 proto 3"),
+        ("ip rule add to 10.0.0.0/8 blackhole", "route-overridden: are refused"),
+        ("ip -6 rule add table 51820; ip -6 route add ::/0 dev eth0 table 51820", "route-overridden: 51820"),
+        ("ip route add 172.30.1.0/24 via 172.30.0.254 mtu 1400", "mtu-too-large: mtu = 1350"),
+        ("ip6tables -P FORWARD DROP", "firewall-drops-pods: ip6tables -I FORWARD"),
+        ("iptables -A OUTPUT -p udp -j REJECT", "firewall-drops-tunnel: iptables -I OUTPUT"),
+    ],
+)
+def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> None:
+    """`expected` has the kind, and words of the sentence."""
+    if shutil.which("iptables") is None:
+        pytest.skip("not installed: iptables")
+
+    def findings() -> list[tuple[str, str]]:
+        subprocess.run(["sh", "-ec", HEALTHY + change], check=True)
+        facts = read_facts(RoutesConfig(), VIEW, VIEW.pools[0].prefixes, 1450)
+        facts = replace(facts, drops=read_drops(Nftables(), packets(facts), afresh=True))
+        return [(report.event, str(report.fields)) for report in diagnose(facts)]
+
+    with closing(Segments()) as lab:
+        found = within(lab.add("a", 0, 1), findings)
+
+    kind, _, words = expected.partition(": ")
+    assert [kind] * bool(kind) == [event for event, _ in found]
+    assert all(words in why for _, why in found)

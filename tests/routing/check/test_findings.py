@@ -1,0 +1,41 @@
+"""Which reports are findings."""
+
+from __future__ import annotations
+
+import io
+
+from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.routing.check.findings import OF_A_KIND_MAX, Finding, findings_of
+from weaveipam.system.log import Log
+
+
+def test_a_finding_lasts_as_long_as_its_report() -> None:
+    """The level of the log does not matter."""
+    log = Log("json", Level.ERROR, io.StringIO())
+    log.update("forwarding", Report.warning("forwarding-off", why="set it"))
+    log.update_all("pool", {name: Report.error("pool-overlaps", pool=name, why="move it") for name in "ab"})
+    assert len(findings_of(log.standing())) == 3
+
+    log.update("forwarding", None)
+    log.update_all("pool", {"b": Report.error("pool-overlaps", pool="b", why="move it")})
+    assert [Finding("pool-overlaps", "pool b: move it")] == findings_of(log.standing())
+
+
+def test_reports_without_an_outage_are_no_findings() -> None:
+    """A configuration that was changed by hand works; one that cannot be written does not."""
+    harmless = [Report.info("cni-installed"), Report.warning("cni-not-installed", why="kept")]
+
+    assert [] == findings_of(harmless)
+    assert [("cni-not-installed", "full")] == findings_of([Report.error("cni-not-installed", why="full")])
+
+
+def test_findings_are_few_and_short() -> None:
+    """The advice stays, also with thousands of nodes or addresses."""
+    nodes = Report.error("nodes-unreachable", nodes="10.0.0.1 " * 5000, why="set the mode")
+    addresses = [Report.warning("address-not-announced", address=n, why="no link") for n in range(100)]
+
+    *some, last = findings_of([nodes, *addresses])
+
+    assert (len(some), "95 more" in some[-1].detail) == (OF_A_KIND_MAX, True)
+    assert last.detail.endswith("10.0.0.1 ...: set the mode")
+    assert len(last.detail) < 200

@@ -1,0 +1,297 @@
+"""The addresses of Services in a real kernel."""
+
+from __future__ import annotations
+
+import io
+import json
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from ipaddress import ip_address
+from typing import Any
+
+import pytest
+
+from simulations.hosts.namespaces import ping
+from simulations.hosts.place import within
+from simulations.hosts.segments import Segments, set_sysctl
+from weaveipam.config.routes import RoutesConfig, load_routes
+from weaveipam.core.protocol.abilities import Abilities
+from weaveipam.core.protocol.reports import Level
+from weaveipam.errors import ConfigError
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.services.address_holder import LOCAL_S, OVERLAP_S, SETTLING_S, Choice, Holder
+from weaveipam.routing.services.addresses import remove_all
+from weaveipam.routing.services.interfaces import RECOVERY_S
+from weaveipam.routing.underlay import read_underlay
+from weaveipam.system.log import Log
+
+pytestmark = [pytest.mark.root, pytest.mark.slow]
+
+V4, V6 = "172.30.0.200", "fd30::200"
+
+
+def local(address: str, *, probes: bool = False) -> Choice:
+    """A local address for this node."""
+    return Choice(
+        ip_address(address), "a/web", is_remote=False, here=True, skips_dad=not probes, device="eth0"
+    )
+
+
+def remote(address: str, length: int) -> Choice:
+    """A remote address for this node."""
+    return local(address)._replace(is_remote=True, length=length)
+
+
+def ip(namespace: str, words: str) -> Any:
+    """The decoded output of `ip`."""
+    command = ["ip", "-json", "-netns", namespace, *words.split()]
+    return json.loads(subprocess.run(command, check=True, capture_output=True).stdout or "null")
+
+
+class Node:
+    """A host with a holder."""
+
+    def __init__(self, namespace: str, **options: Any) -> None:
+        self.namespace = namespace
+        self.log = io.StringIO()
+        self.netlink = within(namespace, Netlink)
+        self._holder = Holder(RoutesConfig(**options), self.netlink, Log("json", Level.INFO, self.log))
+
+    def keep(self, *choices: Choice, now: float = 0.0) -> None:
+        """One turn of the loop. Like the daemon, it holds back the addresses that another host has."""
+        conflicts = self.look(now).conflicts
+        answer = [
+            choice._replace(here=False) if choice.address in conflicts else choice for choice in choices
+        ]
+        self.take(*answer, now=now)
+
+    def look(self, now: float = 0.0) -> Abilities:
+        """The report for the daemon."""
+        return within(self.namespace, lambda: self._holder.look(now))
+
+    def take(self, *choices: Choice, now: float = 0.0) -> None:
+        """Acts on an answer to the last report."""
+        within(self.namespace, lambda: self._holder.keep(choices, now))
+
+    def until(self, holds: Callable[[], object], *choices: Choice) -> None:
+        """Turns of the loop, until a condition is true."""
+        deadline = time.monotonic() + 60
+        while not holds():
+            assert time.monotonic() < deadline, self.log.getvalue()
+            self.keep(*choices, now=time.monotonic())
+            time.sleep(0.05)
+
+    def held(self) -> dict[str, int]:
+        """The addresses that end, with their seconds."""
+        entries = [entry for link in ip(self.namespace, "address") for entry in link["addr_info"]]
+        return {f"{e['local']}/{e['prefixlen']}": e["valid_life_time"] for e in entries if e.get("dynamic")}
+
+    def source(self, target: str) -> str:
+        """The address from which the host sends to another."""
+
+        def ask() -> str:
+            with socket.socket(
+                socket.AF_INET6 if ":" in target else socket.AF_INET, socket.SOCK_DGRAM
+            ) as udp:
+                udp.connect((target, 9))
+                return str(udp.getsockname()[0])
+
+        return within(self.namespace, ask)
+
+    def close(self) -> None:
+        """Closes the socket."""
+        self.netlink.close()
+
+
+@pytest.fixture
+def node(host: str) -> Iterator[Node]:
+    """Host 1 of segment 0."""
+    with closing(Node(host)) as made:
+        yield made
+
+
+def test_the_host_does_not_use_them(node: Node) -> None:
+    """Addresses of Services end by themselves, are no source, and are no networks of the host."""
+    before = read_underlay(node.netlink, None, 0)
+
+    node.keep(local(V4), local(V6), remote("198.51.100.7", 24))
+
+    assert {f"{V4}/24", f"{V6}/64", "198.51.100.7/24"} == node.held().keys()
+    assert node.held()[f"{V4}/24"] <= LOCAL_S
+    assert ["172.30.0.1", "fd30::1"] == [node.source("172.30.0.201"), node.source("fd30::201")]
+    assert before == read_underlay(node.netlink, None, 0)
+
+
+def test_the_own_address_is_set_again(node: Node) -> None:
+    """It becomes the source again, although the kernel has promoted the address of a Service meanwhile."""
+    set_sysctl(node.namespace, "net.ipv4.conf.all.promote_secondaries", "1")
+    choices = (local(V4), local("172.30.0.201"))
+    node.keep(*choices)
+    ip(node.namespace, "address del 172.30.0.1/24 dev eth0")
+    ip(node.namespace, "address add 172.30.0.1/24 dev eth0")
+
+    node.keep(*choices)
+
+    assert (2, "172.30.0.1") == (len(node.held()), node.source("172.30.0.9"))
+
+
+@pytest.mark.parametrize("address", [V4, V6])
+def test_neighbours_are_told(segments: Segments, node: Node, address: str) -> None:
+    """A client that sends nothing replaces the hardware address of the previous node."""
+    client = segments.add("client", 0, 100)
+    assert ping(client, "fd30::1", 30) is not None
+    ip(client, f"neighbour add {address} lladdr 02:00:00:00:00:01 dev eth0 nud stale")
+    hardware = ip(node.namespace, "link show eth0")[0]["address"]
+
+    node.until(lambda: ip(client, f"neighbour show {address}")[0]["lladdr"] == hardware, local(address))
+
+    assert "neighbours-not-told" not in node.log.getvalue()
+
+
+@pytest.mark.parametrize("address", [V4, V6])
+def test_a_duplicate_waits(segments: Segments, node: Node, address: str) -> None:
+    """An address that another host has is reported with that host, and used when the host gives it up."""
+    other = segments.add("other", 0, 200)
+    assert ping(node.namespace, address, 30) is not None
+    choice = local(address, probes=True)
+    node.until(lambda: node.look().conflicts, choice)
+    assert ip(other, "link show eth0")[0]["address"] == node.look().conflicts[choice.address].hardware
+    assert "address-announced" not in node.log.getvalue()
+
+    ip(other, f"address del {address}/{64 if address == V6 else 24} dev eth0")
+
+    node.until(node.held, choice)
+
+
+def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> None:
+    """The report names that node's own address, and the address is taken if the daemon says so."""
+    ip(segments.add("other", 0, 2), f"address add {V4}/24 dev eth0")
+    assert ping(node.namespace, "172.30.0.2", 30) is not None
+    choice = local(V4, probes=True)
+    node.until(lambda: node.look().conflicts, choice)
+    assert ip_address("172.30.0.2") in node.look().conflicts[choice.address].addresses
+
+    node.take(choice)
+
+    assert node.held()
+
+
+def test_an_address_of_another_network(node: Node) -> None:
+    """It gets no network, and stays behind the host's own address, which a kubelet would otherwise miss."""
+    set_sysctl(node.namespace, "net.ipv4.conf.all.promote_secondaries", "1")
+    choice = local("198.51.100.9")._replace(length=24)
+    node.keep(choice)
+    ip(node.namespace, "address del 172.30.0.1/24 dev eth0")
+    ip(node.namespace, "address add 172.30.0.1/24 dev eth0")
+
+    node.keep(choice)
+
+    entries = ip(node.namespace, "-4 address show eth0")[0]["addr_info"]
+    assert [("172.30.0.1", 24), ("198.51.100.9", 32)] == [(e["local"], e["prefixlen"]) for e in entries]
+
+
+def test_the_states_of_a_link(node: Node) -> None:
+    """A link that is down keeps its networks, and comes last for a while afterwards."""
+    (before,) = node.look().links
+    ip(node.namespace, "link set eth0 down")
+    assert (before._replace(state="down"),) == node.look().links
+
+    ip(node.namespace, "link set eth0 up")
+
+    node.until(lambda: node.look(time.monotonic()).links[0].state != "down")
+    assert "up" == node.look(time.monotonic() + RECOVERY_S).links[0].state
+
+
+def test_pods_do_not_change_the_report(node: Node) -> None:
+    """Each change of it would reach all members."""
+    before = node.look()
+    ip(node.namespace, "link add veth1 up type veth peer name cali1")
+    ip(node.namespace, "address add 10.32.0.1/32 dev veth1")
+
+    assert before == node.look()
+
+
+def test_all_gateways_are_reported(node: Node) -> None:
+    """Also those of a default route with several paths."""
+    ip(node.namespace, "route replace default nexthop via 172.30.0.252 nexthop via 172.30.0.253")
+
+    report = node.look()
+
+    assert {"172.30.0.252", "172.30.0.253"} <= set(map(str, report.gateways))
+    assert report.links[0].is_default
+
+
+def test_an_address_that_moves_stays_a_moment(node: Node) -> None:
+    """The next node has time to take it."""
+    moved = local(V4)._replace(here=False, node="other", device=None)
+    node.keep(local(V4))
+
+    node.keep(moved, now=1)
+    assert node.held()
+    node.keep(moved, now=1 + OVERLAP_S)
+    assert not node.held()
+    assert "it moves to other" in node.log.getvalue()
+
+
+@pytest.mark.parametrize("reason", ["NoNode", "AddressInUse"])
+def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
+    """Both reasons can appear for a moment while an address moves."""
+    lost = local(V4)._replace(here=False, device=None, reason=reason)
+    node.keep(lost)
+    assert "address-not-announced" not in node.log.getvalue()
+
+    node.keep(lost, now=SETTLING_S)
+
+    assert "address-not-announced" in node.log.getvalue()
+
+
+def test_addresses_without_a_place(host: str, node: Node) -> None:
+    """The daemon hears of the node's own address, and of interfaces other than the configured ones."""
+    with closing(Node(host, interfaces=("eth", "bond.*"))) as limited:
+        assert ["unused"] == [link.state for link in limited.look().links]
+    node.keep(local("172.30.0.1"))
+
+    assert {} == node.held()
+    assert "another program has put it" in node.look().failures[ip_address("172.30.0.1")]
+
+
+def test_remote_addresses(node: Node) -> None:
+    """Their networks never cover the host's, they outlast their neighbours, and all can be removed."""
+    choices = [remote("198.51.100.7", 24), remote("198.51.100.8", 24), remote("172.30.9.1", 16)]
+    node.keep(*choices)
+
+    node.keep(*choices[1:])
+
+    assert {"198.51.100.8/24", "172.30.9.1/32"} == node.held().keys()
+    assert ["198.51.100.0/24"] == [route["dst"] for route in ip(node.namespace, "route show dev kube-lb0")]
+    removed = within(node.namespace, lambda: [*remove_all(node.netlink)])
+    assert ["removed 2 addresses of Services", "removed the device kube-lb0"] == removed
+
+
+def test_the_device_of_another_program_stays(node: Node) -> None:
+    """It is used, and not removed."""
+    ip(node.namespace, "link add kube-lb0 type bridge")
+    node.keep(remote("198.51.100.7", 32))
+
+    assert ["removed 1 addresses of Services"] == within(node.namespace, lambda: [*remove_all(node.netlink)])
+
+
+@pytest.mark.parametrize(("key", "value"), [("interfaces", ("eth[",)), ("service_device", "a/b")])
+def test_wrong_options(key: str, value: object) -> None:
+    """The message names the flag."""
+    with pytest.raises(ConfigError, match=f"--{key.replace('_', '-')}: expected"):
+        load_routes({"pools": ("pods",), key: value}, {}, None)
+
+
+def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
+    """The ports of a Service are filtered although kube-proxy has put its address on the node."""
+    ip(host, "link add kube-ipvs0 type bridge")
+    ip(host, f"address add {V4}/32 dev kube-ipvs0")
+    with within(host, Netlink) as netlink:
+        holder = Holder(RoutesConfig(), netlink, Log("json", Level.INFO, io.StringIO()))
+        within(host, lambda: holder.look(0))
+
+    assert holder.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}

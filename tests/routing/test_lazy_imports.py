@@ -1,0 +1,18 @@
+"""The modules that the routes process imports."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+
+def test_the_process_imports_little() -> None:
+    """It runs on each node, so it must not import an event loop or a database."""
+    program = (
+        "from weaveipam.routing.lazy_imports import import_messages_only; import_messages_only()\n"
+        "import sys, weaveipam.cli.routes, weaveipam.routing.main\n"
+        "print(*({'asyncio', 'sqlite3', 'structlog', 'aiohttp', 'weaveipam.core.node'} & sys.modules.keys()))"
+    )
+    outcome = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+
+    assert outcome.stdout == "\n"

@@ -1,0 +1,52 @@
+"""The way of packets to each node."""
+
+from __future__ import annotations
+
+from ipaddress import ip_address, ip_interface, ip_network
+
+import pytest
+
+from weaveipam.routing.model import Address, Route
+from weaveipam.routing.next_hops import Ways
+from weaveipam.routing.route_table import Hop
+from weaveipam.routing.underlay import Assigned, Underlay
+
+OWN, NEAR, FAR = (ip_address(text) for text in ("172.30.0.1", "172.30.0.2", "172.30.1.1"))
+UNDERLAY = Underlay((Assigned(ip_interface("172.30.0.1/24"), 2),), ())
+SOURCES = {4: ip_address("10.32.0.9")}
+TUNNEL = 7
+
+
+@pytest.mark.parametrize(
+    ("mode", "near", "far"),
+    [
+        ("auto", Hop(NEAR), Hop(FAR, TUNNEL, SOURCES[4])),
+        ("vxlan", Hop(NEAR, TUNNEL, SOURCES[4]), Hop(FAR, TUNNEL, SOURCES[4])),
+    ],
+)
+def test_the_tunnel_is_for_those_who_are_no_neighbours(mode: str, near: Hop, far: Hop) -> None:
+    """Neighbours are reached directly, unless the tunnel is configured for all nodes."""
+    ways = Ways(mode, UNDERLAY, OWN, SOURCES, TUNNEL)
+    pods = ip_network("10.32.0.0/24")
+
+    assert (near, far) == (ways.hop(Route(pods, NEAR)), ways.hop(Route(pods, FAR)))
+    assert ways.hop(Route(pods, None)) == Hop(None)
+
+
+def test_what_no_way_leads_to_is_unreachable() -> None:
+    """Without a tunnel, packets to distant nodes are refused, and do not go to the default gateway."""
+    ways = Ways("direct", UNDERLAY, OWN, {})
+
+    assert ways.hop(Route(ip_network("10.32.0.0/24"), FAR)) == Hop(None)
+    assert ways.far([NEAR, FAR], [4]) == {FAR}
+    assert ways.far([NEAR, FAR], [4, 6]) == {NEAR, FAR}, "IPv6 has no way by an IPv4 address"
+
+
+@pytest.mark.parametrize(
+    ("mode", "older", "is_direct"), [("auto", [], False), ("auto", [NEAR], True), ("direct", [], True)]
+)
+def test_a_vpn_needs_the_tunnel(mode: str, older: list[Address], is_direct: bool) -> None:
+    """Direct routes are only used if they are configured, or the other node is too old for a tunnel."""
+    vpn = Underlay(UNDERLAY.assigned, (), without_segment=frozenset({2}))
+
+    assert Ways(mode, vpn, OWN, SOURCES, TUNNEL, older).is_direct(NEAR, 4) is is_direct

@@ -1,0 +1,178 @@
+"""The threads that ask a real daemon."""
+
+from __future__ import annotations
+
+import io
+import json
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from ipaddress import ip_address
+from pathlib import Path
+
+import pytest
+
+from weaveipam.client.blocking import Client
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.reports import Level
+from weaveipam.routing.main import Follower
+from weaveipam.routing.model import Address
+from weaveipam.routing.owners import Answers, resolve, rest_s
+from weaveipam.routing.state import read_state
+from weaveipam.routing.tunnel_addresses import Sources, key_of
+from weaveipam.system.log import Log
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def daemon(tmp_path: Path) -> Iterator[tuple[str, Callable[[], None]]]:
+    """The socket of a running daemon with 254 addresses in pool p, and a function that stops it."""
+    socket = tmp_path / "api.sock"
+    command = [sys.executable, "-m", "weaveipam", "agent", "--name", "n1", "--preset", "test"]
+    command += ["--bind", "127.0.0.1:0", "--data-dir", str(tmp_path / "data"), "--socket", str(socket)]
+    with (tmp_path / "log").open("wb") as log:
+        process = subprocess.Popen([*command, "--pool", "p=10.32.0.0/24"], stderr=log)
+
+    def end() -> None:
+        process.kill()
+        process.wait()
+
+    yield str(socket), end
+    end()
+
+
+def wait(holds: Callable[[], object]) -> None:
+    """Waits until a condition is true."""
+    deadline = time.monotonic() + 20
+    while not holds():
+        assert time.monotonic() < deadline, "it never was"
+        time.sleep(0.02)
+
+
+def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> None:
+    """Each new answer wakes the main loop. While the daemon is down, the last answer stays."""
+    socket, end = daemon
+    out, woken = io.StringIO(), threading.Event()
+    answers = Answers(Client(socket), ["p"], Log("json", Level.INFO, out), woken.set)
+    answers.start()
+    wait(lambda: answers.view is not None and answers.view.known and answers.view.ready)
+    assert woken.is_set()
+    assert not answers.trouble
+
+    before = answers.view
+    end()
+    wait(lambda: answers.trouble)
+    assert answers.view == before
+    assert json.loads(out.getvalue().splitlines()[-1])["event"] == "daemon-away"
+
+
+def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> None:
+    """A pool that is created later is in the next answer, if it has a gateway for pods."""
+    socket, _ = daemon
+    answers = Answers(Client(socket), ["p", "*"], Log("json", Level.INFO, io.StringIO()), lambda: None)
+    answers.start()
+    wait(lambda: answers.view is not None and answers.view.ready)
+    pools = {
+        "names": ["100::/64"],
+        "services": ["10.50.0.0/24", "--gateway", "none"],
+        "new": ["10.40.0.0/24"],
+    }
+    for name, options in pools.items():
+        command = ["weaveipam", "--socket", socket, "pool", "create", name, "--range", *options]
+        subprocess.run([sys.executable, "-m", *command], check=True, capture_output=True)
+
+    wait(lambda: answers.view is not None and [pool.name for pool in answers.view.pools] == ["new", "p"])
+
+
+def test_a_busy_cluster_takes_a_fifth_of_a_core() -> None:
+    """After an expensive change the next one waits longer, but not so long that pods notice it."""
+    assert [rest_s(worked_s) for worked_s in (0.0, 0.001, 0.2, 2.0)] == [0.0, 0.004, 0.8, 1.0]
+
+
+def test_a_slow_name_server_holds_up_nothing() -> None:
+    """After the time limit, the loop continues with known addresses. New ones come with the next answer."""
+    nobody = "x" * 64  # too long for a name, so no name server is asked
+    names, address = ["localhost", nobody], ip_address("192.0.2.1")
+    known: dict[str, Address | None] = {nobody: address}
+    resolve(names, known, 0.0)
+    assert known.keys() == set(names)
+    assert known["localhost"] in {ip_address("127.0.0.1"), ip_address("::1")}
+
+    known = {"localhost": address, nobody: address}
+    resolve(names, known, 0.0)
+    assert list(known) == [nobody, "localhost"], "the next one is first"
+    resolve(names, known, 0.0)
+    assert known[nobody] == address
+
+
+def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callable[[], None]]) -> None:
+    """The address has a key of the node. It is the same after a restart, and is released at the end."""
+    client = Client(daemon[0])
+    wait(lambda: Path(daemon[0]).exists())
+    sources = Sources(client, Log("json", Level.INFO, io.StringIO()), lambda: None)
+    sources.start({})
+    sources.want("n1", {4: "p"})
+    wait(lambda: sources.addresses)
+    held = client.ask("GET", "/v1/allocations")
+    assert [(allocation["key"], allocation["durable"]) for allocation in held] == [(key_of("n1", 4), True)]
+
+    subprocess.run(
+        [
+            sys.executable,
+            "-m",
+            "weaveipam",
+            "--socket",
+            daemon[0],
+            "pool",
+            "create",
+            "q",
+            "--range",
+            "10.40.0.0/24",
+        ],
+        check=True,
+        capture_output=True,
+    )
+    sources.want("n1", {4: "q"})
+    wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.40.0."))
+    sources.want("n1", {4: "p"})
+    wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.32.0."))
+
+    again = Sources(client, Log("json", Level.INFO, io.StringIO()), lambda: None)
+    again.start(sources.addresses)
+    again.want("n1", {4: "p"})
+    again.want("n1", {})
+    wait(lambda: not again.addresses)
+    assert client.ask("GET", "/v1/allocations") == []
+
+
+def test_no_thread_ends_alone() -> None:
+    """An unexpected error ends the whole process with the reason, so that it is restarted."""
+    program = (
+        "import threading, time; from weaveipam.routing.main import end_with_threads; "
+        "end_with_threads(); threading.Thread(target=lambda: 1 / 0).start(); time.sleep(60)"
+    )
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+
+    assert ended.returncode == 1
+    assert "ZeroDivisionError" in ended.stderr
+
+
+@pytest.mark.root
+def test_the_state_says_what_is_waited_for(tmp_path: Path) -> None:
+    """Without a daemon the process runs, changes nothing, and reports why it is not ready."""
+    socket = str(tmp_path / "api.sock")
+    follower = Follower(
+        RoutesConfig(pools=("p",), socket=socket, masquerade=False, forward_accept=False),
+        Log("json", Level.INFO, io.StringIO()),
+        lambda _: None,
+    )
+    thread = threading.Thread(target=follower.run)
+    thread.start()
+    try:
+        wait(lambda: "no daemon answers" in read_state(socket).detail)
+    finally:
+        follower.end()
+        thread.join()

@@ -1,0 +1,42 @@
+"""Routes in a real kernel."""
+
+from __future__ import annotations
+
+from ipaddress import ip_address, ip_network
+
+import pytest
+
+from simulations.hosts.place import within
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.route_table import (
+    MAIN_TABLE,
+    Hop,
+    Installed,
+    Mark,
+    delete_route,
+    read_routes,
+    set_route,
+)
+
+pytestmark = pytest.mark.root
+
+MARK = Mark(87, 2087, MAIN_TABLE)
+NEIGHBOURS = {4: ip_address("172.30.0.2"), 6: ip_address("fd30:0::2")}
+
+
+@pytest.mark.parametrize("text", ["10.32.0.0/24", "10.32.0.7/32", "fd00:32::/64", "fd00:32::7/128"])
+def test_a_route_is_read_as_it_was_set(host: str, text: str) -> None:
+    """The kernel returns the route that was set, whichever kind of route it has replaced."""
+    prefix = ip_network(text)
+    hops = [Hop(None), Hop(NEIGHBOURS[prefix.version]), Hop(None)]
+
+    def change() -> list[list[Installed]]:
+        found = []
+        with Netlink() as netlink:
+            for hop in hops:
+                netlink.demand(set_route(prefix, hop, MARK))
+                found.append(read_routes(netlink, MARK, 0))
+            netlink.demand(delete_route(prefix, MARK))
+            return [*found, read_routes(netlink, MARK, 0)]
+
+    assert within(host, change) == [*([Installed(prefix, MARK.metric, hop)] for hop in hops), []]

@@ -1,0 +1,205 @@
+"""
+Elects one of several controllers as the leader, with a Lease and the rules of client-go's leader election.
+
+Each candidate only uses its own clock: a Lease has expired if it did not change for as long as its holder
+promised.  So clocks may differ, as long as they run at about the same speed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any
+
+from weaveipam.controller.log import Diary
+from weaveipam.errors import ConfigError
+from weaveipam.kube.client import LEASES, ApiError, Client, ConflictError, ExistsError, NotFoundError, Object
+
+LEASE_S = 15
+"""Seconds after the last renewal until another candidate may take over."""
+RENEW_S = 10.0
+"""
+Seconds without a renewal after which a leader stops.
+
+This is shorter, so that there are never two leaders.
+"""
+RETRY_S = 2.0
+"""Seconds between two renewals, or two attempts to take over."""
+RELEASE_S = 3.0
+"""Most seconds for releasing the Lease at the end, so that others can take over at once."""
+
+
+class Claim:
+    """The rules for one candidate, without I/O."""
+
+    def __init__(self, identity: str) -> None:
+        self.identity = identity
+        self.holder = ""
+        """The leader, as far as this candidate knows; empty if there is none."""
+        self._seen: Any = None
+        self._seen_at = 0.0
+
+    def spec(self, lease: Object | None, now: float, wall: datetime) -> Object | None:
+        """
+        The new `spec` of the Lease if this candidate leads from now on, or still does.
+
+        None if another candidate leads.
+
+        Args:
+            lease: The present object; None if it does not exist.
+            now: Monotonic, in seconds.
+            wall: For people who read the Lease.
+        """
+        spec = (lease or {}).get("spec") or {}
+        if spec != self._seen:
+            self._seen, self._seen_at = spec, now
+        self.holder = spec.get("holderIdentity") or ""
+        lasts_s = spec.get("leaseDurationSeconds", LEASE_S)
+        if self.holder not in {"", self.identity} and now < self._seen_at + lasts_s:
+            return None
+        timestamp = wall.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        if self.holder == self.identity:
+            return {**spec, "renewTime": timestamp, "leaseDurationSeconds": LEASE_S}
+        return {
+            "holderIdentity": self.identity,
+            "leaseDurationSeconds": LEASE_S,
+            "acquireTime": timestamp,
+            "renewTime": timestamp,
+            "leaseTransitions": spec.get("leaseTransitions", -1) + 1,
+        }
+
+
+def term_of(lease: Object | None) -> tuple[Any, ...]:
+    """What changes in a Lease when a candidate takes it, and not when it is renewed."""
+    spec = (lease or {}).get("spec") or {}
+    return spec.get("holderIdentity"), spec.get("acquireTime"), spec.get("leaseTransitions")
+
+
+class Election:
+    """One candidate, and the Lease in the API server."""
+
+    def __init__(
+        self,
+        client: Client,
+        namespace: str,
+        name: str,
+        identity: str,
+        diary: Diary,
+    ) -> None:
+        """
+        Does not take part yet.
+
+        Args:
+            client: Connected to the API server.
+            namespace: Of the Lease.
+            name: Of the Lease.
+            identity: Unique among the candidates.
+            diary: Gets each change of the leader, and failures.
+        """
+        self.claim = Claim(identity)
+        self.leads = False
+        self.tried_at = time.monotonic()
+        """When this candidate last tried to read the Lease, which shows that it is running."""
+        self._term: tuple[Any, ...] = ()
+        """The term for which this candidate leads, or has led last."""
+        self._written: tuple[Any, ...] = ()
+        """The term in the Lease, as this candidate has written it last."""
+        self._client = client
+        self._namespace = namespace
+        self._name = name
+        self._diary = diary
+
+    async def run(self, lead: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """
+        Takes part until cancelled.
+
+        Args:
+            lead: Runs while this candidate leads, and is cancelled when that ends.  If it returns, another
+                candidate gets its turn.
+        """
+        followed, now = "", asyncio.get_running_loop().time
+        while True:
+            # The time before the attempt counts, because the answer may come late.
+            tried_at = now()
+            if not await self._try():
+                if self.claim.holder != followed:
+                    followed = self.claim.holder
+                    self._diary.leads(leads=False, holder=followed)
+                await asyncio.sleep(RETRY_S * random.uniform(1, 2))
+                continue
+            self.leads, followed, self._term = True, "", self._written
+            self._diary.leads(leads=True, holder=self.claim.identity)
+            has_resigned = False
+            try:
+                async with asyncio.timeout_at(tried_at + RENEW_S) as limit, asyncio.TaskGroup() as group:
+                    renewing = group.create_task(self._renew(limit))
+                    await lead()
+                    has_resigned = renewing.cancel()
+            except TimeoutError:
+                pass  # the Lease was not renewed in time
+            finally:
+                self.leads = False
+                with suppress(TimeoutError, ApiError, ConfigError):
+                    async with asyncio.timeout(RELEASE_S):
+                        await self._release()
+            if has_resigned:
+                await asyncio.sleep(LEASE_S)  # gives another candidate the chance to lead
+
+    async def still_leads(self) -> bool:
+        """
+        Asks the API server whether no other candidate has led since this one began to lead.
+
+        If so, everything that this candidate wrote before the call is seen by all later leaders. This does
+        not depend on clocks, or on how long this program was paused.
+        """
+        return term_of(await self._read()) == self._term
+
+    async def _renew(self, limit: asyncio.Timeout) -> None:
+        """
+        Renews the Lease again and again, and each time puts off the end of the leader's time.
+
+        If another candidate has led meanwhile, the time ends, and the next one begins anew.
+        """
+        while True:
+            await asyncio.sleep(RETRY_S)
+            tried_at = asyncio.get_running_loop().time()
+            if await self._try() and self._written == self._term and not limit.expired():
+                limit.reschedule(tried_at + RENEW_S)
+
+    async def _try(self) -> bool:
+        """Takes or renews the Lease. Returns whether this candidate has it."""
+        try:
+            lease = await self._read()
+            spec = self.claim.spec(lease, time.monotonic(), datetime.now(UTC))
+            if spec is None:
+                return False
+            if lease is None:
+                new = {"metadata": {"name": self._name}, "spec": spec}
+                written = await self._client.create(LEASES, new, self._namespace)
+            else:
+                written = await self._client.update(LEASES, {**lease, "spec": spec})
+            self._written = term_of(written)
+        except (ConflictError, ExistsError):
+            return False  # another candidate was faster
+        except (ApiError, ConfigError) as error:
+            self._diary.api_failed(error)
+            return False
+        finally:
+            self.tried_at = time.monotonic()
+        return True
+
+    async def _read(self) -> Object | None:
+        try:
+            return await self._client.get(LEASES, self._name, self._namespace)
+        except NotFoundError:
+            return None
+
+    async def _release(self) -> None:
+        lease = await self._read()
+        if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.claim.identity:
+            spec = {**lease["spec"], "holderIdentity": "", "leaseDurationSeconds": 1}
+            await self._client.update(LEASES, {**lease, "spec": spec})

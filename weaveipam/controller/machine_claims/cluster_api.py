@@ -1,0 +1,242 @@
+"""
+The contract of Cluster API: IPAddressClaims and IPAddresses, and the pools of its in-cluster provider.
+
+All of them are in the API group `ipam.cluster.x-k8s.io`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from ring.address import (
+    Family,
+    Range,
+    meeting,
+    parse_address,
+    parse_cidr,
+    parse_range,
+    subtract,
+    union,
+)
+from weaveipam.controller.free_list import Place, Span
+from weaveipam.controller.machine_claims.contract import (
+    ClaimFormat,
+    Counts,
+    Failure,
+    Offer,
+    PoolFormat,
+    PoolKey,
+    Problem,
+)
+from weaveipam.controller.reconciler import Key
+from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.objects import Condition, with_conditions
+
+GROUP = "ipam.cluster.x-k8s.io"
+CLAIMS = Kind("ipaddressclaims", GROUP, "v1beta2", "IPAddressClaim")
+ADDRESSES = Kind("ipaddresses", GROUP, "v1beta2", "IPAddress")
+VERSIONS = ("v1beta2", "v1beta1")
+"""Of claims and addresses, the preferred one first."""
+COUNT_MAX = 2**63 - 1
+"""The largest count in a status. Larger ones are shown as this one."""
+BLOCK_LENGTH = 64
+"""The prefix length of the blocks of a prefix pool that names none."""
+
+_REASONS = {Problem.EXHAUSTED: "PoolExhausted", Problem.POOL_MISSING: "PoolNotReady"} | {
+    Problem.POOL_NOT_READY: "PoolNotReady"
+}
+
+
+class ClusterApiClaims(ClaimFormat):
+    """Claims of Cluster API. Pools of any API group can serve them."""
+
+    name = "cluster-api"
+
+    def __init__(self, version: str = VERSIONS[0]) -> None:
+        """`version` is one of VERSIONS."""
+        self.claims = Kind(CLAIMS.plural, GROUP, version, CLAIMS.name)
+        self.addresses = Kind(ADDRESSES.plural, GROUP, version, ADDRESSES.name)
+
+    def pool_of(self, item: Object) -> PoolKey:  # noqa: D102 - as in the base class
+        reference = (item.get("spec") or {}).get("poolRef") or {}  # v1beta1 allows to leave out `spec`
+        group, kind, name = (reference.get(key) or "" for key in ("apiGroup", "kind", "name"))
+        return PoolKey(group, kind, item["metadata"]["namespace"], name)
+
+    def claim_of(self, address: Object) -> Key:  # noqa: D102 - as in the base class
+        return address["metadata"]["namespace"], address["spec"]["claimRef"]["name"]
+
+    def cluster_of(self, claim: Object) -> str:  # noqa: D102 - as in the base class
+        return claim["spec"].get("clusterName") or super().cluster_of(claim)
+
+    def spec(self, claim: Object, pool: PoolKey, place: Place, span: Span) -> dict[str, Any]:  # noqa: D102 - as in the base class
+        return {
+            "claimRef": {"name": claim["metadata"]["name"]},
+            "poolRef": {"apiGroup": pool.group, "kind": pool.kind, "name": pool.name},
+            "address": place.address,
+            "prefix": span.prefix_length,
+            **({"gateway": span.gateway} if span.gateway else {}),
+        }
+
+    def served(self, claim: Object, address: Object) -> dict[str, Any]:  # noqa: D102 - as in the base class
+        message = f"the claim has {address['spec']['address']}"
+        ready = Condition("Ready", is_true=True, reason="Allocated", message=message)
+        return {**self._status(claim, ready), "addressRef": {"name": address["metadata"]["name"]}}
+
+    def failed(self, claim: Object, failure: Failure) -> dict[str, Any]:  # noqa: D102 - as in the base class
+        reason = _REASONS.get(failure.problem, "AllocationFailed")
+        ready = Condition("Ready", is_true=False, reason=reason, message=failure.message)
+        return self._status(claim, ready)
+
+    def _status(self, claim: Object, ready: Condition) -> dict[str, Any]:
+        conditions = with_conditions(claim, ready)
+        if self.claims.version == "v1beta1":  # its conditions have a severity, and no generation
+            for condition in conditions:
+                condition.pop("observedGeneration", None)
+                if condition["type"] == ready.type and not ready.is_true:
+                    condition["severity"] = "Warning"
+                elif condition["type"] == ready.type:
+                    condition.pop("severity", None)
+        return {**(claim.get("status") or {}), "conditions": conditions}
+
+
+class _ClusterApiPool(PoolFormat):
+    """What all pools of the in-cluster provider have in common."""
+
+    finalizer = f"{GROUP}/ProtectPool"
+    unguarded = f"{GROUP}/skip-validate-delete-webhook"
+
+    def __init__(self, kind: str) -> None:
+        """`kind` is the name of the kind, such as InClusterIPPool."""
+        self.kind = Kind(f"{kind.lower()}s", GROUP, "v1alpha2", kind)
+        self.claim_finalizers = {ClusterApiClaims.name: f"{GROUP}/ReleaseAddress"}
+        self.address_finalizers = {ClusterApiClaims.name: f"{GROUP}/ProtectAddress"}
+        self.is_global = kind.startswith("Global")
+
+    def status(self, item: Object, counts: Counts) -> dict[str, Any]:
+        numbers = {
+            "total": counts.total,
+            "used": counts.used,
+            "free": self._free(counts),
+            "outOfRange": counts.outside,
+        }
+        capped = {name: min(number, COUNT_MAX) for name, number in numbers.items()}
+        return {**(item.get("status") or {}), "ipAddresses": capped}
+
+    def _free(self, counts: Counts) -> int:
+        return counts.total - counts.used - counts.shared
+
+
+class AddressPool(_ClusterApiPool):
+    """InClusterIPPool and GlobalInClusterIPPool: each claim gets the lowest free address."""
+
+    def read(self, item: Object) -> Offer:  # noqa: D102 - as in the base class
+        spec = item["spec"]
+        family, ranges = _ranges_of("addresses", spec.get("addresses") or ())
+        length = int(spec.get("prefix", -1))
+        if not 0 <= length <= family.bits:
+            raise ValueError(f"prefix: expected 0 to {family.bits} for IPv{family}, not {length}")
+        network = _around(ranges[0].start, family, length)
+        if any(not network.covers(addresses) for addresses in ranges):
+            raise ValueError(f"addresses: not all are in one network of prefix {length}. Use a pool for each")
+        never: list[Range] = []
+        if spec.get("excludedAddresses"):
+            never += _ranges_of("excludedAddresses", spec["excludedAddresses"], family)[1]
+        if spec.get("gateway"):
+            never += _ranges_of("gateway", [spec["gateway"]], family)[1]
+        # Networks of one or two addresses have neither a network address nor a broadcast address.
+        if not spec.get("allocateReservedIPAddresses") and network.size > 2:  # noqa: PLR2004 - as above
+            never.append(Range(network.start, network.start + 1))
+            if family is Family.V4:
+                never.append(Range(network.stop - 1, network.stop))
+        span = Span(family, subtract(ranges, never), length, spec.get("gateway") or "")
+        return Offer(spans=(span,), grace_s=float(spec.get("addressReuseGracePeriodSeconds") or 0))
+
+
+class PrefixPool(_ClusterApiPool):
+    """InClusterPrefixPool and GlobalInClusterPrefixPool: each claim gets the lowest free block of IPv6."""
+
+    gives_blocks = True
+
+    def read(self, item: Object) -> Offer:  # noqa: D102 - as in the base class
+        spec = item["spec"]
+        length = int(spec.get("allocationPrefixLength") or BLOCK_LENGTH)
+        if not 0 < length <= Family.V6.bits:
+            raise ValueError(f"allocationPrefixLength: expected 1 to {Family.V6.bits}, not {length}")
+        ranges = []
+        for text in spec.get("prefixes") or ():
+            family, addresses, own_length = parse_cidr(text)
+            if family is not Family.V6:
+                raise ValueError(f"prefixes: {text} is not IPv6")
+            if own_length > length:
+                raise ValueError(
+                    f"prefixes: {text} is smaller than one block of allocationPrefixLength {length}"
+                )
+            ranges.append(addresses)
+        if not ranges:
+            raise ValueError("prefixes: expected at least one")
+        gateway = _ranges_of("gateway", [spec["gateway"]], Family.V6)[1] if spec.get("gateway") else ()
+        never: Sequence[Range] = ()
+        if spec.get("excludedPrefixes"):
+            _, excluded = _ranges_of("excludedPrefixes", spec["excludedPrefixes"], Family.V6)
+            # A block with a single excluded address is never allocated.
+            size = 1 << (Family.V6.bits - length)
+            never = [
+                Range(addresses.start - addresses.start % size, -(-addresses.stop // size) * size)
+                for addresses in excluded
+            ]
+        span = Span(Family.V6, subtract(ranges, never), length, spec.get("gateway") or "")
+        notes = []
+        if length == Family.V6.bits:
+            notes.append("each claim gets a single address. InClusterIPPools are made for this")
+            if any(meeting(span.ranges, addresses) for addresses in gateway):
+                notes.append("a claim can get the address of the gateway. Add it to excludedPrefixes")
+        return Offer(spans=(span,), block=1 << (Family.V6.bits - length), notes=tuple(notes))
+
+    def _free(self, counts: Counts) -> int:
+        return max(0, counts.total - counts.used - counts.shared + counts.outside)
+
+
+POOLS = (
+    AddressPool("InClusterIPPool"),
+    AddressPool("GlobalInClusterIPPool"),
+    PrefixPool("InClusterPrefixPool"),
+    PrefixPool("GlobalInClusterPrefixPool"),
+)
+
+
+def _ranges_of(
+    field: str, texts: Iterable[str], only: Family | None = None
+) -> tuple[Family, tuple[Range, ...]]:
+    """
+    The addresses of a field, sorted and disjoint, and their family.
+
+    Entries are addresses, CIDRs, which may have host bits, or `FIRST-LAST`.  Raises ValueError.
+    """
+    found: dict[Family, list[Range]] = {}
+    for text in texts:
+        try:
+            head, slash, length = text.partition("/")
+            if slash and length.isdecimal():
+                family, address = parse_address(head)
+                addresses = _around(address, family, int(length))
+            else:
+                family, addresses = parse_range(text)
+        except ValueError as error:
+            raise ValueError(f"{field}: {error}") from None
+        found.setdefault(family, []).append(addresses)
+    if only and found.keys() - {only}:
+        raise ValueError(f"{field}: expected IPv{only}, as in the rest of the pool")
+    if len(found) != 1:
+        detail = "a pool has either IPv4 or IPv6. Use a pool for each" if found else "expected at least one"
+        raise ValueError(f"{field}: {detail}")
+    family, ranges = found.popitem()
+    return family, union(ranges)
+
+
+def _around(address: int, family: Family, length: int) -> Range:
+    """The network of this prefix length around an address. Raises ValueError if the length is too large."""
+    if length > family.bits:
+        raise ValueError(f"an IPv{family} address has no prefix of length {length}")
+    size = 1 << (family.bits - length)
+    return Range(address - address % size, address - address % size + size)

@@ -1,0 +1,345 @@
+"""
+All pool objects, with the addresses that are in use, and the claims that wait for one.
+
+It is rebuilt from the objects when a controller begins to lead. It does no I/O: it calls a function for each
+claim that can be tried again.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable
+from typing import NamedTuple, TypeAlias
+
+from ring.address import Family, Range, union
+from weaveipam.controller.free_list import Book, Place
+from weaveipam.controller.machine_claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
+from weaveipam.controller.machine_claims.queue import Age, Claimant, Line
+from weaveipam.controller.pools.spec import Places
+from weaveipam.controller.reconciler import Key
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.kube.client import Object
+
+Holder: TypeAlias = tuple[str, Key]
+"""An address object: the name of the `ClaimFormat`, and the object's namespace and name."""
+
+
+class Use(NamedTuple):
+    """An address that an object has."""
+
+    place: Place
+    claim: str
+    """The name of the claim."""
+
+
+class Pool:
+    """One pool object. It can also be missing, while claims or addresses refer to it."""
+
+    def __init__(self, form: PoolFormat, key: PoolKey) -> None:
+        """The pool object is missing, and no address refers to it."""
+        self.form = form
+        self.key = key
+        self.item: Object | None = None
+        self.network = DEFAULT_NETWORK
+        """Its address space."""
+        self.offer = Offer(spans=())
+        self.coming: Offer | None = None
+        """The next settings, while the daemons are told their addresses."""
+        self.error = ""
+        """Why the pool gives out no addresses; empty if it does."""
+        self.book = Book()
+        self.addresses: dict[Holder, Use] = {}
+        self.outside = 0
+        """How many of them are not in the pool."""
+        self.taking: dict[Claimant, Place] = {}
+        """Addresses that claims are about to get."""
+        self.blocked: dict[Place, None] = {}
+        """Addresses that nobody can get from this pool now, although no object of the pool has them."""
+        self.neighbours: dict[Pool, None] = {}
+        """The other pools of its address space that have some of its addresses."""
+        self.shared: Counter[Pool] = Counter()
+        """How many addresses of this pool each of them uses. The book holds these, too."""
+        self.line = Line()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the pool gives out addresses."""
+        return self.item is not None and "deletionTimestamp" not in self.item["metadata"] and not self.error
+
+    def counts(self) -> Counts:
+        """How many addresses are in use."""
+
+        def holders() -> dict[str, str]:
+            uses = sorted(self.addresses.values(), key=lambda use: use.claim)
+            return {use.claim: use.place.address for use in uses}
+
+        elsewhere = {place for other in self.shared for place in other.places()}
+        if elsewhere:
+            elsewhere -= {use.place for use in self.addresses.values()}
+        shared = sum(self.book.span_of(place) is not None for place in elsewhere)
+        return Counts(self.book.total, len(self.addresses), self.outside, holders, shared)
+
+    def places(self) -> list[Place]:
+        """The addresses that its objects have, and those that its claims are about to get."""
+        return [*(use.place for use in self.addresses.values()), *self.taking.values()]
+
+    def offers(self, place: Place) -> bool:
+        """Whether any claim of this pool could get an address now."""
+        return (
+            bool(self.book.span_of(place)) and not self.book.is_held(place) and not self.book.is_kept(place)
+        )
+
+
+class Pools:
+    """All pools of all contracts."""
+
+    def __init__(
+        self,
+        forms: Iterable[PoolFormat],
+        again: Callable[[Claimant], None],
+        counted: Callable[[Pool], None],
+        chance: random.Random | None = None,
+    ) -> None:
+        """
+        There are no pools yet.
+
+        Args:
+            forms: The kinds of pools.
+            again: Tries to serve a claim again.
+            counted: Gets each pool whose counts have changed.
+            chance: Chooses addresses of pools that want random ones.
+        """
+        self.all: dict[PoolKey, Pool] = {}
+        """They stay when their objects are deleted, because claims can refer to them."""
+        self._forms = {(form.kind.group, form.kind.name): form for form in forms}
+        self._again = again
+        self._counted = counted
+        self._chance = chance or random.Random()
+        self._used: Counter[tuple[str, Place]] = Counter()
+        """The addresses of all objects, each with its network."""
+        self._waiting: dict[Hashable, dict[Claimant, None]] = {}
+        self._lines: dict[Claimant, Pool] = {}
+        """The pool in whose line each claim is."""
+
+    def find(self, reference: PoolKey) -> Pool | None:
+        """The pool that a claim or an address refers to. None: another program serves pools of this kind."""
+        form = self._forms.get((reference.group, reference.kind))
+        if form is None:
+            return None
+        key = reference._replace(namespace="") if form.is_global else reference
+        if key not in self.all:
+            self.all[key] = Pool(form, key)
+        return self.all[key]
+
+    def note(self, pool: Pool, item: Object | None, offer: Offer | None = None, error: str = "") -> None:
+        """
+        Notes the present state of a pool object, and calls claims that may get an address now.
+
+        Args:
+            pool: The pool.
+            item: Its object; None if it is gone.
+            offer: What the object says, if that has changed.
+            error: Why the pool gives out no addresses; empty if it does.
+        """
+        before = _state(pool)
+        pool.item, pool.error = item, error
+        if item is None:
+            offer = Offer(spans=())
+            for claimant in tuple(pool.line.ages):
+                self._again(claimant)
+        if offer is not None and offer != pool.offer:
+            self._open(pool, offer)
+            self.wake(pool.key)
+        elif _state(pool) != before:
+            self.wake(pool.key)
+        self.call(pool)
+
+    def move(self, pool: Pool, network: str) -> None:
+        """Puts a pool with all its addresses into another address space."""
+        for use in pool.addresses.values():
+            self._unuse(pool.network, use.place)
+            self._used[network, use.place] += 1
+        pool.network = network
+        self._open(pool, pool.offer)
+        self.wake(pool.key)
+        self.call(pool)
+
+    def _open(self, pool: Pool, offer: Offer) -> None:
+        """Begins a new book for the settings of a pool."""
+        places, before = pool.places(), pool.neighbours
+        for other in before:
+            del other.neighbours[pool]
+            for place in places:
+                self._unshare(other, pool, place)
+        chance = self._chance if offer.is_random else None
+        pool.offer, pool.neighbours, pool.shared, pool.blocked = offer, {}, Counter(), {}
+        pool.book = Book(offer.spans, block=offer.block, kept=offer.kept.values(), chance=chance)
+        for place in places:
+            pool.book.hold(place)
+        pool.outside = sum(pool.book.span_of(use.place) is None for use in pool.addresses.values())
+        ranges = [(span.family, addresses) for span in offer.spans for addresses in span.ranges]
+        for other in self.all.values():
+            is_near = other is not pool and other.network == pool.network
+            if is_near and any(other.book.meets(*addresses) for addresses in ranges):
+                pool.neighbours[other] = other.neighbours[pool] = None
+                for place in places:
+                    self._share(other, pool, place)
+                for place in other.places():
+                    self._share(pool, other, place)
+        for other in before:
+            self.call(other)
+        for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
+            self._again(claimant)  # it needs no free address
+
+    def places(self) -> dict[str, Places]:
+        """By network: all addresses of pools, and those of objects that are in no pool."""
+        found: dict[str, dict[Family, list[Range]]] = {}
+        for pool in self.all.values():
+            spans = (*pool.offer.spans, *(pool.coming.spans if pool.coming else ()))
+            ranges = [(span.family, addresses) for span in spans for addresses in span.ranges]
+            ranges += [use.place for use in pool.addresses.values()] if pool.outside else ()
+            for family, addresses in ranges:
+                found.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
+        return {
+            network: {family: union(ranges) for family, ranges in families.items()}
+            for network, families in found.items()
+        }
+
+    def use(self, pool: Pool, holder: Holder, use: Use) -> None:
+        """Notes that an object has an address of a pool."""
+        self.free(pool, holder)
+        pool.addresses[holder] = use
+        pool.outside += pool.book.span_of(use.place) is None
+        self._hold(pool, use.place)
+        self._used[pool.network, use.place] += 1
+        self._counted(pool)
+
+    def free(self, pool: Pool, holder: Holder) -> None:
+        """Notes that an address object is gone, and calls claims that can get the address."""
+        use = pool.addresses.pop(holder, None)
+        if use is None:
+            return
+        pool.outside -= pool.book.span_of(use.place) is None
+        self._unuse(pool.network, use.place)
+        self._release(pool, use.place)
+        self._counted(pool)
+
+    def _unuse(self, network: str, place: Place) -> None:
+        self._used[network, place] -= 1
+        if not self._used[network, place]:
+            del self._used[network, place]
+
+    def next(self, pool: Pool, avoid: Places | None = None) -> Place | None:
+        """The next free address of a pool, which no object of another pool has, and not one of `avoid`."""
+        while (place := pool.book.next(avoid)) is not None and (pool.network, place) in self._used:
+            self.block(pool, place)  # the other pool no longer contains it
+        return place
+
+    def take(self, pool: Pool, claimant: Claimant, place: Place) -> None:
+        """Keeps an address for a claim until `settle`."""
+        pool.taking[claimant] = place
+        self._hold(pool, place)
+
+    def settle(self, pool: Pool, claimant: Claimant) -> None:
+        """Ends `take`. If no object has the address by now, others can get it."""
+        place = pool.taking.pop(claimant, None)
+        if place is not None:
+            self._release(pool, place)
+
+    def block(self, pool: Pool, place: Place) -> None:
+        """Marks an address as in use elsewhere. `next` skips it until `unblock`."""
+        if place not in pool.blocked:
+            pool.book.hold(place)
+            pool.blocked[place] = None
+
+    def unblock(self) -> None:
+        """Tries the addresses again that somebody else than a claim had."""
+        for pool in tuple(self.all.values()):
+            for place in [place for place in pool.blocked if (pool.network, place) not in self._used]:
+                del pool.blocked[place]
+                pool.book.release(place)
+                self.wake((pool.key, place))
+                self.call(pool)
+
+    def _hold(self, pool: Pool, place: Place) -> None:
+        """Holds an address in the book of a pool, and in those of its neighbours."""
+        pool.book.hold(place)
+        for other in pool.neighbours:
+            self._share(other, pool, place)
+
+    def _release(self, pool: Pool, place: Place) -> None:
+        """Ends `_hold`, and calls claims that can get the address."""
+        pool.book.release(place)
+        for other in pool.neighbours:
+            self._unshare(other, pool, place)
+        self.wake((pool.key, place))
+        for changed in (pool, *pool.neighbours):
+            self.call(changed)
+
+    def _share(self, pool: Pool, user: Pool, place: Place) -> None:
+        """Notes in a pool that a neighbour uses an address."""
+        if pool.book.meets(*place):
+            pool.book.hold(place)
+            pool.shared[user] += 1
+            self._counted(pool)
+
+    def _unshare(self, pool: Pool, user: Pool, place: Place) -> None:
+        if pool.book.meets(*place):
+            pool.book.release(place)
+            pool.shared[user] -= 1
+            if not pool.shared[user]:
+                del pool.shared[user]
+            self._counted(pool)
+            self.wake((pool.key, place))
+
+    def join(self, pool: Pool, age: Age) -> None:
+        """Puts a claim into the line of a pool. The caller tries the claim soon."""
+        if self._lines.get(age.claimant, pool) is not pool:  # it was created anew for another pool
+            self.leave(age.claimant)
+        self._lines[age.claimant] = pool
+        pool.line.join(age)
+
+    def leave(self, claimant: Claimant) -> None:
+        """Takes a claim out of its line, if it is in one, so that the next one is called."""
+        if pool := self._lines.pop(claimant, None):
+            pool.line.leave(claimant)
+            self.call(pool)
+
+    def has_turn(self, pool: Pool, claimant: Claimant, place: Place) -> bool:
+        """Whether older claims leave a free address to this one. Those of neighbours can need it, too."""
+        age = pool.line.ages.get(claimant)
+        if age is None:
+            return False  # it was deleted just now
+        rivals = (pool, *(other for other in pool.neighbours if other.offers(place)))
+        return (
+            sum(min(rival.line.before(age, rival.taking), rival.book.free) for rival in rivals)
+            < pool.book.free
+        )
+
+    def sleep(self, pool: Pool, claimant: Claimant) -> None:
+        """Tries a claim in the line again as soon as older ones leave it a free address."""
+        pool.line.sleep(claimant)
+        self.call(pool)
+
+    def call(self, pool: Pool) -> None:
+        """Tries those claims in the line again for which the pool has free addresses."""
+        while pool.is_open and (claimant := pool.line.wake(pool.book.free, pool.taking)):
+            self._again(claimant)
+
+    def wait(self, claimant: Claimant, topic: Hashable) -> None:
+        """Tries a claim again after `wake` for this topic."""
+        self._waiting.setdefault(topic, {})[claimant] = None
+
+    def wake(self, topic: Hashable) -> None:
+        """Tries the claims again that wait for this topic."""
+        for claimant in self._waiting.pop(topic, {}):
+            self._again(claimant)
+
+
+def _state(pool: Pool) -> tuple[object, ...]:
+    """What claims can wait for. Counts in the status of the object are not part of it."""
+    if pool.item is None:
+        return ()
+    about = pool.item["metadata"]
+    return pool.error, about["uid"], about["generation"], "deletionTimestamp" in about, is_paused(pool.item)

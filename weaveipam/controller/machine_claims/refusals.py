@@ -1,0 +1,126 @@
+"""
+What is wrong with pools and claims, in sentences for people.
+
+The webhook refuses a change with them. Without the webhook, the status of the object has the same sentences.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from weaveipam.controller.free_list import Book, Place
+from weaveipam.controller.machine_claims.contract import ClaimFormat, Failure, Offer, PoolFormat, Problem
+from weaveipam.controller.machine_claims.pools import Pool
+from weaveipam.controller.machine_claims.spaces import ANNOTATION
+from weaveipam.kube.client import Object
+
+
+def read(form: PoolFormat, item: Object) -> tuple[Offer, str]:
+    """What a pool object says, and why it cannot be used. The second is empty if it can."""
+    try:
+        return form.read(item), ""
+    except (ValueError, KeyError, TypeError) as error:
+        return Offer(spans=()), invalid(form, item, error)
+
+
+def invalid(form: PoolFormat, item: Object, *problems: object) -> str:
+    """The sentence for wrong settings."""
+    return f"{_name_of(form, item)} is invalid. {'; '.join(map(str, problems))}"
+
+
+def requested(form: ClaimFormat, claim: Object) -> Place | None:
+    """The address that a claim asks for; None for any. Raises ValueError if it is not an address."""
+    text = form.requested(claim)
+    try:
+        return Place.of(text) if text else None
+    except ValueError as error:
+        raise ValueError(f"the claim asks for an invalid address: {error}") from None
+
+
+def wanted(form: ClaimFormat, claim: Object, pool: Pool) -> Place | Failure | None:
+    """The address that a claim must get. None: any."""
+    name = f"{pool.key.kind} {pool.key.name}"
+    if pool.item is None:
+        return Failure(Problem.POOL_MISSING, f"there is no {name}. Create it")
+    if not pool.is_open:
+        return Failure(Problem.POOL_NOT_READY, pool.error or f"{name} is being deleted")
+    kept = pool.offer.kept.get(claim["metadata"]["name"])
+    try:
+        asked = requested(form, claim)
+    except ValueError as error:
+        return Failure(Problem.INVALID_REQUEST, str(error))
+    if kept and asked and kept != asked:
+        message = f"the claim asks for {asked}, but {name} keeps {kept} for it"
+        return Failure(Problem.REQUEST_CONFLICT, message)
+    place = kept or asked
+    if place and pool.book.span_of(place) is None:
+        return Failure(Problem.OUT_OF_RANGE, f"{place} is not in {name}")
+    if place and not kept and pool.book.is_kept(place):
+        return Failure(Problem.IN_USE, f"{name} keeps {place} for another claim")
+    return place
+
+
+def exhausted(pool: Pool) -> Failure:
+    """Why a pool has no free address."""
+    name, total = f"pool {pool.key.name}", pool.book.total
+    reasons = [sharing(pool)] if pool.shared else []
+    if pool.blocked:
+        reasons.append(f"{_some(pool.blocked)} in use or excluded elsewhere, for example by pods")
+    if any(not pool.book.is_held(place) for place in pool.offer.kept.values()):
+        reasons.append("It keeps addresses for other claims")
+    state = (
+        f"{name} has no address for this claim" if reasons else f"{name} is full ({total} of {total} in use)"
+    )
+    sentences = (state, *reasons, "The claim gets an address as soon as one is free")
+    return Failure(Problem.EXHAUSTED, ". ".join(sentences))
+
+
+def in_use(pool: Pool, place: Place) -> Failure:
+    """Why a claim does not get the one address that it must get."""
+    users = [other for other in pool.shared if place in other.places()]
+    through = f" through {_pools(users)}" if users else ""
+    return Failure(Problem.IN_USE, f"{place} is in use{through}. The claim gets it as soon as it is free")
+
+
+def sharing(pool: Pool) -> str:
+    """The sentences for a pool whose addresses other pools use. At least one does."""
+    return (
+        f"Addresses of this pool are in use through {_pools(pool.shared)}. "
+        f"If that is another network, give one of the pools the annotation {ANNOTATION}=NAME"
+    )
+
+
+def _pools(pools: Iterable[Pool]) -> str:
+    """The first of some pools, and how many others there are."""
+    first, *others = sorted(pool.key for pool in pools)
+    name = f"{first.kind} {'/'.join(filter(None, (first.namespace, first.name)))}"
+    return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}" if others else name
+
+
+def outside(offer: Offer, places: Iterable[Place]) -> tuple[Place, ...]:
+    """Those of some addresses that are not in a pool, sorted."""
+    book = Book(offer.spans, block=offer.block)
+    return tuple(sorted({place for place in places if book.span_of(place) is None}))
+
+
+def missing(form: PoolFormat, item: Object, places: Iterable[Place]) -> str:
+    """The sentence for addresses that are in use, but not in the pool. At least one."""
+    name = _name_of(form, item)
+    return f"{_some(places)} in use, but not in {name}. Extend the pool, or delete the claims first"
+
+
+def needed(form: PoolFormat, item: Object, places: Iterable[Place]) -> str:
+    """The sentence for a deleted pool with addresses in use. At least one."""
+    return f"{_name_of(form, item)} cannot be deleted yet. {_some(places)} in use. Delete the claims first"
+
+
+def _name_of(form: PoolFormat, item: Object) -> str:
+    return f"{form.kind.name} {item['metadata']['name']}"
+
+
+def _some(places: Iterable[Place]) -> str:
+    """The first address, how many others there are, and the verb."""
+    first, *others = sorted(set(places))
+    if not others:
+        return f"{first} is"
+    return f"{first} and {len(others)} more address{'es' if len(others) > 1 else ''} are"

@@ -1,0 +1,370 @@
+"""
+Follows the three kinds of objects, and works through those of each instance one after the other.
+
+The reconciler of the instances does all the work, also for an instance that has no object. The other two
+only put their objects on the agenda of their instance.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Hashable
+from contextlib import aclosing
+from functools import partial
+
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.installed import Found, Installed
+from weaveipam.controller.log import Diary
+from weaveipam.controller.network_instances import objects
+from weaveipam.controller.network_instances.agenda import (
+    NEED_ROOM,
+    Agenda,
+    Member,
+    shape,
+    takes_free_space,
+    turn,
+    wants_room,
+)
+from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, Place
+from weaveipam.controller.network_instances.reconciler import Writer, claim_of, still_held, valid_claim_of
+from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
+from weaveipam.integrations.nephio.documents import read_instance
+from weaveipam.integrations.nephio.errors import PlanError, Reason
+from weaveipam.integrations.nephio.planner import Planner
+from weaveipam.integrations.nephio.values import Claim, InstanceName
+from weaveipam.kube.client import ApiError, Client, ConflictError, Kind, NotFoundError, Object
+
+LOOK_S = 2.0
+"""Seconds between two looks whether a command, a gRPC client or a lost store has changed prefixes."""
+COMPARE_S = 120.0
+"""Seconds between two comparisons of all objects with the daemons, which also find changed addresses."""
+AWAY_S = 10.0
+"""Seconds until objects are tried again that got no answer."""
+QUIET_S, QUIET_MAX_S = 1.0, 5.0
+"""Seconds without a new object before a claim takes free space, and how long it waits for that at most."""
+AT_ONCE = 4
+"""Instances that are worked on at the same time."""
+NOWHERE = InstanceName("", "")
+"""For objects that name no instance."""
+
+Leads = Callable[[], Awaitable[bool]]
+Full = dict[Hashable, str]
+"""The refusal for each `shape` of claims that has just found no room."""
+
+
+async def serve_plans(
+    client: Client,
+    socket: str,
+    announcer: Announcer,
+    diary: Diary,
+    leads: Leads,
+    *,
+    is_private: bool = False,
+    quiet_s: float = QUIET_S,
+) -> None:
+    """
+    Serves the objects while their definitions are installed.
+
+    Args:
+        client: Connected to the API server.
+        socket: Of the daemon on this host.
+        announcer: Writes events.
+        diary: Writes the log.
+        leads: Asks whether no other controller has led meanwhile.
+        is_private: Whether only this controller uses the daemon. Then the daemon has missed what other
+            leaders did, so its instances are deleted first, and built again from the objects.
+        quiet_s: Replaces `QUIET_S`.
+    """
+    kinds = {kind: [kind.version] for kind in (INSTANCES, PREFIXES, CLAIMS)}
+
+    async def serve(found: Found) -> None:
+        if len(found) == len(kinds):
+            async with aclosing(Daemon(socket)) as daemon:
+                planner = Planner(daemon)
+                if is_private:
+                    await _delete_all(planner, diary)
+                await Engine(client, planner, announcer, diary, leads, quiet_s=quiet_s).run()
+
+    await Installed(client, diary, kinds).run(serve)
+
+
+async def _delete_all(planner: Planner, diary: Diary) -> None:
+    while True:
+        try:
+            # A daemon with peers has missed nothing, and has other clients.
+            for name in () if await planner.has_peers() else await planner.instances():
+                await planner.delete_instance(name)
+        except PlanError as error:
+            diary.daemon_failed(error)
+            await asyncio.sleep(LOOK_S)
+        else:
+            return
+
+
+async def _until_quiet(agenda: Agenda, quiet_s: float) -> None:
+    """Waits for the other objects of a `kubectl apply`, which may name what is free now."""
+    latest = time.monotonic() + QUIET_MAX_S
+    while (left_s := min(agenda.entered_at + quiet_s, latest) - time.monotonic()) > 0:  # noqa: ASYNC110 - a time
+        await asyncio.sleep(left_s)
+
+
+class Engine:
+    """Keeps the daemons equal to the objects while this controller leads."""
+
+    def __init__(
+        self,
+        client: Client,
+        planner: Planner,
+        announcer: Announcer,
+        diary: Diary,
+        leads: Leads,
+        *,
+        quiet_s: float,
+    ) -> None:
+        self._quiet_s = quiet_s
+        self._planner = planner
+        self._diary = diary
+        self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
+        self._places: dict[Member, Place] = {}
+        """Where members may have a claim. It is still known if somebody removes the finalizer."""
+        self._moving: set[Member] = set()
+        """Members that keep their claim in one instance, because the instance that they name refuses them."""
+        self._instances = Reconciler(client, INSTANCES, self._work, diary, at_once=AT_ONCE)
+        self._followed = {INSTANCES: self._instances}
+        for kind in (PREFIXES, CLAIMS):
+            self._followed[kind] = Reconciler(client, kind, partial(self._note_deletion, kind), diary)
+            self._followed[kind].seen = partial(self._enter, kind)
+        self._writers = {
+            kind: Writer(client, kind, followed, announcer, leads)
+            for kind, followed in self._followed.items()
+        }
+
+    async def run(self) -> None:
+        """Works until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for followed in self._followed.values():
+                group.create_task(followed.run())
+            group.create_task(self._look())
+
+    async def _look(self) -> None:
+        seen, compare_at = "", time.monotonic() + COMPARE_S
+        while True:
+            await asyncio.sleep(LOOK_S)
+            try:
+                revision = await self._planner.revision()
+            except PlanError as error:
+                self._diary.daemon_failed(error)
+                continue
+            if time.monotonic() >= compare_at:
+                seen, compare_at = "", time.monotonic() + COMPARE_S
+                for agenda in self._agendas.values():
+                    agenda.revision = ""
+            for name in self._agendas if revision != seen else ():
+                self._instances.again(name)
+            for member in self._moving if revision != seen else ():
+                self._enter(*member)
+            seen = revision
+
+    def _item(self, member: Member) -> Object | None:
+        return self._followed[member[0]].objects.get(member[1])
+
+    def _home(self, member: Member) -> InstanceName:
+        """The instance where a member has its claim, or else the one that it names."""
+        item = self._item(member)
+        place = self._places.get(member) or (objects.wanted_place(item) if item else None)
+        return place.instance if place else NOWHERE
+
+    def _enter(self, kind: Kind, key: Key) -> None:
+        """Puts an object on the agenda of its instance."""
+        member = (kind, key)
+        item = self._item(member)
+        may_hold = item and FINALIZER in (item["metadata"].get("finalizers") or ())
+        if item and may_hold and (place := objects.noted_place(item) or objects.wanted_place(item)):
+            self._places.setdefault(member, place)
+        self._agendas[self._home(member)].enter(member, time.monotonic())
+        self._instances.again(self._home(member))
+
+    async def _note_deletion(self, kind: Kind, key: Key) -> None:
+        if self._item((kind, key)) is None:
+            self._enter(kind, key)
+
+    async def _work(self, key: Key) -> float | None:
+        for followed in self._followed.values():
+            await followed.listed.wait()
+        name = InstanceName(*key)
+        agenda = self._agendas[name]
+        try:
+            await self._catch_up(name, agenda)
+            while agenda.due:
+                await self._serve_due(name, agenda)
+                await self._catch_up(name, agenda)
+        except PlanError as error:
+            self._diary.daemon_failed(error)
+            raise RepeatError from error
+        if agenda.is_empty and key not in self._instances.objects:
+            del self._agendas[name]
+        elif agenda.failed:
+            agenda.wake([Reason.UNAVAILABLE])
+            return AWAY_S
+        return None
+
+    async def _catch_up(self, name: InstanceName, agenda: Agenda) -> None:
+        await self._compare(name, agenda)
+        if await self._settle(name, agenda):
+            await self._compare(name, agenda)
+
+    async def _compare(self, name: InstanceName, agenda: Agenda) -> None:
+        """After a change of prefixes, the members that it concerns and those that wait claim again."""
+        revision = await self._planner.revision(name)
+        if revision == agenda.revision:
+            return
+        try:
+            stale = set(await self._planner.stale(agenda.held.values()))
+        except PlanError as error:  # a daemon that is away must not stop all claims
+            self._diary.daemon_failed(error)
+            stale = set(agenda.held.values()) if agenda.revision else set()
+        agenda.due.update(member for member, holding in agenda.held.items() if holding in stale)
+        agenda.wake()
+        agenda.failed.clear()  # if their daemon was removed, they must come before new claims
+        agenda.revision, agenda.settled = revision, None
+
+    async def _settle(self, name: InstanceName, agenda: Agenda) -> bool:
+        """Carries out the NetworkInstance. Returns False if there is none, or nothing has changed."""
+        item, writer = self._instances.objects.get(name), self._writers[INSTANCES]
+        if item is None or agenda.settled == item["metadata"]["resourceVersion"]:
+            return False
+        try:
+            if not objects.is_going(item):
+                item = await writer.finalizer(item, is_there=True)
+                await self._planner.create_instance(read_instance(item), prune=True)
+                item = await writer.served(item, {"prefixes": (item.get("spec") or {}).get("prefixes") or []})
+                agenda.settled = item["metadata"]["resourceVersion"]
+            elif FINALIZER in item["metadata"]["finalizers"]:
+                await self._planner.delete_instance(name)
+                await writer.finalizer(item, is_there=False)
+        except PlanError as error:
+            await writer.refused(item, item.get("status") or {}, error)
+            if error.reason is Reason.UNAVAILABLE:
+                raise
+        return True
+
+    async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
+        """Serves the members that are due now. Returns early if others must be sorted in."""
+        if any(takes_free_space(valid_claim_of(self._item(member))) for member in agenda.due):
+            await _until_quiet(agenda, self._quiet_s)
+        if any(wants_room(self._item(member)) for member in agenda.due):
+            agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without telling anybody
+        claims = {member: valid_claim_of(self._item(member)) for member in agenda.due}
+        full: Full = {}
+        stage, agenda.is_unsorted = None, False
+        for member in sorted(
+            claims, key=lambda member: (member in agenda.failed, turn(self._item(member), claims[member]))
+        ):
+            if member in agenda.failed and agenda.due - agenda.failed:
+                return  # others have become due meanwhile
+            before, stage = stage, turn(self._item(member), claims[member]).stage
+            if agenda.is_unsorted and stage != before:
+                return
+            agenda.due.discard(member)
+            had_failed = bool(agenda.failed)
+            await self._try(name, agenda, member, full)
+            if member in agenda.failed and not had_failed:
+                agenda.wake([Reason.UNAVAILABLE])
+                raise RepeatError  # try once more, before later claims can take what this one had
+
+    async def _try(self, name: InstanceName, agenda: Agenda, member: Member, full: Full) -> None:
+        """Serves a member. It stays due if this raises an exception."""
+        try:
+            await self._serve(name, agenda, member, full)
+        except NotFoundError:
+            pass  # the object is deleted, and is entered again
+        except ConflictError:
+            agenda.due.add(member)  # it keeps its turn until its new state arrives
+            raise
+        except ApiError as error:
+            self._diary.api_failed(error)
+            agenda.note(member, agenda.held.get(member), Reason.UNAVAILABLE)
+        except BaseException:
+            agenda.due.add(member)
+            raise
+
+    async def _serve(self, name: InstanceName, agenda: Agenda, member: Member, full: Full) -> None:
+        """Gives up what a member no longer wants, and claims what it wants."""
+        item, writer = self._item(member), self._writers[member[0]]
+        wanted = None if item is None or objects.is_going(item) else objects.wanted_place(item)
+        is_gone = item is None or objects.is_going(item)
+        try:
+            place = self._places.get(member)
+            self._moving.discard(member)
+            if place is not None and place.instance == name and (is_gone or wanted not in {None, place}):
+                if item is not None and wanted is not None and wanted.instance != name:
+                    await self._check_move(member, item, place)
+                await self._planner.delete_claim(*place)
+                del self._places[member]
+                agenda.note(member, None)
+                agenda.wake(NEED_ROOM)
+            if is_gone or item is None:
+                agenda.note(member, None)
+                if item is not None and member not in self._places:
+                    await writer.finalizer(item, is_there=False)
+                return
+            if wanted is not None and self._places.get(member, wanted) == wanted:
+                item = await writer.metadata(item, objects.placed(item, wanted))
+                self._places[member] = wanted
+            if self._home(member) != name:
+                agenda.note(member, None)
+                self._enter(*member)
+                return
+            await self._claim(agenda, member, item, claim_of(item), full)
+        except PlanError as error:
+            await self._refuse(name, agenda, member, item, error)
+
+    async def _check_move(self, member: Member, item: Object, place: Place) -> None:
+        """Raises the refusal of the new instance, if the member has something to lose in the old one."""
+        if await still_held(self._planner, place) is not None:
+            self._moving.add(member)
+            await self._planner.check(claim_of(item))
+            self._moving.discard(member)
+
+    async def _claim(self, agenda: Agenda, member: Member, item: Object, claim: Claim, full: Full) -> None:
+        before = agenda.held.get(member)
+        # An address that has become free since is for the older claim. Its next try wakes this one too.
+        if before is None and shape(claim) in full:
+            if member in agenda.exhausted:  # its status says so already
+                agenda.note(member, None, Reason.EXHAUSTED)
+                return
+            if claim.hint is None and await self._planner.kept(claim) is None:
+                raise PlanError(Reason.EXHAUSTED, full[shape(claim)])
+        try:
+            holding = await self._planner.claim(claim, is_known=bool(objects.shown_prefix(item)))
+        except PlanError as error:
+            if error.reason is Reason.EXHAUSTED:
+                full[shape(claim)] = str(error)
+            raise
+        agenda.note(member, holding)
+        if claim.is_prefix and before != holding:
+            agenda.is_unsorted = True  # `_compare` wakes the members that wait for a prefix
+        if claim.static is not None and not claim.is_prefix:  # other claims may select it, or no longer
+            agenda.wake([Reason.NO_PARENT])
+            if before is not None:
+                sharing = (other for other, held in agenda.held.items() if held.prefix == before.prefix)
+                agenda.due.update(other for other in sharing if other != member)
+        await self._writers[member[0]].holds(item, holding)
+
+    async def _refuse(
+        self, name: InstanceName, agenda: Agenda, member: Member, item: Object | None, error: PlanError
+    ) -> None:
+        if error.reason is Reason.NO_INSTANCE and await self._planner.revision(name) != agenda.revision:
+            raise RepeatError  # the store was lost just now, so the instance comes first
+        holding = agenda.held.get(member)
+        if error.reason is not Reason.UNAVAILABLE:
+            try:
+                holding = await still_held(self._planner, self._places.get(member))
+            except PlanError as failure:
+                error = failure
+        agenda.note(member, holding, error.reason)
+        if item is not None:
+            await self._writers[member[0]].waits(item, holding, error)

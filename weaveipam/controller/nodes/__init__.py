@@ -1,0 +1,1 @@
+"""Follows Nodes: removes the daemons of deleted ones, and sets their network condition."""

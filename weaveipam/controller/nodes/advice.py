@@ -1,0 +1,165 @@
+"""
+Messages for operators about daemons that do not answer: which node it is, and each way out.
+
+This module has no I/O.  Commands work as they are printed, from any machine with `kubectl`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ring.ring import Peer
+from weaveipam.controller.nodes import bindings
+from weaveipam.controller.nodes.removal import Finding, Member, Plan, name_of, removed_finding
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.rules import RULES
+from weaveipam.kube.events import MESSAGE_MAX
+
+OFF = "node.kubernetes.io/out-of-service"
+"""The taint with which an operator says that a host is off."""
+
+NAMED_MAX = 5
+"""Nodes or pods for which one message has commands."""
+
+
+def identities(rows: Collection[Mapping[str, Any]]) -> list[str]:
+    """The identities in a list of the HTTP API."""
+    return [f"{row['name']}#{row['incarnation']}" for row in rows]
+
+
+@dataclass(frozen=True, slots=True)
+class Advice:
+    """The messages for one plan."""
+
+    plan: Plan
+    members: Collection[Member]
+    view: Mapping[str, Any]
+    """The daemon's last answer, a *roll call* of the HTTP API."""
+    namespace: str
+    """Of the DaemonSet."""
+
+    def away(self) -> dict[str, Finding]:
+        """By the name of each Node whose daemon has long been silent: what to do."""
+        return {
+            name_of(identity): Finding(
+                "NodeAway",
+                f"the daemon of {name_of(identity)} does not answer, so no other node can use its addresses. "
+                + self._ways_out([identity]),
+            )
+            for identity in self.plan.away
+            if identity not in self._fenced
+        }
+
+    def unknown(self) -> list[Finding]:
+        """Advice about silent daemons that were never seen with a Node object."""
+        lost = [identity for identity in self.plan.unknown if identity not in self._fenced]
+        if not lost:
+            return []
+        blocks = "" if self._electors_suffice(lost) else " No new node can join before they are removed."
+        message = (
+            f"{listed(lost)} do not answer, and were never seen with a Node object. They may be nodes of an "
+            f"earlier Kubernetes cluster on the same disks.{blocks} {self._by_hand(lost)}"
+        )
+        return [Finding("UnknownNode", message)]
+
+    def pods_in_the_way(self, identity: str, pods: Sequence[str]) -> Finding:
+        """That an earlier identity stays while some pods, named with their namespaces, have its addresses."""
+        namespace = pods[0].partition("/")[0]
+        first = [pod.partition("/")[2] for pod in pods if pod.startswith(f"{namespace}/")][:NAMED_MAX]
+        return Finding(
+            "PodsHaveOldAddresses",
+            f"the daemon of {name_of(identity)} has a new identity, as after the loss of its disk. The "
+            f"earlier one, {identity}, is removed when no pod has its addresses any more: {listed(pods)}. "
+            f"Reboot the host, or delete these pods, such as with "
+            f"`kubectl -n {namespace} delete pod {' '.join(first)}`",
+        )
+
+    def progress(self, asked: Collection[str]) -> list[Finding]:
+        """The progress of the removal of some identities: what it waits for, and what an operator can do."""
+        removed = set(identities(self.view["removed"]))
+        done = removed_finding(sorted(removed.intersection(asked)))
+        left = sorted(set(asked) - removed)
+        if not left:
+            return [*done]
+        if "--survivors" in self.view["detail"]:
+            message = (
+                "half of the electors or more were deleted at once, so you must name the remaining daemons. "
+                f"If these are all, run `{self._command(left, needs_survivors=True)}`"
+            )
+            return [*done, Finding("RemovalNeedsOperator", message)]
+        silent = self._silent(self.view["awaited"])
+        if not silent:
+            return [*done]
+        message = (
+            f"the addresses of {listed(left)} are freed when all other daemons have answered. That waits for "
+            f"{listed([self._shown(identity) for identity in silent])}. {self._ways_out(silent)}"
+        )
+        return [*done, Finding("RemovalWaits", message)]
+
+    def shortened(self, finding: Finding) -> Finding:
+        """A finding for an event. If its command is too long for that, it says where the command is."""
+        if len(finding.message) <= MESSAGE_MAX:
+            return finding
+        where = f"kubectl -n {self.namespace} get configmap {bindings.NAME} -o jsonpath='{{.data.status}}'"
+        rest = f"... To see the whole command, run `{where}`"
+        start = finding.message.partition(" `kubectl ")[0]
+        return finding._replace(message=start[: MESSAGE_MAX - len(rest)] + rest)
+
+    @property
+    def _fenced(self) -> list[str]:
+        return identities(self.view["fenced"])
+
+    def _silent(self, awaited: Collection[str]) -> list[str]:
+        """The identities among the awaited members that need an operator. Others answer or go soon."""
+        there = {member.name for member in self.members if member.is_there}
+        return [
+            identity
+            for identity in sorted((*self.plan.away, *self.plan.unknown, *self.plan.outside))
+            if identity in awaited or (name_of(identity) in awaited and name_of(identity) not in there)
+        ]
+
+    def _shown(self, identity: str) -> str:
+        return name_of(identity) if identity in self.plan.away else identity
+
+    def _ways_out(self, silent: Sequence[str]) -> str:
+        """Advice about some silent daemons. The controller only removes those that it has seen running."""
+        bound = [name_of(identity) for identity in silent if identity in self.plan.bindings]
+        others = [identity for identity in silent if identity not in self.plan.bindings]
+        ways = ["Start the host and its daemon again."]
+        if bound:
+            names = " ".join(bound[:NAMED_MAX])
+            ways.append(
+                f"If the host is off for good, run `kubectl delete node {names}`. If it is off, and you want "
+                f"to keep its Node, run `kubectl taint node {names} {OFF}=nodeshutdown:NoExecute`."
+            )
+        if others:
+            ways.append(self._by_hand(others))
+        return " ".join(ways)
+
+    def _by_hand(self, gone: Collection[str]) -> str:
+        """The command also names all others that will not answer, or it would wait for them."""
+        named = sorted({*gone, *self.plan.unknown, *self.plan.remove})
+        command = self._command(named, needs_survivors=not self._electors_suffice(named))
+        return f"If no pod has an address of {listed(named)} any more, run `{command}`"
+
+    def _electors_suffice(self, gone: Collection[str]) -> bool:
+        electors = [_peer(identity) for identity in identities(self.view["electors"])]
+        return RULES.electors_suffice([_peer(identity) for identity in (*gone, *self._fenced)], electors)
+
+    def _command(self, gone: Sequence[str], *, needs_survivors: bool) -> str:
+        command = (
+            f"kubectl -n {self.namespace} exec daemonset/weaveipam -c weaveipam -- "
+            f"weaveipam peer remove {' '.join(gone)}"
+        )
+        if not needs_survivors:
+            return command
+        there = (member.identity for member in self.members if member.is_there and not member.is_removed)
+        left = {*there, *self.plan.silent}.difference(gone, self._fenced)
+        return f"{command} --survivors {','.join(sorted(set(map(name_of, left))))}"
+
+
+def _peer(identity: str) -> Peer:
+    name, _, incarnation = identity.partition("#")
+    return Peer(name, int(incarnation, 16))

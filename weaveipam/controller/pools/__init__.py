@@ -1,0 +1,1 @@
+"""Keeps each pool and its WeavePool equal."""

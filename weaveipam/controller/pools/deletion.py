@@ -1,0 +1,103 @@
+"""
+Deletes pools whose objects were deleted, and objects whose pools were deleted.
+
+Objects have no finalizer.  `kubectl delete -k deploy/kubernetes` deletes the definition of the objects
+together with this controller and its rights.  Objects with a finalizer would then stay for ever, and the
+command would wait for them.  So the controller acts when it sees that an object was deleted.  If its pool is
+in use, it creates the object again, with the annotation `WHEN_UNUSED`, which anybody may set or remove.
+"""
+
+from __future__ import annotations
+
+from weaveipam.client.blocking import RefusedError
+from weaveipam.controller.pool_cache import ClusterPools, refusal_of, user_of
+from weaveipam.controller.pools.spec import pool_name
+from weaveipam.controller.pools.status import in_use
+from weaveipam.controller.reconciler import Key, key_of
+from weaveipam.core.protocol.keys import is_of_node
+from weaveipam.core.protocol.wording import NAMED_MAX, listed
+from weaveipam.kube.client import Client, Kind, Object
+
+POOLS = Kind("weavepools", "weaveipam.io", name="WeavePool")
+
+WHEN_UNUSED = "weaveipam.io/delete-when-unused"
+"""The annotation of an object whose pool is deleted as soon as its addresses are released."""
+
+
+class PoolDeletions:
+    """Deletions that are not finished."""
+
+    def __init__(self, client: Client, cluster: ClusterPools) -> None:
+        """Does not do anything yet."""
+        self.deleted: dict[Key, Object] = {}
+        """Objects that somebody has deleted, in their last state."""
+        self._client = client
+        self._cluster = cluster
+        self._own: set[str] = set()
+        """UIDs of objects that this controller has deleted."""
+
+    def note(self, item: Object) -> None:
+        """Notes that an object was deleted."""
+        uid = item["metadata"]["uid"]
+        if uid in self._own:
+            self._own.discard(uid)
+        else:
+            self.deleted[key_of(item)] = item
+
+    def pools(self) -> set[str]:
+        """The pools of these objects."""
+        return set(map(pool_name, self.deleted.values()))
+
+    async def delete_object(self, item: Object) -> None:
+        """Deletes the object of a pool that is gone."""
+        self._own.add(item["metadata"]["uid"])
+        await self._client.delete(POOLS, item["metadata"]["name"])
+
+    async def delete_pool(self, pool: str) -> str:
+        """
+        Deletes a pool if no pod uses it. Otherwise returns what is in the way.
+
+        The nodes' own addresses are released, because each node takes one from some pool that is routed.
+        """
+        await self._cluster.count()
+        rows = self._cluster.counts.get(pool, ())
+        try:
+            if used := in_use(rows):
+                nodes = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
+                if sum(nodes) > len(nodes) + NAMED_MAX:
+                    return used  # some users are pods, and too many to ask for
+                found = await self._cluster.allocations(pool)
+                if others := [user_of(each) for each in found if not is_of_node(each["key"], each["node"])]:
+                    return f"still in use: {listed(others)}"
+                await self._cluster.release(pool, found)
+            await self._cluster.delete(pool)
+        except RefusedError as error:
+            return refusal_of(error).message
+        return ""
+
+
+def is_unwanted(item: Object) -> bool:
+    """Whether the pool of an object is deleted when it is unused."""
+    return bool((item["metadata"].get("annotations") or {}).get(WHEN_UNUSED) == "true")
+
+
+def again(item: Object) -> Object:
+    """A new object in place of a deleted one whose pool is in use."""
+    about = item["metadata"]
+    annotations = {**(about.get("annotations") or {}), WHEN_UNUSED: "true"}
+    return {
+        "apiVersion": POOLS.api_version,
+        "kind": POOLS.name,
+        "metadata": {"name": about["name"], "labels": about.get("labels"), "annotations": annotations},
+        "spec": item["spec"],
+    }
+
+
+def advice(item: Object, obstacle: str) -> str:
+    """The message for an object whose pool cannot be deleted yet."""
+    name, is_disabled = item["metadata"]["name"], item["spec"].get("disabled")
+    disable = "" if is_disabled else " To give out no more addresses until then, set disabled."
+    return (
+        f"{obstacle}. The pool is deleted as soon as it is unused.{disable} "
+        f"To keep the pool, run kubectl annotate weavepool {name} {WHEN_UNUSED}-"
+    )

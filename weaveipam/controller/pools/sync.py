@@ -1,0 +1,216 @@
+"""
+Makes one WeavePool and its pool equal.
+
+The last change wins.  An object whose `metadata.generation` is new replaces the settings of the pool.
+Otherwise, if the pool was changed by a command or a configuration file, its object follows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from weaveipam.client.blocking import RefusedError
+from weaveipam.config.pools import parse_pool
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.pool_cache import WAITS, ClusterPools, change_waits, refusal_of
+from weaveipam.controller.pools.deletion import POOLS, advice
+from weaveipam.controller.pools.reservations import Reservations
+from weaveipam.controller.pools.spec import (
+    Table,
+    is_same,
+    places_of,
+    reserved_in,
+    spec_of,
+    table_of,
+    texts_of,
+    usable_in,
+    without,
+)
+from weaveipam.controller.pools.status import counts_of, short_ranges
+from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
+from weaveipam.core.protocol.wording import listed
+from weaveipam.kube.client import Client, Object
+from weaveipam.kube.objects import Condition, condition_of, with_conditions, write_spec, write_status
+
+_DELETING = "Deleting"
+_IN_FORCE = ("Ready", "Disabled", _DELETING)
+"""Reasons of the condition with which the cluster has the settings of the object."""
+
+
+class _Settled(NamedTuple):
+    """With what an object and its pool were last equal."""
+
+    generation: int
+    table: Table
+    reserved: tuple[str, ...]
+
+
+class Equality:
+    """Compares objects with pools, and changes one of the two."""
+
+    def __init__(
+        self,
+        client: Client,
+        cluster: ClusterPools,
+        announcer: Announcer,
+        objects: Reconciler,
+        reservations: Reservations,
+    ) -> None:
+        """
+        Does not do anything yet.
+
+        Args:
+            client: Connected to the API server.
+            cluster: The pools.
+            announcer: Writes events.
+            objects: Gets each object that is written.
+            reservations: Know which addresses other objects reserve.
+        """
+        self._client = client
+        self._cluster = cluster
+        self._announcer = announcer
+        self._objects = objects
+        self._reservations = reservations
+        self._settled: dict[Key, _Settled] = {}
+        self._refused: dict[Key, Table | None] = {}
+        """The pool as it was when a change was refused. If it changes after that, the object follows."""
+
+    def table(self, pool: str) -> Table:
+        """The definition of a pool, which may have been deleted just now."""
+        if pool not in self._cluster.tables:
+            raise RepeatError
+        return self._cluster.tables[pool]
+
+    def is_edited(self, item: Object) -> bool:
+        """Whether the object was changed since this controller last wrote it."""
+        status = item.get("status") or {}
+        seen = (status.get("observedGeneration"), status.get("cluster"))
+        return seen != (item["metadata"]["generation"], self._cluster.cluster)
+
+    async def settle(self, key: Key, item: Object, pool: str) -> Object:
+        """Makes an object and its pool equal, and returns the object."""
+        reserved = self._reservations.shares.get(pool, ())
+        table = self._cluster.tables.get(pool)
+        if table is not None and self._settled.get(key) == (item["metadata"]["generation"], table, reserved):
+            return item
+        # If the pool has changed since a refusal, that change is the last one.
+        is_latest = was_in_force(item) or self._refused.get(key, table) is not table
+        if table is not None and is_latest and not self.is_edited(item):
+            item = await self._follow(item, pool, table)
+        wanted = table_of(item, reserved)
+        if table is None or not is_same(wanted, parse_pool(table), exactly=self.is_edited(item)):
+            item = await self._apply(key, item, pool, wanted)
+        self._refused.pop(key, None)
+        self._settled[key] = _Settled(item["metadata"]["generation"], self.table(pool), reserved)
+        self._reservations.applied[pool] = reserved
+        return await self.note_reserved(item, reserved)
+
+    async def _follow(self, item: Object, pool: str, table: Table) -> Object:
+        """Changes the object if the pool was changed in another way."""
+        noted = places_of((item.get("status") or {}).get("reserved") or ())
+        there = without(noted, without(noted, reserved_in(table)))
+        if is_same(table_of(item, texts_of(there)), parse_pool(table)):
+            return item
+        own = places_of((item.get("spec") or {}).get("reserve") or ())
+        spec = spec_of(table, without(there, own)) | (
+            {} if pool == item["metadata"]["name"] else {"name": pool}
+        )
+        item = self._objects.wrote(await write_spec(self._client, POOLS, item, spec))
+        item = await self.write(item, pool, in_force(table))
+        message = (
+            f"pool {pool} was changed by a command or a configuration file, so this object was changed too: "
+            f"generation {item['metadata']['generation']}"
+        )
+        await self._announcer.tell_about(POOLS, item, Finding("Followed", message, is_warning=False))
+        return item
+
+    async def _apply(self, key: Key, item: Object, pool: str, wanted: Table) -> Object:
+        """Changes the pool. If the members refuse, the object shows why, and RepeatError is raised."""
+        reserved = self._reservations.shares.get(pool, ())
+        item = await self.note_reserved(item, (*(item.get("status") or {}).get("reserved", ()), *reserved))
+        # If nobody has edited the object, only reservations of others have changed.
+        is_edit = self.is_edited(item) or not was_in_force(item)
+        try:
+            if is_edit or pool not in self._cluster.tables:
+                await self._cluster.put(pool, wanted)
+            else:
+                await self._cluster.reserve(pool, wanted.get("reserve", ()))
+        except RefusedError as error:
+            self._refused[key] = self._cluster.tables.get(pool)
+            refusal = await self._explain(pool, wanted, refusal_of(error))
+            condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
+            if refusal.reason == WAITS and pool in self._cluster.tables:
+                condition = change_waits(refusal.message)
+                refusal = Finding(condition.reason, condition.message)
+            item = await self.write(item, pool, condition)
+            await self._announcer.tell_about(POOLS, item, refusal)
+            raise RepeatError from None
+        if not is_edit:
+            return item
+        self._reservations.assign()  # the pool may have other addresses now
+        generation = item["metadata"]["generation"]  # so that each change has an event of its own
+        message = f"the members have agreed to generation {generation} of pool {pool}"
+        await self._announcer.tell_about(POOLS, item, Finding("Changed", message, is_warning=False))
+        return item
+
+    async def _explain(self, pool: str, wanted: Table, refusal: Finding) -> Finding:
+        """The refusal of a change. If the change removes addresses in use, it names their pods."""
+        table = self._cluster.tables.get(pool)
+        if refusal.reason != "InUse" or table is None:
+            return refusal
+        removed = without(usable_in(table), usable_in(wanted))
+        users = await self._cluster.users(wanted["network"], removed)
+        if not users:
+            return refusal
+        message = (
+            f"this change removes addresses that are in use: {listed(users)}. To free them, undo the change, "
+            "add them to reserve, and restart these pods. Then remove them"
+        )
+        return refusal._replace(message=message)
+
+    async def note_reserved(self, item: Object, reserved: Collection[str]) -> Object:
+        """
+        Stores which addresses of the pool other objects reserve.
+
+        Before a change of the pool these are too many, so that they never become the pool's own.
+        """
+        status = item.get("status") or {}
+        if set(status.get("reserved", ())) == set(reserved):
+            return item
+        status = {**status, "reserved": sorted(set(reserved))}
+        return self._objects.wrote(await write_status(self._client, POOLS, item, status))
+
+    async def write(self, item: Object, pool: str, condition: Condition) -> Object:
+        """Writes the status if it has changed."""
+        status = {
+            **(item.get("status") or {}),
+            "observedGeneration": item["metadata"]["generation"],
+            "cluster": self._cluster.cluster,
+            "conditions": with_conditions(item, condition),
+            **counts_of(self._cluster.counts.get(pool, ())),
+        }
+        if table := self._cluster.tables.get(pool):
+            ranges = [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]
+            status["ranges"] = short_ranges(ranges)
+        return self._objects.wrote(await write_status(self._client, POOLS, item, status))
+
+
+def was_in_force(item: Object) -> bool:
+    """Whether the cluster had the settings of the object when its status was written."""
+    return condition_of(item, "Ready").get("reason") in _IN_FORCE
+
+
+def in_force(table: Table) -> Condition:
+    """The condition of an object whose settings the cluster has."""
+    if table.get("disabled"):
+        return Condition(
+            "Ready", is_true=True, reason="Disabled", message="the pool gives out no new addresses"
+        )
+    return Condition("Ready", is_true=True, reason="Ready", message="the cluster has these settings")
+
+
+def deleting(item: Object, obstacle: str) -> Condition:
+    """The condition of an object whose pool is deleted when the obstacle is gone."""
+    return Condition("Ready", is_true=True, reason=_DELETING, message=advice(item, obstacle))

@@ -1,0 +1,183 @@
+"""Which Service has which address, and which addresses are free.  Without I/O."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from urllib.parse import quote
+
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.reconciler import Key
+from weaveipam.controller.services.service import Service
+from weaveipam.controller.services.sources import Part, Source
+from weaveipam.integrations.manager import SHARING_LABEL
+
+PREFIX = "service/"
+SHARED = "shared:"
+"""No namespace begins so."""
+SHARING_CHARACTERS_MAX = 100
+
+
+def key_for(service: Service, place: Place) -> str:
+    """The key of an address at the daemons. Services that share it have the same key."""
+    if not service.sharing_key:
+        return f"{PREFIX}{service.name}/{place.address}"
+    text = quote(service.sharing_key, safe="")
+    if len(text) > SHARING_CHARACTERS_MAX:
+        text = hashlib.sha256(text.encode()).hexdigest()
+    return f"{PREFIX}{SHARED}{text}/{place.address}"
+
+
+def labels_for(service: Service) -> dict[str, str]:
+    """The labels of an allocation. They cannot change, so those of a shared address name no Service."""
+    if key := service.sharing_key:
+        return {SHARING_LABEL: (key if key.isprintable() else quote(key))[:SHARING_CHARACTERS_MAX]}
+    return {"namespace": service.key[0], "service": service.key[1]}
+
+
+class Ledger:
+    """An address is free unless a Service has it, a daemon has allocated it, or it is blocked or in use."""
+
+    def __init__(self) -> None:
+        self.services: dict[Key, Service] = {}
+        """Those with addresses or offers, also of other controllers."""
+        self.allocated: dict[Place, str] = {}
+        """The keys at the daemons."""
+        self.blocked: dict[Place, str] = {}
+        """Addresses that the daemons have refused, with the reason."""
+        self.in_use: Mapping[Place, str] = {}
+        """The addresses of gateways and of the API server, each with its role."""
+        self.changed: Callable[[Hashable], None] = lambda _: None
+        """Gets each topic of `Waiting` for which there is news."""
+        self.unused: Callable[[Place], None] = lambda _: None
+        """Gets each allocated address that has lost its last Service."""
+        self._offers: dict[Key, tuple[Place, ...]] = {}
+        self._users: dict[Place, dict[Key, Service]] = {}
+        self._shared: dict[str, dict[Place, int]] = {}
+        """For each sharing key its addresses, each with its number of Services."""
+        self._parts: list[tuple[Source, Part]] = []
+        self._held: dict[Place, bool] = {}
+        """The addresses that are not free, and whether a Service has them."""
+
+    def use(self, sources: Iterable[Source]) -> None:
+        """Keeps the books of these sources from now on. New ones must have no holders yet."""
+        known = {part for _, part in self._parts}
+        self._parts = [(source, part) for source in sources for part in source.parts]
+        for part in (part for _, part in self._parts if part not in known):
+            for place, is_used in self._held.items():
+                if place in part:
+                    part.book.hold(place)
+                    part.used += is_used
+
+    def users(self, place: Place) -> Mapping[Key, Service]:
+        """The Services that have an address, or are about to get it."""
+        return self._users.get(place, {})
+
+    def shared(self, sharing_key: str) -> Iterable[Place]:
+        """The addresses of the Services with a sharing key."""
+        return self._shared.get(sharing_key, ())
+
+    def offers(self, key: Key) -> tuple[Place, ...]:
+        """The addresses that a Service is about to get."""
+        return self._offers.get(key, ())
+
+    def note(self, key: Key, service: Service | None, offers: Sequence[Place] | None = None) -> None:
+        """
+        Notes the present state of a Service.
+
+        Args:
+            key: Its name.
+            service: None: it is gone.
+            offers: Addresses that are not in its status yet, and that no other one gets. None: as before.
+        """
+        before, had = self.services.pop(key, None), self._offers.pop(key, ())
+        offers = () if service is None else had if offers is None else offers
+        old = dict.fromkeys((*_places(before), *had)) if before else {}
+        new = dict.fromkeys((*_places(service), *offers)) if service else {}
+        if before:
+            self._count(before, old, -1)
+        if service and new:
+            self.services[key] = service
+            if offers:
+                self._offers[key] = tuple(offers)
+            self._count(service, new, 1)
+        is_same = before and service and _sharing(before) == _sharing(service)
+        for place in {**old, **new}:
+            if not (is_same and place in old and place in new):
+                self._settle(place)
+                self.changed(("address", place))
+                for state in filter(None, (before, service)):
+                    self.changed(("sharing", state.sharing_key))
+
+    def note_allocation(self, place: Place, key: str | None) -> None:
+        """Notes the key that has an address at the daemons. None: it was released."""
+        if key is None:
+            self.allocated.pop(place, None)
+        else:
+            self.allocated[place] = key
+        self._settle(place)
+
+    def block(self, place: Place, why: str) -> None:
+        """Keeps Services from an address until `unblock`."""
+        self.blocked[place] = why
+        self._settle(place)
+
+    def unblock(self) -> None:
+        """Lets Services try the blocked addresses again."""
+        blocked, self.blocked = self.blocked, {}
+        for place in blocked:
+            self._settle(place)
+            self.changed(("address", place))
+
+    def note_in_use(self, roles: Mapping[Place, str]) -> None:
+        """Replaces `in_use`. A Service that has such an address keeps it."""
+        before, self.in_use = self.in_use, roles
+        for place in before.keys() ^ roles.keys():
+            self._settle(place)
+            self.changed(("address", place))
+
+    def _count(self, service: Service, places: Iterable[Place], step: int) -> None:
+        sharing_key = service.sharing_key
+        for place in places:
+            if step > 0:
+                self._users.setdefault(place, {})[service.key] = service
+            else:
+                del self._users[place][service.key]
+                if not self._users[place]:
+                    del self._users[place]
+            if sharing_key:
+                counts = self._shared.setdefault(sharing_key, {})
+                counts[place] = counts.get(place, 0) + step
+                if not counts[place]:
+                    del counts[place]
+                if not counts:
+                    del self._shared[sharing_key]
+
+    def _settle(self, place: Place) -> None:
+        """Makes the books agree with what is known about an address."""
+        is_used = place in self._users
+        if not is_used and place in self.allocated:
+            self.unused(place)
+        was_used = self._held.pop(place, None)
+        is_held = is_used or place in self.allocated or place in self.blocked or place in self.in_use
+        if is_held:
+            self._held[place] = is_used
+        for source, part in self._parts:
+            if place in part:
+                part.used += is_used - bool(was_used)
+                if is_held and was_used is None:
+                    part.book.hold(place)
+                elif not is_held and was_used is not None:
+                    part.book.release(place)
+                    self.changed(("free", str(source), place.family))
+                    self.changed(("free", str(source), place.family, part.text))
+
+
+def _places(service: Service) -> tuple[Place, ...]:
+    """The addresses of a Service, and those that another controller has written in their place."""
+    return (*service.addresses, *service.written) if service.is_replaced else service.addresses
+
+
+def _sharing(service: Service) -> object:
+    """What decides whether others can share an address with a Service, and how."""
+    return service.sharing_key, service.ports, *map(service.spec.get, ("selector", "externalTrafficPolicy"))

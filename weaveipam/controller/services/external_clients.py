@@ -1,0 +1,83 @@
+"""Creates the clients of other address managers, and reads the tokens for NetBox."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+from contextlib import suppress
+
+from weaveipam.controller.services.sources import External, NetBox
+from weaveipam.integrations.manager import AbsentError, Manager, ManagerError
+from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
+
+SECRETS = Kind("secrets")
+SECRET, SECRET_KEY = "netbox-client", "user-token"
+VARIABLE = "NETBOX_USER_TOKEN"
+
+
+class Connections:
+    """One client for each manager."""
+
+    def __init__(self, client: Client, namespace: str) -> None:
+        """`namespace` is that of the controller."""
+        self._client = client
+        self._namespace = namespace
+        self._managers: dict[NetBox | External, Manager] = {}
+        self._tokens: dict[str, str] = {}
+        """By namespace."""
+
+    async def connect(self, settings: NetBox | External) -> Manager:
+        """The client for a manager, with the present token. Raises AbsentError if there can be none."""
+        if isinstance(settings, NetBox):
+            self._tokens[settings.namespace] = await self._token(settings.namespace)
+        if settings not in self._managers:
+            try:
+                made = await self._netbox(settings) if isinstance(settings, NetBox) else _external(settings)
+            except ManagerError as error:
+                raise AbsentError(str(error)) from None
+            self._managers.setdefault(settings, made)
+        return self._managers[settings]
+
+    async def close(self) -> None:
+        """Closes all clients."""
+        for manager in self._managers.values():
+            await manager.close()
+
+    async def _netbox(self, settings: NetBox) -> Manager:
+        from weaveipam.integrations.netbox.reserved import ReservedAddresses  # noqa: PLC0415 - few clusters need it
+
+        # It differs between clusters that use one tenant, and stays if weaveipam is installed again.
+        cluster = (await self._client.get(NAMESPACES, "kube-system"))["metadata"]["uid"]
+        return ReservedAddresses(
+            settings.url,
+            settings.tenant,
+            lambda: self._tokens[settings.namespace],
+            cluster,
+            vrf=settings.vrf,
+            custom_fields=json.loads(settings.custom_fields),
+        )
+
+    async def _token(self, namespace: str) -> str:
+        """A group chooses the URL that gets the token. So it only gets a token of its own namespace."""
+        token = ""
+        with suppress(NotFoundError):
+            data = (await self._client.get(SECRETS, SECRET, namespace)).get("data") or {}
+            token = base64.b64decode(data.get(SECRET_KEY, "")).decode(errors="replace").strip()
+        if not token and namespace == self._namespace:
+            token = os.environ.get(VARIABLE, "").strip()
+        if not token:
+            raise AbsentError(
+                "there is no token for NetBox. Create it: "
+                f"kubectl -n {namespace} create secret generic {SECRET} --from-literal={SECRET_KEY}=TOKEN"
+            )
+        return token
+
+
+def _external(settings: External) -> Manager:
+    try:
+        from weaveipam.integrations.grpc.external import ExternalManager  # noqa: PLC0415 - it needs an extra
+    except ImportError:
+        message = "external groups need gRPC in the controller. Install it: pip install 'weaveipam[grpc]'"
+        raise ManagerError(message) from None
+    return ExternalManager(settings.socket, settings.pool)

@@ -1,0 +1,56 @@
+"""Follows what decisions need to know of namespaces and nodes."""
+
+from __future__ import annotations
+
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.log import Diary
+from weaveipam.controller.services.assignment import World
+from weaveipam.controller.services.service import places_in
+from weaveipam.controller.services.waiting_list import NODES as NODES_TOPIC
+from weaveipam.controller.services.waiting_list import Waiting
+from weaveipam.kube.client import NAMESPACES, NODES, Client, Object
+from weaveipam.kube.objects import condition_of
+from weaveipam.kube.watch import follow
+
+MORE_ADDRESSES = "weaveipam.io/more-addresses"
+"""An annotation of Nodes: their addresses on other interfaces, separated by commas."""
+
+
+async def follow_namespaces(client: Client, world: World, waiting: Waiting, diary: Diary) -> None:
+    """Keeps `world.namespaces` up to date, until cancelled."""
+    async for changes in follow(client, NAMESPACES, keep=_labelled, failed=diary.api_failed):
+        if changes.version:
+            world.namespaces.clear()
+        for item in changes.deleted:
+            world.namespaces.pop(item["metadata"]["name"], None)
+        for item in changes.items:
+            world.namespaces[item["metadata"]["name"]] = item["metadata"]["labels"] or {}
+            waiting.wake(("namespace", item["metadata"]["name"]))
+
+
+async def follow_nodes(client: Client, world: World, waiting: Waiting, diary: Diary) -> None:
+    """Keeps `world.nodes` up to date, until cancelled."""
+    nodes: dict[str, tuple[Place, ...]] = {}
+    async for changes in follow(client, NODES, keep=_addressed, failed=diary.api_failed):
+        if changes.version:
+            nodes.clear()
+        news = {item["metadata"]["name"]: item["addresses"] for item in changes.items}
+        if changes.version or changes.deleted or any(nodes.get(name) != new for name, new in news.items()):
+            nodes |= news
+            for item in changes.deleted:
+                nodes.pop(item["metadata"]["name"], None)
+            world.nodes = [place for places in nodes.values() for place in places]
+            waiting.wake(NODES_TOPIC)
+
+
+def _labelled(item: Object) -> Object:
+    return {"metadata": {key: item["metadata"].get(key) for key in ("name", "labels")}}
+
+
+def _addressed(item: Object) -> Object:
+    """A Node with its addresses if it is ready, and none otherwise."""
+    about = item["metadata"]
+    texts = [entry["address"] for entry in (item.get("status") or {}).get("addresses") or ()]
+    texts += (text.strip() for text in (about.get("annotations") or {}).get(MORE_ADDRESSES, "").split(","))
+    is_ready = condition_of(item, "Ready").get("status") == "True"
+    return {"metadata": {"name": about["name"]}, "addresses": places_in(texts) if is_ready else ()}

@@ -1,0 +1,123 @@
+"""
+Services whose status another controller writes too, such as ServiceLB of K3s.  Without I/O.
+
+The controller writes its addresses back after a growing pause. So two controllers never fight in a tight
+loop, and the Service is right soon after the other one has ended.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.reconciler import Key
+from weaveipam.controller.services.catalog import Catalog
+from weaveipam.controller.services.service import CONTESTED, Service
+from weaveipam.kube.objects import condition_of
+
+REASON = "TwoControllers"
+FIRST_S = 2.0
+LONGEST_S = 300.0
+"""Seconds between two writes of the addresses: the first time, and at most."""
+CALM_S = 600.0
+"""Seconds for which the addresses must stay, until the other controller counts as gone."""
+SHOWN_MAX = 3
+"""How many of the other controller's addresses a message names. K3s writes those of all nodes."""
+_ADVICE = "start all K3s servers with --disable=servicelb, or remove MetalLB or kube-vip"
+
+
+class Verdict(NamedTuple):
+    """What to do with a Service now."""
+
+    message: str = ""
+    """Says that two controllers serve it. Empty: they do not."""
+    pauses: bool = False
+    """Whether the status keeps the addresses of the other controller for now."""
+    again_s: float | None = None
+    """Seconds until the verdict changes by itself."""
+
+
+@dataclass(slots=True)
+class _Contest:
+    written_at: float
+    pause_s: float
+    message: str = ""
+
+
+class Contests:
+    """The Services whose addresses were replaced lately."""
+
+    def __init__(self) -> None:
+        self._contests: dict[Key, _Contest] = {}
+
+    def forget(self, key: Key) -> None:
+        """Forgets a Service that is gone, or no longer served."""
+        self._contests.pop(key, None)
+
+    def accepts(self, service: Service, catalog: Catalog) -> bool:
+        """
+        Whether the replaced addresses of a Service are right, because our groups or pools have them.
+
+        PureLB, MetalLB or an earlier release has then served it in between. Once in a while this is accepted.
+        """
+        written = service.without_record()
+        new = [place for place in written.addresses if place not in service.addresses]
+        return (
+            service.key not in self._contests
+            and bool(new)
+            and all(catalog.home_of(place, service) or place in written.managers for place in new)
+        )
+
+    def wrote(self, key: Key, now: float) -> None:
+        """Notes that the controller has answered a replacement, by restoring or by accepting."""
+        contest = self._contests.setdefault(key, _Contest(now, 0.0))
+        contest.written_at, contest.pause_s = now, min(max(2 * contest.pause_s, FIRST_S), LONGEST_S)
+
+    def judge(self, service: Service, now: float) -> Verdict:
+        """The verdict for a Service that is served. The time is in seconds."""
+        contest = self._contests.get(service.key)
+        if contest is None and (said := condition_of(service.item, CONTESTED)):  # by an earlier leader
+            contest = self._contests[service.key] = _Contest(now, 0.0, said["message"])
+        if service.is_replaced:
+            # A status that is emptied once proves nothing: the API server does so if the type changes.
+            if contest is None and not _foreign(service):
+                return Verdict(again_s=CALM_S)
+            contest = self._contests.setdefault(service.key, _Contest(now, 0.0))
+            if _foreign(service) or not contest.message:
+                contest.message = _message(service)
+            left_s = contest.written_at + contest.pause_s - now
+            return Verdict(contest.message, left_s > 0, left_s if left_s > 0 else CALM_S)
+        if contest and (left_s := contest.written_at + CALM_S - now) > 0:
+            return Verdict(contest.message, again_s=left_s)
+        self.forget(service.key)
+        return Verdict()
+
+
+def overtaken(service: Service) -> Finding:
+    """The event for a Service to which another controller has given addresses while it waited for ours."""
+    other = f"another controller ({service.writer})" if service.writer else "another controller"
+    message = (
+        f"{other} has served this Service first, so weaveipam leaves it alone. To change that, {_ADVICE}. "
+        "Then remove status.loadBalancer of the Service"
+    )
+    return Finding(REASON, message)
+
+
+def _foreign(service: Service) -> list[str]:
+    """The addresses and host names in the status that this controller has not given."""
+    own = {place.address for place in service.addresses}
+    texts = (entry.get("ip") or entry.get("hostname", "") for entry in service.ingress)
+    return [text for text in texts if text and text not in own]
+
+
+def _message(service: Service) -> str:
+    own, foreign = ", ".join(place.address for place in service.addresses), _foreign(service)
+    other = f"another one ({service.writer})" if foreign and service.writer else "another one"
+    shown = ", ".join(foreign[:SHOWN_MAX]) + (" and more" if foreign[SHOWN_MAX:] else "")
+    return (
+        f"two controllers serve this Service. weaveipam keeps {own} for it, and {other} "
+        f"{f'writes {shown} into' if foreign else 'removes addresses from'} its status. "
+        f"End the other one: {_ADVICE}. "
+        "To keep both, set `without-class: ignore` in the ConfigMap weaveipam-services"
+    )

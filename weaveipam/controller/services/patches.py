@@ -1,0 +1,181 @@
+"""The fields that the controller writes into a Service.  Without I/O."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+
+from weaveipam.controller.free_list import Place
+from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.services.assignment import Plan
+from weaveipam.controller.services.service import (
+    ALLOCATED_BY,
+    ALLOCATED_FOR,
+    ALLOCATED_FROM,
+    CONTESTED,
+    FINALIZER,
+    MANAGED,
+    MANAGED_RECORD,
+    NOT_ANNOUNCED,
+    POOL_TYPE,
+    RE_EVALUATE,
+    SKIP_DAD,
+    Service,
+)
+from weaveipam.kube.announced import (
+    ANNOTATION,
+    ANNOUNCERS,
+    ASSIGNED,
+    LABEL,
+    RECORD,
+    Announced,
+    announced_by,
+    text_of,
+)
+from weaveipam.kube.client import Object
+from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
+
+CONDITION = ASSIGNED
+_CONDITIONS = (CONDITION, RECORD, ANNOUNCERS, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)
+BRAND = "PureLB"
+"""PureLB only recognises addresses with this value, so users can switch back."""
+_OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
+_OF_PURELB_NODES = "purelb.io/announcing"
+"""These annotations name the node of PureLB that announced an address. Nobody updates them any more."""
+
+
+def metadata_change(service: Service, plan: Plan) -> Object:
+    """The merge patch for the labels and annotations. It is empty if they are right."""
+    notes = {
+        key: text
+        for key, text in service.annotations.items()
+        if key not in _OF_ADDRESSES and not key.startswith(_OF_PURELB_NODES)
+    }
+    labels = {key: text for key, text in service.about.get("labels", {}).items() if key != LABEL}
+    if plan.wait is None and service.switch(RE_EVALUATE):
+        del notes[RE_EVALUATE]
+    if plan.addresses:
+        labels[LABEL] = "true"
+        notes |= _annotations(service, plan)
+    before = {"annotations": service.annotations, "labels": service.about.get("labels", {})}
+    return difference(before, {"annotations": notes, "labels": labels})
+
+
+def erased(before: Service, now: Service) -> dict[str, str]:
+    """Our annotations that another program has removed from a Service with addresses."""
+    is_erased = ALLOCATED_FOR in before.annotations and ALLOCATED_FOR not in now.annotations
+    if not (is_erased and now.addresses and before.about["uid"] == now.about["uid"]):
+        return {}
+    return {key: text for key, text in before.annotations.items() if key in {*_OF_ADDRESSES, MANAGED}}
+
+
+def _annotations(service: Service, plan: Plan) -> dict[str, str]:
+    before = service.annotations
+    entries = _announced(service, plan)
+    names = ", ".join(dict.fromkeys(source.name for source in plan.addresses.values() if source))
+    notes = {
+        ALLOCATED_BY: BRAND,
+        ALLOCATED_FROM: names or before.get(ALLOCATED_FROM, ""),
+        ALLOCATED_FOR: before.get(ALLOCATED_FOR, service.request) if plan.wait else service.request,
+        POOL_TYPE: "" if entries[0].mode == "auto" else entries[0].mode,
+        SKIP_DAD: "true" if any(entry.skips_dad for entry in entries) else "",
+        ANNOTATION: text_of(entries),
+    }
+    return {key: text for key, text in notes.items() if text}
+
+
+def _announced(service: Service, plan: Plan) -> list[Announced]:
+    """An address whose group is gone is announced as before."""
+    before = (
+        {entry.address: entry for entry in announced_by(service.item)}
+        if not all(plan.addresses.values())
+        else {}
+    )
+    return [
+        source.announced(place) if source else before.get(place.address, Announced(place.address, "auto"))
+        for place, source in plan.addresses.items()
+    ]
+
+
+def status_change(service: Service, plan: Plan, *, is_served: bool) -> Object:
+    """
+    The merge patch for the status. It is empty if that is right.
+
+    A Service that is no longer served loses our conditions.
+    """
+    change: Object = {}
+    texts = [place.address for place in plan.addresses]
+    if texts != [entry.get("ip") for entry in service.ingress]:
+        change["loadBalancer"] = {"ingress": [{"ip": text, "ipMode": "VIP"} for text in texts] or None}
+    wanted = {condition.type: condition for condition in _conditions(service, plan)} if is_served else {}
+    before = {
+        name: (found["reason"], found["message"])
+        for name in _CONDITIONS
+        if (found := condition_of(service.item, name))
+    }
+    if before != {name: (condition.reason, condition.message) for name, condition in wanted.items()}:
+        written = with_conditions(service.item, *wanted.values())
+        unwanted = before.keys() - wanted.keys()
+        change["conditions"] = [each for each in written if each["type"] not in unwanted] or None
+    return change
+
+
+def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
+    """The conditions of a Service. Users can read them, but cannot change them."""
+    texts = ", ".join(place.address for place in plan.addresses)
+    reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {texts}")
+    yield Condition(CONDITION, plan.wait is None, reason, message)
+    if plan.addresses:
+        yield Condition(RECORD, True, "Assigned", text_of(_announced(service, plan)))
+    if announcers := next((it.announcers for it in plan.addresses.values() if it and it.announcers), None):
+        yield Condition(ANNOUNCERS, True, "Assigned", json.dumps(announcers, separators=(",", ":")))
+    managers = service.managers
+    managed: dict[str, list[Place]] = {}
+    for place, source in plan.addresses.items():
+        if name := source.name if source and source.manager else managers.get(place):
+            managed.setdefault(name, []).append(place)
+    if text := _managed_text(managed):
+        yield Condition(MANAGED_RECORD, True, "Assigned", text)
+    yield from plan.conditions
+
+
+def _managed_text(managed: Mapping[str, Sequence[Place]]) -> str | None:
+    groups = {name: [place.address for place in sorted(places)] for name, places in sorted(managed.items())}
+    return json.dumps(groups, separators=(",", ":")) if groups else None
+
+
+def managed_change(service: Service, managed: Mapping[str, Sequence[Place]], *, finalizer: bool) -> Object:
+    """The merge patch for the metadata that says which managers have addresses for a Service."""
+    change: Object = {}
+    text = _managed_text(managed)
+    if text != service.annotations.get(MANAGED):
+        change["annotations"] = {MANAGED: text}
+    # The API server refuses new finalizers for an object that is being deleted.
+    if finalizer != service.has_finalizer and not (finalizer and "deletionTimestamp" in service.about):
+        others = [name for name in service.about.get("finalizers", ()) if name != FINALIZER]
+        change["finalizers"] = [*others, FINALIZER] if finalizer else others
+    return change
+
+
+def has_condition(service: Service) -> bool:
+    """Whether the status has our condition."""
+    return bool(condition_of(service.item, CONDITION))
+
+
+def was_assigned(service: Service) -> bool:
+    """Whether our condition says that the Service has its addresses. Users cannot remove it."""
+    return condition_of(service.item, CONDITION).get("status") == "True"
+
+
+def findings(before: Service, plan: Plan) -> Iterator[Finding]:
+    """The events for a plan that was carried out. Their reasons are those of PureLB."""
+    if lost := [str(place) for place in before.addresses if place not in plan.addresses]:
+        yield Finding("AddressReleased", f"released {', '.join(lost)}", is_warning=False)
+    new = [
+        f"{place} from {source}" for place, source in plan.addresses.items() if place not in before.addresses
+    ]
+    if new:
+        yield Finding("AddressAssigned", f"assigned {', '.join(new)}", is_warning=False)
+    if plan.wait and plan.wait.is_warning:
+        yield Finding("AllocationFailed", plan.wait.message)
+    yield from plan.notes

@@ -1,0 +1,521 @@
+"""
+The acceptor of a member: what it has promised and accepted, and how it answers a proposer.
+
+`AcceptorState` is that of a Paxos acceptor, for the decision after the last complete one.  It is a value:
+each method returns the next state, which must be on stable storage before the answer is sent.  Electors also
+store the roster, which has all members that they have admitted.
+
+`Acceptor` writes the state to disk, and applies complete decisions to the rings and pools of this daemon.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Self, TypeAlias
+
+from ring.address import Range, union
+from ring.ring import EMPTY, TOTALS, Peer, Ring
+from weaveipam.core.decisions.names import EndedNames
+from weaveipam.core.protocol.codec import WIRE_VERSION, digest_key, run_digests
+from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, RingRanges, Vote, first_config
+from weaveipam.core.protocol.effects import Durability, Persist, Publish, Report, Step
+from weaveipam.core.protocol.messages.voting import Accept, AddressUse, Declined, Objection, Prepare, Promise
+from weaveipam.core.protocol.records import (
+    Admitted,
+    ConfigRecord,
+    Promised,
+    Record,
+    RecordKey,
+    RosterEntry,
+    Voted,
+)
+from weaveipam.core.protocol.values import Birth, Pool, RingId, RingRuns, is_identical
+from weaveipam.core.rules import RULES, Rules
+from weaveipam.core.state.extent import merge_spans, removed_ranges
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.rings import RingChange, combine
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.state.sticky_names import keep_names, own_names
+from weaveipam.core.transfer.grant_contents import forget_departed
+
+HEARD_MAX = 20_000
+"""Identities whose last packet is noted: several times the daemons of the largest cluster."""
+USES_MAX = 20
+"""Addresses in use that one promise lists: enough to say why a range cannot be removed."""
+
+Known: TypeAlias = Mapping[RingId, Ring]
+"""Rings by id.  Rings of which nothing is known can be missing."""
+Digest: TypeAlias = Callable[[RingRuns], int]
+"""A keyed digest of 64 bits: the sum of the digests of the runs."""
+
+
+@dataclass(frozen=True, slots=True)
+class AcceptorState:
+    """What one member has stored about decisions."""
+
+    me: Peer
+    config: ClusterConfig
+    """The result of all decisions that this member knows to be complete."""
+    roster: frozenset[Peer] = frozenset()
+    """Admitted members that this member knows.  All electors together know all of them."""
+    admitted: bool = False
+    """Whether this member may own addresses."""
+    promised: Ballot | None = None
+    """The highest ballot in which it takes part, for the next decision."""
+    fenced: frozenset[Peer] = frozenset()
+    """Members that it ignores since a promise, as they are being removed. They are not closed yet."""
+    roster_grew: bool = False
+    """Whether it has admitted a member since its promise."""
+    withholds: tuple[RingRanges, ...] = ()
+    """Addresses that it has promised not to give out until the next decision."""
+    vote: Vote | None = None
+    """The proposal that it has accepted for the next decision."""
+    freezes_names: bool = False
+    """Whether it has promised to store and use no new names until the next decision."""
+
+    @classmethod
+    def new(cls, me: Peer, birth: Birth) -> Self:
+        """The state before the first decision.  The daemons that formed the cluster are admitted."""
+        return cls(me, first_config(birth), frozenset(birth.seeds), me in birth.seeds)
+
+    @classmethod
+    def restore(cls, me: Peer, birth: Birth, records: Iterable[Record]) -> Self:
+        """The state that is on disk."""
+        state = cls.new(me, birth)
+        roster = set[Peer]()
+        for record in records:
+            match record:
+                case ConfigRecord(config):
+                    state = replace(state, config=config, roster=frozenset())
+                case Admitted():
+                    state = replace(state, admitted=True)
+                case RosterEntry(peer):
+                    roster.add(peer)
+                case Promised(ballot, fenced, roster_grew, withholds, names):
+                    state = replace(
+                        state,
+                        promised=ballot,
+                        fenced=frozenset(fenced),
+                        roster_grew=roster_grew,
+                        withholds=withholds,
+                        freezes_names=names,
+                    )
+                case Voted(vote):
+                    state = replace(state, vote=vote)
+                case _:
+                    pass
+        return replace(state, roster=state.roster.union(roster))
+
+    @property
+    def accepted_number(self) -> int:
+        """The number of the last decision that this member has accepted, complete or not."""
+        return self.config.number + (self.vote is not None)
+
+    @property
+    def pools(self) -> tuple[Pool, ...]:
+        """The pools after the last complete decision."""
+        return self.config.pools
+
+    @property
+    def withheld(self) -> tuple[RingRanges, ...]:
+        """
+        Addresses that this member does not give out now: those it promised, and those its vote removes.
+
+        If an address of a vote could be in use, nobody could tell whether all others have accepted it.
+        """
+        if self.vote is None:
+            return self.withholds
+        after = self.config.after(self.vote.command).pools
+        return merge_spans((*self.withholds, *removed_ranges(self.config.pools, after)))
+
+    @property
+    def electors(self) -> frozenset[Peer]:
+        """The members that admit new ones."""
+        return frozenset(self.config.electors)
+
+    @property
+    def ignored(self) -> frozenset[Peer]:
+        """
+        The members whose statements this one ignores, as the next decision may take their addresses.
+
+        Closed members count only during a ballot. It may take weeks until their addresses are taken, and new
+        members must learn their statements meanwhile.
+        """
+        return self.fenced if self.promised is None else self.fenced.union(self.config.closed)
+
+    # Paxos
+
+    def promise(
+        self, request: Prepare, heard: Collection[Peer], rules: Rules = RULES
+    ) -> tuple[AcceptorState, Declined | None]:
+        """
+        Take part in a ballot, or return the reason why not.
+
+        Args:
+            request: The message of the proposer.
+            heard: Members that the ballot would remove, and that this member has heard from lately.
+                If a majority decides, only the proposer refuses. Others name them in their promise.
+            rules: The explorer leaves out single ones.
+        """
+        declined = self._wrong_number(request.number, request.ballot)
+        if declined is not None:
+            return self, declined
+        if not self.fenced.issubset((*request.fenced, *self.config.closed)):
+            return self, self._declined(request, Objection.CLOSED)
+        if self.promised is not None and request.ballot < self.promised:
+            return self, self._declined(request, Objection.BALLOT)
+        running = still_running(heard, request, rules)
+        if running and (not self.config.by_majority or request.ballot.proposer == self.me):
+            return self, Declined(request.number, request.ballot, Objection.HEARD, self.promised, running)
+        fenced = self.fenced.union(request.fenced)
+        same = request.ballot == self.promised
+        roster_grew = self.roster_grew and same  # an earlier answer in this ballot may still be under way
+        withholds = request.vacates
+        lasting = self.config.by_majority and rules.withholds_until_decided()
+        if self.withholds and (lasting or rules.keeps_withholding(same_ballot=same)):
+            withholds = merge_spans((*self.withholds, *withholds))
+        after = replace(
+            self, promised=request.ballot, fenced=fenced, roster_grew=roster_grew, withholds=withholds
+        )
+        if rules.freezes_names(listed=request.names):
+            after = replace(after, freezes_names=True)
+        return after, None
+
+    def accept(self, request: Accept, rules: Rules = RULES) -> tuple[AcceptorState, Declined | None]:
+        """Accept a proposal, or return the reason why not."""
+        declined = self._wrong_number(request.number, request.ballot)
+        if declined is not None:
+            return self, declined
+        if request.ballot != self.promised:  # also if it is higher: the proposal lacks what this member knows
+            return self, self._declined(request, Objection.BALLOT)
+        if not rules.may_accept(roster_grew=self.roster_grew):
+            return self, self._declined(request, Objection.ROSTER_GREW)
+        roster = self.roster.union(request.roster) if request.roster else self.roster
+        return replace(self, vote=Vote(request.ballot, request.command), roster=roster), None
+
+    def has_accepted(
+        self,
+        number: int,
+        config: ClusterConfig | None = None,
+        rules: Rules = RULES,
+        ballot: Ballot | None = None,
+    ) -> bool:
+        """
+        Whether a complete decision is the proposal that this member has accepted.
+
+        Args:
+            number: The number of the decision.
+            config: Its result, if that is known.
+            rules: The explorer leaves out single ones.
+            ballot: The ballot that made it, if that is known.
+        """
+        if self.vote is None or number != self.accepted_number + self.vote.command.skips:
+            return False
+        if self.config.by_majority:
+            return rules.is_own_vote(same_ballot=ballot == self.vote.ballot)
+        return rules.may_complete(admitted=self.admitted, same=self.leads_to(config))
+
+    def leads_to(self, config: ClusterConfig | None) -> bool:
+        """Whether this member has accepted a proposal with this result."""
+        return self.vote is not None and config == self.config.after(self.vote.command)
+
+    @property
+    def may_miss_decisions(self) -> bool:
+        """Whether members can have made decisions without this one, and without removing it."""
+        voted = self.vote is not None and self.vote.command.by_majority
+        return not self.admitted or self.config.by_majority or voted
+
+    def complete(self, rules: Rules = RULES) -> AcceptorState:
+        """The state after the decision that this member has accepted is complete."""
+        assert self.vote is not None, "only an accepted decision can be complete"
+        command = self.vote.command
+        config = self.config.after(command)
+        elector = self.me in config.electors
+        # The next decision must ask the new owners too.
+        owners = {run.owner for statement in command.statements for run in statement.runs} if elector else ()
+        return replace(
+            self._without_ballot(config),
+            roster=self.roster.union(owners).difference(command.removes, config.closed),
+            admitted=self.admitted or rules.decision_admits(elector=elector),
+            fenced=self.fenced.difference(command.removes, config.closed),
+        )
+
+    def adopt(self, config: ClusterConfig) -> AcceptorState:
+        """The state after this member has learned the result of decisions from another one."""
+        former, elector = config.former_peers, self.me in config.electors
+        return replace(
+            self._without_ballot(config),
+            roster=self.roster - former if elector else frozenset(),
+            admitted=self.admitted or elector,
+            fenced=self.fenced - former,
+        )
+
+    def _without_ballot(self, config: ClusterConfig) -> AcceptorState:
+        return replace(
+            self,
+            config=config,
+            promised=None,
+            roster_grew=False,
+            withholds=(),
+            vote=None,
+            freezes_names=False,
+        )
+
+    def stores_names(self) -> bool:
+        """Whether this member stores and deletes the records of names now."""
+        return self.config.by_majority and self.me in self.config.electors and not self.freezes_names
+
+    # Admission
+
+    def add_to_roster(self, newcomer: Peer, rules: Rules = RULES) -> tuple[AcceptorState, bool]:
+        """Admit a new member if this one is an elector, and return whether it is on the roster."""
+        if self.me not in self.config.electors or newcomer in self.fenced:
+            return self, False
+        if newcomer in self.roster:
+            return self, True
+        if not rules.may_admit(self.vote):
+            return self, False
+        return replace(self, roster=self.roster | {newcomer}, roster_grew=self.promised is not None), True
+
+    def admit(self) -> AcceptorState:
+        """The state after a majority of the electors has admitted this member."""
+        return replace(self, admitted=True)
+
+    # Disk
+
+    def records_since(self, before: AcceptorState) -> tuple[list[Record], list[RecordKey]]:
+        """The records to write and to delete on a disk that has the state `before`."""
+        first = self.config.number > 0 == before.config.number  # the first roster is not on disk
+        known = frozenset[Peer]() if first else before.roster
+        put: list[Record] = [RosterEntry(peer) for peer in sorted(self.roster - known)]
+        delete = [RosterEntry(peer).record_key for peer in sorted(before.roster - self.roster)]
+        if self.config != before.config:
+            put.append(ConfigRecord(self.config))
+        if self.admitted and not before.admitted:
+            put.append(Admitted(self.config.number))
+        promised, was = (
+            Promised(
+                state.promised,
+                tuple(sorted(state.fenced)),
+                state.roster_grew,
+                state.withholds,
+                state.freezes_names,
+            )
+            for state in (self, before)
+        )
+        if promised != was:
+            put.append(promised)
+        if self.vote != before.vote:
+            if self.vote is not None:
+                put.append(Voted(self.vote))
+            elif before.vote is not None:
+                delete.append(Voted(before.vote).record_key)
+        return put, delete
+
+    def identity_keys(self) -> tuple[RecordKey, ...]:
+        """Keys of the records to delete when this daemon takes a new identity."""
+        keys = [RosterEntry(peer).record_key for peer in sorted(self.roster)]
+        vote = () if self.vote is None else (Voted(self.vote).record_key,)
+        promised = Promised(None, (), roster_grew=False).record_key
+        return (*keys, *vote, promised, Admitted(0).record_key)
+
+    def _wrong_number(self, number: int, ballot: Ballot) -> Declined | None:
+        if number == self.config.number + 1:
+            return None
+        why = Objection.DECIDED if number <= self.config.number else Objection.UNKNOWN
+        return Declined(number, ballot, why, None, ())
+
+    def _declined(self, request: Prepare | Accept, why: Objection) -> Declined:
+        return Declined(request.number, request.ballot, why, self.promised, tuple(sorted(self.fenced)))
+
+
+def still_running(heard: Iterable[Peer], request: Prepare, rules: Rules = RULES) -> tuple[Peer, ...]:
+    """The members whose removal must wait because they were heard from lately, sorted."""
+    waiting = (peer for peer in heard if rules.refuses_removal([peer], forced=peer in request.forced))
+    return tuple(sorted(waiting))
+
+
+def statements_about(
+    known: Known, fenced: Collection[Peer], spans: Iterable[RingRanges]
+) -> tuple[RingRuns, ...]:
+    """
+    All that is known of some addresses, and of those that fenced members own or have made statements about.
+
+    Cost: linear in the runs of all rings.
+    """
+    ranges = {span.ring: span.ranges for span in spans}
+    found = []
+    for ring in sorted(ranges.keys() | known.keys()):
+        runs = known.get(ring, EMPTY)
+        theirs = [Range(run.start, run.stop) for run in runs if run.owner in fenced or run.author in fenced]
+        parts = union((*ranges.get(ring, ()), *theirs))
+        inside = tuple(run for part in parts for run in runs.within(part))
+        if inside:
+            found.append(RingRuns(ring, inside))
+    return tuple(found)
+
+
+def promise_reply(
+    state: AcceptorState,
+    known: Known,
+    request: Prepare,
+    digest: Digest,
+    uses: Iterable[AddressUse] = (),
+    foreign_uses: tuple[RingRanges, ...] = (),
+) -> Promise:
+    """The answer of a member that has promised, with all that it knows about the addresses in question."""
+    statements = statements_about(known, {*request.fenced, *state.config.closed}, request.spans)
+    same = sum(map(digest, statements)) % TOTALS == request.digest
+    elector = state.me in state.config.electors
+    return Promise(
+        request.number,
+        request.ballot,
+        request.asked,
+        same,
+        () if same else statements,
+        state.vote,
+        tuple(sorted(state.roster)) if elector else (),
+        tuple(islice(uses, USES_MAX)),
+        foreign_uses,
+    )
+
+
+class Acceptor:
+    """The acceptor of this daemon: its state on disk, and its effects on rings and pools."""
+
+    def __init__(self, me: Peer, settings: AllocationSettings, local: LocalState) -> None:
+        self.me = me
+        self._settings = settings
+        self._local = local
+        self._key = b""
+        self.state = AcceptorState.new(me, Birth(b"", (), ()))
+        self._removed: frozenset[Peer] = frozenset()
+        """Members that decisions have removed, as far as the configuration names them."""
+        self._heard: dict[Peer, tuple[float, int]] = {}
+        """When each member was last heard, and its highest wire version."""
+
+    def restore(self, birth: Birth, records: Sequence[Record]) -> None:
+        """Go on with the state that is on disk."""
+        self._key = digest_key(birth)
+        self._set_state(AcceptorState.restore(self.me, birth, records))
+
+    @property
+    def rings(self) -> Known:
+        """All rings."""
+        return self._local.rings.all()
+
+    def save(self, state: AcceptorState, now: float) -> list[Persist]:
+        """Take the next state.  The write comes before any message that depends on it."""
+        persist = self._change_state(state, now)
+        return [persist] if persist.put or persist.delete else []
+
+    def save_vote(self, state: AcceptorState, request: Accept, now: float) -> list[Persist]:
+        """As `save`, after this member has accepted.  The names of the request are written first."""
+        return [*self._local.names.store(request.names), *self.save(state, now)]
+
+    def complete(self, now: float) -> list[Step]:
+        """Apply the decision that this member has accepted, with its effects on rings, in one write."""
+        vote = self.state.vote
+        assert vote is not None, "only an accepted decision can be complete"
+        return self._apply(self.state.complete(), vote.command.statements, vote.command.removes, now)
+
+    def adopt(self, config: ClusterConfig, now: float) -> list[Step]:
+        """As `complete`, for the result of decisions that another member has sent."""
+        removed = [removal.peer for removal in config.removed if removal.peer not in self._removed]
+        return self._apply(self.state.adopt(config), RULES.missed_statements(config.statements), removed, now)
+
+    def _apply(
+        self, state: AcceptorState, statements: Iterable[RingRuns], removed: Sequence[Peer], now: float
+    ) -> list[Step]:
+        before = self.state
+        writes: list[Persist | None] = [*self._local.grants.acknowledge_restated(self._local.rings)]
+        writes.append(self._change_state(state, now))
+        after: list[Step] = []
+        changes: list[RingChange] = []
+        for statement in statements:
+            changes.append(change := self._local.apply_decision(statement, now))
+            writes.append(change.persist)
+            # No gossip: members that know the decision have the statements, and others would ignore them.
+            after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
+        writes.append(keep_names(self._local, state.config.kept, changes))
+        writes += self._local.names.drop(EndedNames(state.config) if state.stores_names() else lambda _: True)
+        donors = {run.author for _, run in self._local.rings.owned()}.union(self._local.departing)
+        for peer in sorted(donors.intersection(removed)):
+            after += forget_departed(self._local, peer, now)
+        writes += [step for step in after if isinstance(step, Persist)]  # nothing repeats them after a crash
+        others = [step for step in after if not isinstance(step, Persist)]
+        is_news = before.admitted or before.vote is not None
+        return [
+            combine(*writes),
+            *others,
+            *([_report(before.config, state.config, removed)] if is_news else ()),
+        ]
+
+    def digest(self, statement: RingRuns) -> int:
+        """The sum of the digests of all runs."""
+        return sum(map(run_digests(statement.ring, self._key), statement.runs))
+
+    def hear(self, sender: Peer, now: float, speaks: int = WIRE_VERSION) -> None:
+        """Note a packet of a member, and the highest wire version that the member speaks."""
+        if len(self._heard) >= HEARD_MAX and sender not in self._heard:
+            del self._heard[next(iter(self._heard))]
+        self._heard[sender] = now, speaks
+
+    def speaking_before(self, wire_version: int) -> set[Peer]:
+        """Members whose highest wire version is lower than this one."""
+        return {peer for peer, (_, speaks) in self._heard.items() if speaks < wire_version}
+
+    def heard_lately(self, peers: Collection[Peer], now: float) -> list[Peer]:
+        """Those of some members that this one has heard within `recently_heard_s`, sorted."""
+        since = now - self._settings.recently_heard_s
+        return sorted(peer for peer in peers if self.heard_at(peer) > since)
+
+    def heard_at(self, peer: Peer) -> float:
+        """Seconds on the monotonic clock: when the last packet of a member came."""
+        return self._heard.get(peer, (-math.inf, 0))[0]
+
+    def answer(self, request: Prepare, now: float) -> Promise:
+        """The answer to a proposer after this member has promised."""
+        uses = self._local.uses(request.vacates)
+        foreign_uses = self._local.foreign_uses(request.spans)
+        reply = promise_reply(self.state, self.rings, request, self.digest, uses, foreign_uses)
+        if request.names:
+            reply = replace(reply, names=(*self._local.names.all(), *own_names(self._local)))
+        if not self.state.config.by_majority:
+            return reply
+        heard = still_running(self.heard_lately(self.state.ignored, now), request)
+        return replace(reply, owned=self._local.received(request.vacates), heard=heard)
+
+    def _change_state(self, state: AcceptorState, now: float) -> Persist:
+        before = self.state
+        put, delete = state.records_since(before)
+        persist = Persist(tuple(put), tuple(delete), Durability.HOST)
+        self._set_state(state)
+        is_same = state.pools is before.pools or is_identical(state.pools, before.pools)
+        if is_same and state.withheld == before.withheld:
+            return persist
+        return combine(persist, self._local.set_pools(state.pools, state.withheld, now))
+
+    def _set_state(self, state: AcceptorState) -> None:
+        if state.config is not self.state.config:  # electors change the state often, but rarely this part
+            self._removed = state.config.removed_peers
+        self.state = state
+        self._local.trust.update(state.ignored, state.config.closed, self._removed, state.config.number)
+
+
+def _report(before: ClusterConfig, after: ClusterConfig, removed: Iterable[Peer]) -> Report:
+    """Report what decisions have changed, with the names of members and of pools."""
+    old, new = ({pool.name: pool for pool in config.pools} for config in (before, after))
+    names = {
+        "closed": [peer.name for peer in sorted(set(after.closed).difference(before.closed))],
+        "created": [name for name in new if name not in old],
+        "changed": [name for name in new if name in old and not is_identical([old[name]], [new[name]])],
+        "deleted": [name for name in old if name not in new],
+    }
+    changes = {field: ",".join(found) for field, found in names.items() if found}
+    return Report.info(
+        "decided", number=after.number, removed=",".join(peer.name for peer in removed), **changes
+    )

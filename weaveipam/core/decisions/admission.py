@@ -1,0 +1,64 @@
+"""How a new daemon is admitted: it asks each elector, until a majority of them has admitted it."""
+
+from __future__ import annotations
+
+import math
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import AcceptorState
+from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages.voting import AdmissionRequest, AdmissionVote
+from weaveipam.core.state.neighbours import Advise, Neighbours, as_identity, display_name
+from weaveipam.core.state.settings import AllocationSettings
+
+
+class Admission:
+    """The admission of this daemon.  It does nothing once the daemon is admitted."""
+
+    def __init__(self, settings: AllocationSettings, neighbours: Neighbours) -> None:
+        self._settings = settings
+        self._neighbours = neighbours
+        self._number = -1
+        """How many decisions were made when these electors answered.  The next one may change them."""
+        self.admitted_by: frozenset[Peer] = frozenset()
+        self.wake_at = math.inf
+        """Seconds on the monotonic clock: when to ask again."""
+        self.replaces: Peer | None = None
+        """The identity of this daemon that has left before this one, see `AdmissionRequest.earlier`."""
+
+    def start(self, now: float) -> None:
+        """Begin to ask."""
+        self.wake_at = now
+
+    def wake(self, state: AcceptorState, now: float) -> list[Tell]:
+        """Ask the electors that have not answered."""
+        if now < self.wake_at:
+            return []
+        if state.admitted:
+            self.wake_at = math.inf
+            return []
+        self.wake_at = now + self._settings.inquiry_s
+        self._forget_old_votes(state)
+        requests = []
+        for elector in sorted(state.electors - self.admitted_by):
+            member = as_identity(elector, self._neighbours)
+            if member is not None:
+                requests.append(Tell(member.endpoint, AdmissionRequest(state.config.number, self.replaces)))
+        return requests
+
+    def add_vote(self, elector: Peer, vote: AdmissionVote, state: AcceptorState) -> None:
+        """Count an elector that has admitted this daemon."""
+        self._forget_old_votes(state)
+        if vote.number == state.config.number:
+            self.admitted_by |= {elector}
+
+    def why(self, state: AcceptorState, advise: Advise) -> str:
+        """Which electors have not answered, and what to do."""
+        silent = state.electors - self.admitted_by
+        names = ", ".join(display_name(elector, self._neighbours) for elector in sorted(silent))
+        waits = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"
+        return f"{waits}; {advise(silent) or 'if this lasts, run weaveipam check on one of them'}"
+
+    def _forget_old_votes(self, state: AcceptorState) -> None:
+        if self._number != state.config.number:
+            self._number, self.admitted_by = state.config.number, frozenset()

@@ -1,0 +1,144 @@
+"""
+Which members can take part in a decision now.
+
+All of this comes from gossip, and may be wrong.  It decides when to begin a ballot and how long to wait, but
+never what a decision may take.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from ring.address import Range
+from ring.ring import EMPTY, Peer
+from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE, RingRanges
+from weaveipam.core.rules import RULES
+from weaveipam.core.state.extent import merge_spans, subtract_spans
+from weaveipam.core.state.neighbours import Neighbours, is_present
+from weaveipam.core.state.settings import AllocationSettings
+
+UNCONFIRMED_PAUSE_MAX = 256
+"""Times `repeat_s`: the longest pause between two ballots for addresses that no member confirms."""
+
+
+class Attendance:
+    """The members that are present and absent, as this one sees them."""
+
+    def __init__(self, acceptor: Acceptor, settings: AllocationSettings, neighbours: Neighbours) -> None:
+        self._settings = settings
+        self._acceptor = acceptor
+        self._neighbours = neighbours
+        self._asked: frozenset[Peer] = frozenset()
+        """The members of the last ballot.  Only electors know all members before they have asked."""
+        self._silent_since: dict[Peer, float] = {}
+        """Those that did not promise.  Gossip needs some more seconds to find out that they are away."""
+        self._unconfirmed: tuple[RingRanges, ...] = ()
+        """Addresses that recent ballots could not take, as no member that promised has them."""
+        self._unconfirmed_by: frozenset[Peer] = frozenset()
+        """The members that did not promise in the last of them."""
+        self._unconfirmed_pause_s = 0.0
+        self._unconfirmed_until = -math.inf
+
+    def note(self, proposal: Proposal, now: float) -> None:
+        """Note who has promised, when the proposer stops waiting."""
+        self._asked = proposal.quorum
+        silent = proposal.quorum - proposal.promised
+        self._silent_since = {member: self._silent_since.get(member, now) for member in silent}
+
+    def note_unconfirmed(self, proposal: Proposal, now: float) -> None:
+        """
+        Note that a ballot lacks owners, so that changes of these addresses wait longer each time.
+
+        The ring may show a present owner, while its grant is still with a member that is away.
+        """
+        spans, first_s = subtract_spans(proposal.vacates, proposal.withheld), self._settings.repeat_s
+        is_again = now < self._unconfirmed_until + self._settings.member_check_s
+        pause_s = 2 * self._unconfirmed_pause_s if is_again else first_s
+        self._unconfirmed = merge_spans((*spans, *self._unconfirmed)) if is_again else spans
+        self._unconfirmed_by = proposal.awaited
+        self._unconfirmed_pause_s = min(pause_s, UNCONFIRMED_PAUSE_MAX * first_s)
+        self._unconfirmed_until = now + self._unconfirmed_pause_s
+
+    def is_present(self, identity: Peer) -> bool:
+        """Whether an identity seems to run."""
+        return identity == self._acceptor.me or is_present(identity, self._neighbours)
+
+    def present(self) -> set[Peer]:
+        """This member, and all that seem to run."""
+        return {self._acceptor.me, *(member.peer for member in self._neighbours.alive())}
+
+    def absent(self) -> frozenset[Peer]:
+        """
+        The members that cannot answer, among those on the roster, all owners, and those of the last ballot.
+
+        Cost: linear in the runs of all rings.
+        """
+        state = self._acceptor.state
+        members = state.roster.union(state.electors, self.owners(), self._asked)
+        return members - state.fenced - state.config.former_peers - self.present()
+
+    def missing_electors(self) -> frozenset[Peer]:
+        """The absent electors, if a majority decides and the others are none; otherwise empty."""
+        state = self._acceptor.state
+        present = frozenset(filter(self.is_present, state.electors))
+        is_lost = state.config.by_majority and not RULES.is_majority(state.electors, present)
+        return state.electors - present if is_lost else frozenset()
+
+    def owners(self) -> set[Peer]:
+        """The identities that own addresses."""
+        return {run.owner for ring in self._acceptor.rings.values() for run in ring}
+
+    def is_expected(self, member: Peer, now: float) -> bool:
+        """Whether a member will probably answer within a moment."""
+        since = self._silent_since.get(member, -math.inf)
+        is_silent = self._acceptor.heard_at(member) < since and now < since + self._settings.recently_heard_s
+        return not is_silent and self.is_present(member)
+
+    @property
+    def is_mixed(self) -> bool:
+        """Whether a daemon runs whose release needs all members for each decision."""
+        return bool(self.older())
+
+    def older(self) -> set[Peer]:
+        """The present members of such a release."""
+        former = self._acceptor.state.config.former_peers
+        return set(filter(self.is_present, self._acceptor.speaking_before(MAJORITY_SINCE) - former))
+
+    def awaited_owners(
+        self, requests: Iterable[DecisionRequest], now: float
+    ) -> dict[Peer, tuple[RingRanges, ...]]:
+        """
+        The absent members for which changes wait outside of a ballot, each with the addresses it may own.
+
+        Empty if all members must answer anyway.  A change that this member has accepted waits for nobody.
+        """
+        state = self._acceptor.state
+        command = None if state.vote is None else state.vote.command
+        spans = [span for request in requests if not request.is_made_by(command) for span in request.vacates]
+        if not spans or not state.config.by_majority:
+            return {}
+        owners = self._owners_of(spans)
+        former = owners.keys() & state.config.former_peers
+        # Closed members may have given their addresses to any other one.
+        unknown = [span for owner in former for span in owners.pop(owner)]
+        found = {owner: owners[owner] for owner in owners if not self.is_expected(owner, now)}
+        for member in self.absent() if unknown else ():
+            found[member] = [*found.get(member, ()), *unknown]
+        holders = self._unconfirmed_by - state.config.former_peers
+        if now < self._unconfirmed_until and not any(self.is_expected(member, now) for member in holders):
+            explained = [span for theirs in found.values() for span in theirs]
+            unconfirmed = subtract_spans(spans, (*explained, *subtract_spans(spans, self._unconfirmed)))
+            for member in holders if unconfirmed else ():
+                found[member] = [*found.get(member, ()), *unconfirmed]
+        return {member: merge_spans(found[member]) for member in found}
+
+    def _owners_of(self, spans: Iterable[RingRanges]) -> dict[Peer, list[RingRanges]]:
+        found: dict[Peer, list[RingRanges]] = {}
+        for span in spans:
+            ring = self._acceptor.rings.get(span.ring, EMPTY)
+            for run in (run for addresses in span.ranges for run in ring.within(addresses)):
+                found.setdefault(run.owner, []).append(RingRanges(span.ring, (Range(run.start, run.stop),)))
+        return found

@@ -1,0 +1,515 @@
+"""
+One ballot from its proposer's side.
+
+A `Proposal` is a value: each method returns the next state of the ballot.  The proposer collects promises,
+chooses a `Command`, and collects acceptances.  It asks every member that is not fenced, and learns of more
+members with each promise.  A majority of the electors is enough to decide, but the command may take addresses
+only from members that have promised, or from fenced members if all others have.
+
+Nothing here is on disk.  After a restart the proposer begins another ballot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain
+from typing import Any, Self
+
+from ring.address import subtract
+from ring.merge import merge
+from ring.ring import EMPTY, TOTALS, Peer, Ring
+from weaveipam.core.decisions.acceptor import AcceptorState, Digest, Known, statements_about
+from weaveipam.core.decisions.electors import choose_electors
+from weaveipam.core.decisions.names import given_to, keepers, orphaned, unused_names
+from weaveipam.core.decisions.obstacles import ask_for_survivors
+from weaveipam.core.decisions.takeover import Takeover, owned_by, with_lost_owners
+from weaveipam.core.protocol.decisions import Ballot, Command, NameRecord, RingRanges, Vote
+from weaveipam.core.protocol.messages.voting import Accept, AddressUse, Prepare, Promise
+from weaveipam.core.protocol.values import Pool, RingId, RingRuns
+from weaveipam.core.rules import RULES, Rules
+from weaveipam.core.state.extent import merge_spans, removed_ranges, subtract_spans, without_owner
+from weaveipam.core.state.name_store import NameStore
+
+FIRST_OWNERS_MAX = 5
+"""Among how many members the addresses of a new manual pool are divided."""
+DIVIDED_RANGES_MAX = 64
+"""How many of its ranges are each divided among them. The others are divided as a whole."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DecisionRequest:
+    """What an operator, a client or `Housekeeping` wants to be decided."""
+
+    removes: frozenset[Peer] = frozenset()
+    forced: frozenset[Peer] = frozenset()
+    """Those of `removes` that are removed although members have heard from them lately."""
+    survivors: frozenset[str] | None = None
+    """The names of all members that remain, if an operator gave them."""
+    retired: frozenset[Peer] = frozenset()
+    """Members that are to be no electors any more."""
+    leaving_soon: frozenset[str] = frozenset()
+    """Names of daemons whose hosts will be gone soon.  They become electors last."""
+    away: frozenset[Peer] = frozenset()
+    """Electors that have been unreachable for a while.  Others replace them, unless they promise."""
+    mixed: bool = False
+    """Whether a daemon of an earlier release takes part.  Then this decision and the next need all."""
+    name_space: tuple[RingRanges, ...] = ()
+    """All addresses that stand for names."""
+    names_of: frozenset[Peer] = frozenset()
+    """Members whose unused name addresses the proposer takes, unless they promise."""
+    put: tuple[Pool, ...] = ()
+    drop: tuple[str, ...] = ()
+    open: tuple[str, ...] = ()
+    close: tuple[str, ...] = ()
+    new_space: tuple[RingRanges, ...] = ()
+    """Addresses that were in no pool before."""
+    vacates: tuple[RingRanges, ...] = ()
+    """Addresses that will be in no pool, so they must not be in use."""
+
+    @property
+    def changes_pools(self) -> bool:
+        """Whether pools or networks are to change."""
+        return bool(self.put or self.drop or self.open or self.close)
+
+    def is_made_by(self, command: Command | None) -> bool:
+        """Whether a command makes the requested changes of pools or networks; False if there are none."""
+        if command is None or not self.changes_pools:
+            return False
+        made = (command.put, command.drop, command.open, command.close)
+        return (self.put, self.drop, self.open, self.close) == made
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Proposal:
+    """What the proposer of one ballot knows."""
+
+    state: AcceptorState
+    """The proposer's own state when the ballot began."""
+    request: DecisionRequest
+    ballot: Ballot
+    fenced: frozenset[Peer]
+    """The members to remove, besides the closed ones.  If there are more, it needs another ballot."""
+    known: dict[RingId, Ring]
+    """All statements about addresses of fenced members, merged from the promises."""
+    spans: tuple[RingRanges, ...]
+    """
+    The addresses that the proposer asks about.
+
+    They are those of removed members, those whose owner it does not know, and those that are new in a pool:
+    these can still be allocated from an earlier pool.
+    """
+    quorum: frozenset[Peer]
+    """All members that remain, as far as they are known."""
+    asked: int = 1
+    """How often the proposer has asked for promises in this ballot."""
+    promised: frozenset[Peer] = frozenset()
+    """Members that have promised since it asked last."""
+    heard: frozenset[tuple[Peer, Peer]] = frozenset()
+    """Those of them that have just heard from a member to remove, each with that member."""
+    owned: frozenset[tuple[Peer, RingRanges]] = frozenset()
+    """The addresses of `vacates` that each of them owns."""
+    differs: bool = False
+    """Whether a promise contained statements that the proposer did not know."""
+    votes: tuple[Vote, ...] = ()
+    """What members have accepted in earlier ballots."""
+    vacates: tuple[RingRanges, ...] = ()
+    """Addresses that members promise not to give out."""
+    votes_failed: bool = False
+    """Whether it is certain that none of the votes is decided."""
+    uses: dict[Peer, tuple[AddressUse, ...]] = field(default_factory=dict)
+    """Which of `vacates` are in use, by member."""
+    foreign_uses: dict[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
+    """Which of `spans` are allocated at members that do not own them."""
+    asks_names: bool = False
+    """Whether the members are asked for the names in use."""
+    listed: tuple[tuple[NameRecord, ...], ...] = ()
+    """The names in each promise."""
+    names: tuple[NameRecord, ...] = ()
+    """The newest record of each of them, once the command is chosen."""
+    command: Command | None = None
+    """The value of the proposal; None while promises are missing."""
+    accepted: frozenset[Peer] = frozenset()
+
+    @classmethod
+    def begin(
+        cls,
+        state: AcceptorState,
+        known: Known,
+        request: DecisionRequest,
+        ballot_round: int,
+        more: Collection[Peer] = (),
+    ) -> Self:
+        """
+        A new ballot.
+
+        Args:
+            state: The state of the proposer, before it promises to take part in its own ballot.
+            known: The rings of the proposer.
+            request: What to decide, if no earlier proposal has to be repeated.
+            ballot_round: Higher than in each ballot that the proposer began or promised.
+            more: Fenced members that others have named.
+        """
+        ignored = request.removes.union(state.fenced, more, state.config.closed)
+        # An earlier release does not know closed members.
+        fenced = ignored if request.mixed else ignored.difference(state.config.closed)
+        gone = ignored.union(state.config.removed_peers)
+        statements = statements_about(known, ignored, owned_by(gone, known))
+        mine = {statement.ring: Ring.of(statement.runs) for statement in statements}
+        without = without_owner(state.pools, known)
+        return cls(
+            state=state,
+            request=request,
+            ballot=Ballot(len(ignored), ballot_round, state.me),
+            fenced=fenced,
+            known=mine,
+            spans=merge_spans((*owned_by(gone, mine), *without, *request.new_space)),
+            vacates=request.vacates,
+            quorum=state.roster.union(state.electors, (state.me,)) - ignored,
+        )
+
+    def with_survivors(self, survivors: Iterable[Peer]) -> Proposal:
+        """
+        Ask the members that an operator named too.  Maybe no elector that knew them is left.
+
+        Removed members are not asked.  They could take the call as proof that their last vote was decided.
+        """
+        return replace(self, quorum=self.quorum.union(survivors) - self.gone)
+
+    def withholding_later(self) -> Proposal:
+        """Ask members to withhold addresses only when a majority has promised, as only a decision ends it."""
+        return replace(self, vacates=()) if self.state.config.by_majority else self
+
+    @property
+    def number(self) -> int:
+        """The number of the decision, unless it skips some."""
+        return self.state.config.number + 1
+
+    @property
+    def ignored(self) -> frozenset[Peer]:
+        """The members whose statements are ignored after a promise: fenced and closed ones."""
+        return self.fenced.union(self.state.config.closed)
+
+    @property
+    def gone(self) -> frozenset[Peer]:
+        """
+        The members whose addresses the decision may take: ignored ones, and those removed before.
+
+        A new member may not know who got the addresses of an earlier removal.  If no remaining member knows
+        it, the decision gives them to other members.
+        """
+        return self.ignored.union(self.state.config.removed_peers)
+
+    def prepare(self, digest: Digest) -> Prepare:
+        """The request for promises."""
+        statements = statements_about(self.known, self.ignored, self.spans)
+        return Prepare(
+            self.number,
+            self.ballot,
+            tuple(sorted(self.fenced)),
+            self.asked,
+            self.spans,
+            sum(map(digest, statements)) % TOTALS,
+            tuple(sorted(self.request.forced)),
+            self.vacates,
+            self.asks_names,
+        )
+
+    def add_promise(self, member: Peer, promise: Promise) -> Proposal:
+        """Count a promise, and merge what the member knows.  Late ones change nothing."""
+        expected = (self.number, self.ballot, self.asked)
+        if (promise.number, promise.ballot, promise.asked) != expected or self.command:
+            return self
+        known = dict(self.known)
+        for statement in promise.statements:
+            known[statement.ring] = merge(known.get(statement.ring, EMPTY), Ring.of(statement.runs)).ring
+        uses = {member: promise.uses} if promise.uses else {}
+        foreign_uses = {member: promise.foreign_uses} if promise.foreign_uses else {}
+        # A majority of the next electors must accept a repeated proposal, so they are asked too.
+        chosen = promise.vote.command.electors if promise.vote and self.state.config.by_majority else ()
+        heard = {pair for pair in self.heard if pair[0] != member}
+        return replace(
+            self,
+            known=known,
+            quorum=self.quorum | {*promise.roster, *chosen}.difference(self.fenced, self.state.config.closed),
+            promised=self.promised | {member},
+            heard=frozenset(heard.union((member, peer) for peer in promise.heard)),
+            owned=self.owned.union((member, span) for span in promise.owned),
+            listed=(*self.listed, promise.names) if promise.names else self.listed,
+            differs=self.differs or not promise.same,
+            votes=self.votes if promise.vote is None else (*self.votes, promise.vote),
+            uses=self.uses | uses,
+            foreign_uses=self.foreign_uses | foreign_uses,
+        )
+
+    @property
+    def awaited(self) -> frozenset[Peer]:
+        """The members whose answers are missing, or that must answer once more."""
+        if self.command is None:
+            return self.quorum - self._unreserved
+        return self.asked_to_accept - self.accepted
+
+    @property
+    def asked_to_accept(self) -> frozenset[Peer]:
+        """The members that get the command.  The roster that comes with it has all that they admitted."""
+        return self.quorum & self.promised if self.state.config.by_majority else self.quorum
+
+    @property
+    def withheld(self) -> tuple[RingRanges, ...]:
+        """The addresses of `vacates` whose owners have promised."""
+        return merge_spans(span for _, span in self.owned)
+
+    @property
+    def _unreserved(self) -> frozenset[Peer]:
+        """The members that have promised, and have not heard from a member to remove."""
+        return self.promised.difference(member for member, _ in self.heard) if self.heard else self.promised
+
+    def needs_all(self, rules: Rules = RULES) -> bool:
+        """Whether every remaining member must promise and accept."""
+        if not self.state.config.by_majority or self.request.mixed or self._needs_survivors(rules):
+            return True
+        vote = self._vote(rules)
+        return vote is not None and not vote.command.by_majority
+
+    def all_promised(self, rules: Rules = RULES) -> bool:
+        """Whether every remaining member has promised."""
+        return rules.is_quorum(self.quorum, self._unreserved)
+
+    def is_promised(self, rules: Rules = RULES) -> bool:
+        """Whether enough members have promised for a decision, and no command is chosen yet."""
+        if self.command is not None or self.needs_all(rules):
+            return self.command is None and self.all_promised(rules)
+        vote = self._vote(rules)
+        can_finish = vote is None or rules.has_roster(vote.command.electors, self.promised)
+        return can_finish and rules.is_majority(self.state.electors, self.promised)
+
+    def _needs_survivors(self, rules: Rules) -> bool:
+        electorates = [self.state.config.electors, *(vote.command.electors for vote in self.votes)]
+        return not all(rules.electors_suffice(self.fenced, electorate) for electorate in electorates)
+
+    def survivors_problem(self, rules: Rules = RULES) -> str:
+        """Why an operator must name the survivors, or which names are wrong; empty if all is well."""
+        if not self._needs_survivors(rules):
+            return ""
+        known = {peer.name for peer in self.quorum}
+        if self.request.survivors is None:
+            return ask_for_survivors(known)
+        if self.request.survivors != known:
+            names = ", ".join(sorted(self.request.survivors ^ known))
+            return f"--survivors must name all remaining daemons, and no others; check {names}"
+        return ""
+
+    # Reasons to ask for promises again, in the same ballot
+
+    def with_next_question(self, rules: Rules = RULES) -> Proposal | None:
+        """The ballot with what the members must be asked next; None if their promises say enough."""
+        more = self.with_more_spans() if self._frees(rules) else None
+        if more is not None or self.state.config.by_majority:
+            # Members withhold until the decision, so an earlier proposal needs no new promises.
+            is_asked = self.vacates == self.request.vacates
+            return more or (None if is_asked else replace(self.again(), vacates=self.request.vacates))
+        return self.with_vacated_of_vote(rules) or self.without_failed_vote(rules)
+
+    def with_more_spans(self) -> Proposal | None:
+        """Ask also about addresses that fenced members own by what was learned; None if there are none."""
+        spans = owned_by(self.gone, self.known)
+        if not subtract_spans(spans, self.spans):
+            return None
+        return replace(self.again(), spans=merge_spans((*self.spans, *spans)))
+
+    def with_vacated_of_vote(self, rules: Rules = RULES) -> Proposal | None:
+        """
+        Ask members not to give out the addresses that the proposal removes from pools; None if they agreed.
+
+        This is needed if the ballot repeats an earlier proposal, which changes other pools than the request.
+        """
+        vote = self._vote(rules)
+        vacates = self.request.vacates
+        if vote is not None:
+            vacates = removed_ranges(self.state.pools, self.state.config.after(vote.command).pools)
+        same = rules.all_withheld(self.vacates, vacates)
+        return None if same else replace(self.again(), vacates=vacates)
+
+    def without_failed_vote(self, rules: Rules = RULES) -> Proposal | None:
+        """
+        Drop an earlier proposal if it cannot have been decided; None if it may have been, or there is none.
+
+        It removes addresses that are in use at a member.  That member has not accepted it, and after its new
+        promise it never will.
+        """
+        if self._vote(rules) is None or not rules.vote_failed(in_use=bool(self.uses)):
+            return None
+        return replace(self.again(), votes_failed=True)
+
+    def again(self) -> Proposal:
+        """Ask all members for their promises once more."""
+        nobody: frozenset[Any] = frozenset()
+        return replace(
+            self,
+            asked=self.asked + 1,
+            promised=nobody,
+            heard=nobody,
+            owned=nobody,
+            listed=(),
+            differs=False,
+            uses={},
+        )
+
+    # The proposal
+
+    def is_blocked(self, rules: Rules = RULES) -> bool:
+        """Whether the proposal would remove addresses from pools that are in use."""
+        repeats = self.state.config.by_majority and self._vote(rules) is not None
+        return not repeats and not rules.may_vacate(in_use=bool(self.uses))
+
+    def lacks_owners(self, rules: Rules = RULES) -> bool:
+        """Whether it would remove addresses from pools that a member may own which has not promised."""
+        if self._vote(rules) is not None or self.all_promised(rules):
+            return False
+        return not rules.owners_suffice(subtract_spans(self.vacates, self.withheld))
+
+    def with_command(self, rings: Known, rules: Rules = RULES) -> Proposal:
+        """Choose the command to propose.  `rings` are those of the proposer."""
+        vote, names = self._vote(rules), NameStore(chain.from_iterable(self.listed)).all()
+        command = self._new_command(rings, names, rules) if vote is None else vote.command
+        return replace(self, command=command, names=names, listed=())
+
+    def with_names_question(self, rules: Rules = RULES) -> Proposal | None:
+        """
+        Ask for the names in use; None if the decision does not depend on them, or they are known.
+
+        New names wait from then on, so this is the last question.
+        """
+        if self.asks_names or self.request.mixed or not self.request.name_space:
+            return None
+        vote, config = self._vote(rules), self.state.config
+        electors = self._next_electors() if vote is None else vote.command.electors
+        takes = self.request.names_of - self.promised or (
+            self._frees(rules) and owned_by(self.gone, self.known)
+        )
+        passes = rules.passes_names_on(new_electors=electors != config.electors or not config.by_majority)
+        return replace(self.again(), asks_names=True) if passes or (vote is None and takes) else None
+
+    def accept(self, member: Peer) -> Accept:
+        """The request to one member to accept the command.  Electors also get the whole roster."""
+        assert self.command is not None, "promises come first"
+        elector = member in self.command.electors or member in self.state.config.electors
+        if not elector:
+            return Accept(self.number, self.ballot, self.command, ())
+        # A repeated command may name owners that no elector of this ballot knew.
+        statements = self.command.statements if self.command.by_majority else ()
+        roster = self.quorum.union(run.owner for statement in statements for run in statement.runs)
+        names = self.names if member in self.command.electors else ()
+        return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)), names)
+
+    def add_accepted(self, member: Peer) -> Proposal:
+        """Count a member that has accepted."""
+        return replace(self, accepted=self.accepted | {member})
+
+    def is_decided(self, rules: Rules = RULES) -> bool:
+        """Whether enough members have accepted."""
+        if self.command is None or self.needs_all(rules):
+            return self.command is not None and rules.is_quorum(self.quorum, self.accepted)
+        old, new = self.state.electors, self.command.electors
+        return rules.is_majority(old, self.accepted) and rules.has_roster(new, self.accepted)
+
+    def is_overtaken(self, state: AcceptorState) -> bool:
+        """Whether the proposer must not complete the ballot, as it has promised another one since."""
+        return state.config.by_majority and state.promised != self.ballot
+
+    def _vote(self, rules: Rules) -> Vote | None:
+        votes = () if self.votes_failed else self.votes
+        if votes and self._skips(rules):
+            # No survivor has completed a ballot of the lost electors, and after its promise none will.
+            votes = tuple(vote for vote in votes if vote.command.skips)
+        return rules.vote_to_repeat(votes)
+
+    def _skips(self, rules: Rules) -> int:
+        is_needed = self.state.config.by_majority and not self.request.mixed and self._needs_survivors(rules)
+        return rules.skips() if is_needed else 0
+
+    def _frees(self, rules: Rules) -> bool:
+        return rules.may_free(all_promised=self.all_promised(rules))
+
+    def _new_command(self, rings: Known, names: Sequence[NameRecord], rules: Rules) -> Command:
+        request, frees, skips = self.request, self._frees(rules), self._skips(rules)
+        owners = self._owners(rings) if frees else {}
+        kept = orphaned(names, owners, self.gone)
+        takeover = Takeover(
+            number=self.number + skips,
+            removed=self.gone,
+            remaining=self.asked_to_accept,
+            foreign_uses=self.foreign_uses,
+            keepers=keepers(kept, sorted(self.asked_to_accept)),
+        )
+        statements = [*self._freed(takeover, owners), *self._new_space(takeover)]
+        if rules.restates_owners(all_promised=self.all_promised(rules)):
+            statements += takeover.restated(self.owned)
+        if self.asks_names and self.state.config.by_majority and not frees:
+            absent = request.names_of - self.promised
+            unused = unused_names(request.name_space, rings, absent, names)
+            statements += given_to(self.state.me, unused, takeover.number)
+        return Command(
+            removes=tuple(sorted(self.ignored)) if frees else (),
+            statements=tuple(statement for statement in statements if statement.runs),
+            electors=self._next_electors(),
+            put=request.put,
+            drop=request.drop,
+            open=request.open,
+            close=request.close,
+            by_majority=not request.mixed,
+            closes=() if frees else tuple(sorted(self.fenced)),
+            all_promised=self.all_promised(rules) and not request.mixed,
+            skips=skips,
+            kept=kept,
+        )
+
+    def _next_electors(self) -> tuple[Peer, ...]:
+        """Electors that have not promised stay, unless the others would be no majority."""
+        current, request, answering = self.state.electors, self.request, self.asked_to_accept
+        members, away = answering | (current - self.fenced), request.away - answering
+        chosen = choose_electors(current, members, request.retired, request.leaving_soon, away)
+        if RULES.is_majority(chosen, answering):
+            return chosen
+        return choose_electors(current, answering, request.retired, request.leaving_soon)
+
+    def _owners(self, rings: Known) -> Known:
+        """The owners of all addresses, by the proposer's rings and the promises."""
+        merged = {
+            ring: merge(rings.get(ring, EMPTY), self.known.get(ring, EMPTY)).ring
+            for ring in rings.keys() | self.known.keys()
+        }
+        return with_lost_owners(merged, self.state.pools, self.gone)
+
+    def _freed(self, takeover: Takeover, rings: Known) -> Iterable[RingRuns]:
+        ignored, gone = self.ignored, self.gone
+        for ring, owners in sorted(rings.items()):
+            taken = takeover.removed_space(ring, owners)
+            if self.differs:
+                # Not all members know what the fenced ones transferred last, and from now on all ignore
+                # these.
+                runs = self.known.get(ring, EMPTY)
+                last = (run for run in runs if run.author in ignored and run.owner not in gone)
+                taken = merge(Ring.of(last), taken).ring
+            yield RingRuns(ring, tuple(taken))
+
+    def _new_space(self, takeover: Takeover) -> Iterable[RingRuns]:
+        owners = self._first_owners()
+        for span in self.request.new_space:
+            # A controller's pool has a range for each of its objects, and none may depend on one member.
+            apart = [part for part in span.ranges if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
+            groups = [*((part,) for part in apart), subtract(span.ranges, apart)]
+            shares = (takeover.new_space(RingRanges(span.ring, parts), owners) for parts in groups if parts)
+            yield RingRuns(span.ring, tuple(Ring.of(sorted(chain(*shares), key=lambda run: run.start))))
+
+    def _first_owners(self) -> list[Peer]:
+        """
+        The members that get addresses which were in no pool before.
+
+        Those of manual pools are mostly allocated by a controller, which moves to another node if this one is
+        lost. So several members get a share, and at most `FIRST_OWNERS_MAX`, to keep the ring small.
+        """
+        me, put = self.state.me, self.request.put
+        if not put or not all(pool.manual for pool in put):
+            return [me]
+        return [me, *sorted(self.asked_to_accept - {me})][:FIRST_OWNERS_MAX]

@@ -1,0 +1,194 @@
+"""
+Changes of pools and networks that clients wait for.
+
+They are decided in the order of their requests, but a change that waits for a member lets the others pass.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from ring.ring import Peer
+from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
+from weaveipam.core.decisions.obstacles import owners_away
+from weaveipam.core.decisions.pool_change import request_for
+from weaveipam.core.protocol.decisions import ClusterConfig, RingRanges
+from weaveipam.core.protocol.effects import Reply
+from weaveipam.core.protocol.messages.voting import AddressUse
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.pools import (
+    Change,
+    ChangeNetwork,
+    ChangePool,
+    NetworkChanged,
+    PoolChanged,
+)
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.neighbours import Advise, Neighbours, display_name, with_advice
+
+CHANGES_MAX = 64
+"""Changes that may wait.  Further ones are refused."""
+
+
+@dataclass(slots=True)
+class _QueuedChange:
+    request_id: int
+    change: Change
+    deadline: float
+    _last: tuple[ClusterConfig, DecisionRequest | Refusal | None] | None = None
+
+    def request(self, config: ClusterConfig) -> DecisionRequest | Refusal | None:
+        """The result of `request_for`.  It is kept, as that looks at every pool."""
+        if self._last is None or self._last[0] is not config:
+            self._last = config, request_for(self.change, config)
+        return self._last[1]
+
+
+class ChangeQueue:
+    """The changes that are not decided yet."""
+
+    def __init__(self) -> None:
+        self._queue: list[_QueuedChange] = []
+
+    def __len__(self) -> int:
+        return len(self._queue)
+
+    @property
+    def first(self) -> int | None:
+        """The request number of the first change."""
+        return self._queue[0].request_id if self._queue else None
+
+    @property
+    def drains(self) -> bool:
+        """Whether the first change waits until its addresses are not in use any more."""
+        first = self._queue[0].change if self._queue else None
+        return isinstance(first, ChangePool) and first.drain
+
+    def late_at(self, besides: int | None) -> float:
+        """The earliest deadline, in seconds on the monotonic clock.  `besides` is a request to leave out."""
+        deadlines = (queued.deadline for queued in self._queue if queued.request_id != besides)
+        return min(deadlines, default=math.inf)
+
+    def add(self, request_id: int, change: Change, now: float) -> None:
+        """Add a change at the end."""
+        self._queue.append(_QueuedChange(request_id, change, now + max(0.0, change.wait_s)))
+
+    def cancel(self, request_id: int) -> None:
+        """Remove a change, as its client has gone."""
+        self._queue = [queued for queued in self._queue if queued.request_id != request_id]
+
+    def request(self, config: ClusterConfig) -> DecisionRequest:
+        """What to decide for the first change.  It is empty if there is nothing to decide."""
+        request = self._queue[0].request(config) if self._queue else None
+        return request if isinstance(request, DecisionRequest) else DecisionRequest()
+
+    def postpone_first(self) -> None:
+        """Move the first change to the end."""
+        self._queue = [*self._queue[1:], *self._queue[:1]]
+
+    def advance(self, config: ClusterConfig, can_begin: Callable[[DecisionRequest], bool]) -> bool:
+        """Move the first change that can begin to the front, and return whether there is one."""
+        for index, queued in enumerate(self._queue):
+            request = queued.request(config)
+            if not isinstance(request, DecisionRequest) or can_begin(request):
+                self._queue.insert(0, self._queue.pop(index))
+                return True
+        return False
+
+    def requests(self, config: ClusterConfig) -> list[DecisionRequest]:
+        """The request for a decision for each change."""
+        requests = (queued.request(config) for queued in self._queue)
+        return [request for request in requests if isinstance(request, DecisionRequest)]
+
+    def answered(
+        self,
+        config: ClusterConfig,
+        explain: Callable[[DecisionRequest], str],
+        now: float,
+        *,
+        besides: int | None,
+    ) -> list[Reply]:
+        """
+        Remove the changes that are made, impossible or late, and return the replies to their clients.
+
+        Args:
+            config: The current configuration of the cluster.
+            explain: Returns why a change is not decided yet.
+            now: Seconds on the monotonic clock.
+            besides: A request that goes on after its deadline, as it may still be decided.
+        """
+        replies, kept = [], []
+        for queued in self._queue:
+            request = queued.request(config)
+            if request is None:
+                replies.append(Reply(queued.request_id, _result(queued.change, config)))
+            elif isinstance(request, Refusal):
+                replies.append(Reply(queued.request_id, request))
+            elif queued.deadline <= now and queued.request_id != besides:
+                detail = f"not done: {explain(request)}"
+                replies.append(Reply(queued.request_id, Refusal(Reason.NOT_READY, detail)))
+            else:
+                kept.append(queued)
+        self._queue = kept
+        return replies
+
+    def refuse_first(self, refusal: Refusal) -> list[Reply]:
+        """Remove the first change, and return the reply to its client."""
+        return [Reply(self._queue.pop(0).request_id, refusal)] if self._queue else []
+
+
+def _result(change: Change, config: ClusterConfig) -> PoolChanged | NetworkChanged:
+    if isinstance(change, ChangeNetwork):
+        return NetworkChanged(change.name, change.exists)
+    return PoolChanged(next((pool for pool in config.pools if pool.name == change.name), None))
+
+
+def why_late(
+    proposal: Proposal | None,
+    owners: Mapping[Peer, Iterable[RingRanges]],
+    electors: Collection[Peer],
+    neighbours: Neighbours,
+    advise: Advise,
+) -> str:
+    """
+    The members or addresses for which a change waits, and what to do; empty if it waits for neither.
+
+    Args:
+        proposal: The ballot under way.
+        owners: The absent members that may own addresses which the change takes, each with these.
+        electors: The absent electors, if the others are no majority.
+        neighbours: The members that this daemon knows.
+        advise: Says what to do about members that do not answer.
+    """
+    if owners:
+        return f"{owners_away(owners, neighbours)}; {advise(owners) or 'if this lasts, run weaveipam check'}"
+    if proposal is not None and proposal.uses:
+        return f"{in_use(proposal.uses)}; release them, or wait longer"
+    needed = electors if proposal is None else needed_by(proposal)
+    if not needed:
+        return ""
+    waits = listed([display_name(peer, neighbours) for peer in sorted(needed)])
+    who = "all members" if proposal is not None and proposal.needs_all() else "most electors"
+    return with_advice(f"waiting for {waits}, as {who} must agree", advise(needed))
+
+
+def needed_by(proposal: Proposal) -> frozenset[Peer]:
+    """The members whose missing answers keep a ballot from going on."""
+    if proposal.is_promised():
+        return frozenset()
+    if proposal.needs_all():
+        return proposal.awaited
+    return proposal.awaited & proposal.state.electors or proposal.awaited
+
+
+def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
+    """A sentence that lists addresses in use, with their members and keys; empty if there are none."""
+    found = [
+        f"{range_in_words(use.ring.family, use.range)} at {member.name} by {use.key}"
+        for member in sorted(uses)
+        for use in uses[member]
+    ]
+    return f"still in use: {listed(found)}" if found else ""

@@ -1,0 +1,167 @@
+"""
+Decisions that no client asks for: unfinished ballots and removals, members that have left, and electors.
+
+Any member may finish a ballot that another one began.  So that mostly one of them does, each waits until it
+has seen the same unfinished ballot several times:
+
+- the proposer itself, after a restart: once;
+- the first elector that is present, or every member if the proposer is gone: twice;
+- all others: six times, as maybe nobody else knows of that ballot.
+
+A member that has left needs no operator.  The first elector proposes its removal, or another elector later.
+If a daemon takes a new identity seconds after it left, maybe no elector has heard that it left.  So the new
+identity proposes the removal too, and names the earlier one when it asks the electors to admit it.
+
+The first elector that is present also proposes a decision if electors are missing, if the addresses of closed
+members can be taken, and if all members are upgraded.  Each elector does so if electors are away, as the
+first one may not have admitted the member that can replace them.  Each upgraded one does so if a daemon of an
+earlier release appears, as that may be the first one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState
+from weaveipam.core.decisions.attendance import Attendance
+from weaveipam.core.decisions.ballot import DecisionRequest
+from weaveipam.core.decisions.electors import elector_count
+from weaveipam.core.protocol.decisions import Ballot
+from weaveipam.core.protocol.values import MemberState
+from weaveipam.core.rules import RULES
+from weaveipam.core.state.neighbours import Neighbours
+
+LOOKS_OF_PROPOSER = 1
+LOOKS_OF_FIRST_ELECTOR = 2
+LOOKS_OF_ANYBODY = 6
+"""How often a member sees the same unfinished ballot before it finishes it."""
+LOOKS_AT_AWAY = 2
+"""How often an elector is seen to be away before it is replaced.  A restart takes less time."""
+
+
+class Housekeeping:
+    """What this member proposes without a request."""
+
+    def __init__(self, acceptor: Acceptor, neighbours: Neighbours, attendance: Attendance) -> None:
+        self._acceptor = acceptor
+        self._attendance = attendance
+        self._neighbours = neighbours
+        self.own_earlier: Peer | None = None
+        """The identity of this daemon that left last, by its own disk."""
+        self.replaced: dict[str, Peer] = {}
+        """By name the identity that left last, by the word of its successor on the same disk."""
+        self._seen: tuple[int, Ballot | None, Ballot | None] | None = None
+        """The unfinished ballot at the last look."""
+        self._looks = 0
+        """How often in a row it was the same."""
+        self._looks_at_left = 0
+        """How often in a row there was a member that has left and is not removed."""
+        self._looks_at_away: dict[Peer, int] = {}
+        """How often in a row each elector was away."""
+
+    @property
+    def away(self) -> frozenset[Peer]:
+        """The electors that have been away for so long that others should replace them."""
+        state = self._acceptor.state
+        long = (peer for peer, looks in self._looks_at_away.items() if looks >= LOOKS_AT_AWAY)
+        return (state.electors - state.fenced).intersection(long)
+
+    def look(self, *, busy: bool) -> DecisionRequest | None:
+        """
+        What to propose now; None if there is nothing.
+
+        Mostly only if enough members seem to be present.  Otherwise the ballot would wait for them, and
+        delay new members.  The proposer of an unfinished ballot goes on in any case, as it would without its
+        restart.
+
+        Args:
+            busy: Whether this member proposes something already, and can finish that.
+        """
+        state = self._acceptor.state
+        self._count(state)
+        away = (elector for elector in state.config.electors if not self._attendance.is_present(elector))
+        self._looks_at_away = {elector: self._looks_at_away.get(elector, 0) + 1 for elector in away}
+        if busy or not state.admitted:
+            return None
+        if self._looks >= LOOKS_OF_PROPOSER and self._proposer == self._acceptor.me:
+            return DecisionRequest()
+        present = self._attendance.present()
+        first = self._acceptor.me == min(state.electors & present, default=None)
+        left = self._left_members(state, present, first=first) | self.unremoved(state)
+        finishes = self._looks >= self._looks_needed(present, first=first)
+        if finishes and state.withholds:
+            # This may wait for ever, but each member that promises gives out the withheld addresses again.
+            return DecisionRequest()
+        is_mixed = self._attendance.is_mixed
+        is_due = finishes or bool(left) or self._lacks_electors(state, present, first=first)
+        if (
+            is_due
+            and state.config.by_majority
+            and not is_mixed
+            and RULES.is_majority(state.electors, present)
+        ):
+            return DecisionRequest(removes=left)
+        is_due = is_due or (first and bool(state.config.closed)) or self._changes_rules(present, first=first)
+        return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
+
+    def restart_count(self) -> None:
+        """Begin to count again, as the proposer is still active: it may wait until addresses are released."""
+        self._looks = 0
+
+    def _count(self, state: AcceptorState) -> None:
+        vote = state.vote
+        unfinished = state.fenced or state.withholds or state.freezes_names or vote is not None
+        seen = (state.config.number, state.promised, None if vote is None else vote.ballot)
+        self._looks = 0 if not unfinished else self._looks + 1 if seen == self._seen else 1
+        self._seen = seen
+
+    @property
+    def _proposer(self) -> Peer | None:
+        """The proposer of the ballot that this member has promised."""
+        promised = self._acceptor.state.promised
+        return None if promised is None else promised.proposer
+
+    def _looks_needed(self, present: Collection[Peer], *, first: bool) -> int:
+        return LOOKS_OF_FIRST_ELECTOR if first or self._proposer not in present else LOOKS_OF_ANYBODY
+
+    def _lacks_electors(self, state: AcceptorState, present: Collection[Peer], *, first: bool) -> bool:
+        """Whether there are too few electors, or members are present that can replace those that are away."""
+        able = state.roster.intersection(present) - state.fenced
+        if state.me in state.electors and self.away and able - state.electors:
+            return True
+        return first and len(state.electors - state.fenced) < elector_count(len(able))
+
+    def _changes_rules(self, present: set[Peer], *, first: bool) -> bool:
+        """Whether this member must propose that a majority decides from now on, or all members again."""
+        state, older = self._acceptor.state, self._attendance.older()
+        if not state.config.by_majority:
+            return first and not older
+        upgraded = present - older
+        return bool(older) and state.me in (state.electors & upgraded or sorted(upgraded)[:1])
+
+    def _left_members(
+        self, state: AcceptorState, present: Collection[Peer], *, first: bool
+    ) -> frozenset[Peer]:
+        """Members that have left, if this one has to propose their removal."""
+        is_elector = self._acceptor.me in state.electors
+        left = self.left(state.roster.difference(present)) if is_elector else frozenset()
+        self._looks_at_left = self._looks_at_left + 1 if left else 0
+        return left if first or self._looks_at_left >= LOOKS_OF_ANYBODY else frozenset()
+
+    def left(self, members: Collection[Peer]) -> frozenset[Peer]:
+        """Those of some members that have left by their own word, and own nothing."""
+        left = [member for member in members if self._has_left(member)]
+        owners = self._attendance.owners() if left else ()
+        return frozenset(peer for peer in left if peer not in owners)
+
+    def _has_left(self, member: Peer) -> bool:
+        state = self._neighbours.state_of(member)
+        return state is MemberState.LEFT or self.replaced.get(member.name) == member
+
+    def unremoved(self, state: AcceptorState) -> frozenset[Peer]:
+        """The earlier identity of this daemon, if it has left and is not removed yet."""
+        earlier = self.own_earlier
+        if earlier is None or earlier in state.config.former_peers or earlier in self._attendance.owners():
+            return frozenset()
+        return frozenset((earlier,))

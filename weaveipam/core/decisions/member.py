@@ -1,0 +1,350 @@
+"""
+One member's part in decisions: passes messages on to its acceptor, its proposer and its admission.
+
+`docs/design/safety.md` explains how members decide, and why that is safe.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.admission import Admission
+from weaveipam.core.decisions.change_queue import needed_by, why_late
+from weaveipam.core.decisions.electors import electors_to_replace
+from weaveipam.core.decisions.proposer import Proposer
+from weaveipam.core.protocol.codec import WIRE_VERSION
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE
+from weaveipam.core.protocol.effects import Report, Step, TakeNewIdentity, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.voting import (
+    Accept,
+    Accepted,
+    AdmissionRequest,
+    AdmissionVote,
+    ConfigShare,
+    Decided,
+    DecisionMessage,
+    Declined,
+    Objection,
+    Prepare,
+    Promise,
+    RemovalNotice,
+)
+from weaveipam.core.protocol.records import Left, Record, RecordKey
+from weaveipam.core.protocol.requests.membership import DecisionProgress
+from weaveipam.core.protocol.values import Birth
+from weaveipam.core.rules import RULES
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbours, is_present
+from weaveipam.core.state.readiness import Readiness
+from weaveipam.core.state.settings import AllocationSettings
+
+NOTICE_INTERVAL_S = 1.0
+"""Between two notices to removed daemons that still send packets."""
+MISSED_DECISION = "knows a decision that was made without this daemon"
+
+
+class DecisionMember:
+    """The acceptor, the proposer and the admission of this daemon.  Call `restore` first."""
+
+    def __init__(
+        self,
+        me: Peer,
+        settings: AllocationSettings,
+        neighbours: Neighbours,
+        local: LocalState,
+        rng: Random,
+        readiness: Readiness,
+        wire_version: int = WIRE_VERSION,
+    ) -> None:
+        self._me = me
+        self._settings = settings
+        self._neighbours = neighbours
+        self._local = local
+        self._readiness = readiness
+        """Until the node serves, its disk may be older than its promises, so it takes no part."""
+        self.acceptor = Acceptor(me, settings, local)
+        self.acceptor.hear(me, -math.inf, wire_version)
+        self.admission = Admission(settings, neighbours)
+        self.proposer = Proposer(self.acceptor, settings, neighbours, rng)
+        self._told_at = -math.inf
+        """When a removed daemon last got a notice."""
+        self._promised_at = -math.inf
+
+    def restore(self, birth: Birth, records: Sequence[Record], now: float) -> None:
+        """Take part in the decisions of a cluster, with the state that is on disk."""
+        self.acceptor.restore(birth, records)
+        earlier = next((record.peer for record in records if isinstance(record, Left)), None)
+        self.admission.replaces = self.proposer.housekeeping.own_earlier = earlier
+        self.proposer.start(now)
+        if not self.acceptor.state.admitted:
+            self.admission.start(now)
+
+    def identity_keys(self) -> tuple[RecordKey, ...]:
+        """Keys of the records to delete when this daemon takes a new identity."""
+        return self.acceptor.state.identity_keys()
+
+    @property
+    def admitted(self) -> bool:
+        """Whether this member may own addresses."""
+        return self.acceptor.state.admitted
+
+    @property
+    def must_stay(self) -> bool:
+        """
+        Whether this member must not leave the cluster yet.
+
+        It may have accepted an incomplete decision, or the other electors could not decide without it.
+        Or its earlier identity is not removed yet: with two of them, nobody would remove the first one.
+        """
+        state = self.acceptor.state
+        needed = state.vote is not None or self._is_needed_as_elector()
+        return needed or bool(self.proposer.housekeeping.unremoved(state))
+
+    def _is_needed_as_elector(self) -> bool:
+        """Whether this member is an elector, and too few others would be left to decide."""
+        electors = self.acceptor.state.electors
+        present = {member.peer for member in self._neighbours.alive()}
+        gone = {self._me, *self._local.departing, *(electors - present)}
+        return self._me in electors and not RULES.electors_suffice(gone, electors)
+
+    @property
+    def number(self) -> int:
+        """How many decisions this member knows to be complete."""
+        return self.acceptor.state.config.number
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return min(self.proposer.wake_at, self.admission.wake_at) if self._readiness.serving else math.inf
+
+    def wake(self, now: float) -> list[Step]:
+        """Repeat requests that have no answer yet."""
+        if not self._readiness.serving:
+            return []  # a new member does not know yet where the electors are
+        return [*self.admission.wake(self.acceptor.state, now), *self.proposer.wake(now)]
+
+    def view(self, now: float) -> DecisionProgress:
+        """The progress of the decision that this member proposes."""
+        proposal, request = self.proposer.proposal, self.proposer.request
+        state = self.acceptor.state
+        fenced = state.fenced.union(state.config.closed, () if proposal is None else proposal.fenced)
+        return DecisionProgress(
+            number=state.config.number,
+            busy=self.proposer.busy,
+            fenced=tuple(sorted(fenced if request is None else fenced | request.removes)),
+            awaited=self.proposer.awaited(now),
+            agreed=proposal is not None and proposal.command is not None,
+            detail=self.proposer.obstacles(now),
+            electors=state.config.electors,
+        )
+
+    def why_stalled(self, now: float) -> str:
+        """For which absent members a change or the ballot waits, and what to do; empty if for none."""
+        proposer, attendance = self.proposer, self.proposer.attendance
+        owners = proposer.awaited_owners(now)
+        electors = attendance.missing_electors() if proposer.busy or proposer.changes else ()
+        needed = electors if proposer.proposal is None else needed_by(proposer.proposal)
+        if not owners and all(map(attendance.is_present, needed)):
+            return ""
+        return why_late(proposer.proposal, owners, electors, self._neighbours, proposer.advise)
+
+    def resign_as_elector(self, now: float) -> list[Step]:
+        """Choose other electors if this member leaves and the others could not decide without it."""
+        if not self._readiness.serving or self.proposer.busy or not self._is_needed_as_elector():
+            return []
+        leaving = frozenset((self._me, *self._local.departing))
+        staying = self.acceptor.state.roster - leaving
+        present = any(member.peer in staying for member in self._neighbours.alive())
+        return self.proposer.replace_electors(leaving, now) if present else []
+
+    def replace_electors(self, names: Collection[str], now: float) -> list[Step]:
+        """Choose other electors than these daemons, whose hosts will be gone soon."""
+        self.proposer.avoid_as_electors(names, now)
+        if not self._readiness.serving or self.proposer.busy:
+            return []
+        present = {self._me, *(member.peer for member in self._neighbours.alive())}
+        leaving = electors_to_replace(names, self.acceptor.state, present)
+        return self.proposer.replace_electors(leaving, now) if leaving else []
+
+    def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:
+        """
+        Take the unused name addresses of absent members, unless another ballot has just begun.
+
+        A ballot that lists the names gets more time while its proposer runs: there may be many thousands.
+        """
+        settings, state, own = self._settings, self.acceptor.state, self.proposer.proposal
+        if not state.admitted or (own is not None and own.asks_names and own.ballot == state.promised):
+            return []
+        if state.promised is not None:
+            other = state.promised.proposer
+            lists = state.freezes_names and other != self._me and is_present(other, self._neighbours)
+            patience_s = settings.member_check_s if lists else settings.donor_timeout_s + settings.repeat_s
+            if now < self._promised_at + patience_s:
+                return []
+        return self.proposer.take_names(owners, now)
+
+    # Messages
+
+    def heard(self, header: Header, now: float) -> list[Step]:
+        """Note that a packet came from a daemon, and notify the daemon if it was removed."""
+        self.acceptor.hear(header.sender, now, header.speaks)
+        if not self._local.trust.is_excluded(header.sender) or now < self._told_at + NOTICE_INTERVAL_S:
+            return []
+        self._told_at = now
+        return [Tell(header.endpoint, RemovalNotice((header.sender,)))]
+
+    def receive(self, header: Header, message: DecisionMessage, now: float) -> list[Step]:
+        """Answer a message of another member."""
+        match message:
+            case Prepare() | Accept() | AdmissionRequest() if not self._readiness.serving:
+                return []  # the sender repeats it
+            case Prepare() if self.acceptor.state.config.by_majority and header.speaks < MAJORITY_SINCE:
+                return []  # it knows other rules, and asks again until `Housekeeping` has returned to them
+            case Prepare():
+                return self._prepare(header, message, now)
+            case Accept():
+                return self._accept(header, message, now)
+            case Promise():
+                return self.proposer.promised(header, message, now)
+            case Accepted():
+                return self.proposer.accepted(header.sender, message, now)
+            case Declined():
+                return self.proposer.declined(header, message, now)
+            case AdmissionRequest():
+                return self._admit(header, message, now)
+            case AdmissionVote():
+                return self._receive_vote(header.sender, message, now)
+            case _:
+                return self._catch_up(header, message, now)
+
+    def learns_from(self, sender: Peer) -> bool:
+        """Whether this member accepts decisions and owners from the sender."""
+        return not self.acceptor.state.config.by_majority or self._local.trust.learns_from(sender)
+
+    def missing_config(self, header: Header, number: int) -> list[Tell]:
+        """The configuration, for a member that knows fewer decisions than this one."""
+        if number >= self.number:
+            return []
+        return [Tell(header.endpoint, ConfigShare(self.acceptor.state.config), stream=True)]
+
+    def _catch_up(
+        self, header: Header, message: Decided | ConfigShare | RemovalNotice, now: float
+    ) -> list[Step]:
+        match message:
+            case Decided() | ConfigShare() if not self.learns_from(header.sender):
+                return []
+            case Decided():
+                return self._receive_number(header, message, now)
+            case ConfigShare():
+                return self._receive_config(header, message, now)
+            case RemovalNotice():
+                return self._stop(header.sender, message.removed)
+
+    def _prepare(self, header: Header, request: Prepare, now: float) -> list[Step]:
+        if RULES.must_stop(self._me, request.fenced):
+            return self._stop(header.sender, request.fenced)
+        steps: list[Step] = []
+        if self.acceptor.state.has_accepted(request.number - 1):
+            steps += self._complete(now)  # the proposer would not ask for the next decision otherwise
+        heard = self.acceptor.heard_lately(request.fenced, now)
+        after, declined = self.acceptor.state.promise(request, heard)
+        if declined is not None:
+            return [*steps, *self._decline(header, declined)]
+        self._promised_at = now
+        self.proposer.housekeeping.restart_count()
+        steps += self.acceptor.save(after, now)
+        return [*steps, Tell(header.endpoint, self.acceptor.answer(request, now))]
+
+    def _accept(self, header: Header, request: Accept, now: float) -> list[Step]:
+        removed = (*request.command.removes, *request.command.closes)
+        if RULES.must_stop(self._me, removed):
+            return self._stop(header.sender, removed)
+        state = self.acceptor.state
+        accepted = Tell(header.endpoint, Accepted(request.number, request.ballot))
+        if (state.accepted_number, state.vote and state.vote.ballot) == (request.number, request.ballot):
+            return [accepted]  # the proposer has repeated its request
+        after, declined = state.accept(request)
+        if declined is not None:
+            return self._decline(header, declined)
+        return [*self.acceptor.save_vote(after, request, now), accepted]
+
+    def _decline(self, header: Header, declined: Declined) -> list[Step]:
+        steps: list[Step] = [Tell(header.endpoint, declined)]
+        if declined.why is Objection.DECIDED:
+            steps.append(self._config_for(header))
+        return steps
+
+    def _admit(self, header: Header, request: AdmissionRequest, now: float) -> list[Step]:
+        state = self.acceptor.state
+        if request.number < state.config.number:
+            return [self._config_for(header)]
+        excluded = self._local.trust.is_excluded(header.sender)
+        if excluded or self._me not in state.electors or request.number > state.config.number:
+            return []
+        if request.earlier is not None and request.earlier.name == header.sender.name:
+            self.proposer.housekeeping.replaced[header.sender.name] = request.earlier
+        busy = state.promised is not None and now < self._promised_at + 2 * self._settings.inquiry_s
+        fresh = header.sender not in state.roster
+        after, on_roster = state.add_to_roster(header.sender)
+        if not on_roster or (busy and fresh):  # otherwise the ballot would have to begin again
+            return []
+        if fresh:
+            self.proposer.member_joined(now)
+        return [
+            *self.acceptor.save(after, now),
+            Tell(header.endpoint, AdmissionVote(request.number, header.sender)),
+        ]
+
+    def _receive_vote(self, elector: Peer, vote: AdmissionVote, now: float) -> list[Step]:
+        state = self.acceptor.state
+        if state.admitted or vote.newcomer != self._me:
+            return []
+        self.admission.add_vote(elector, vote, state)
+        if not RULES.is_admitted(state.electors, self.admission.admitted_by):
+            return []
+        return [*self.acceptor.save(state.admit(), now), Report.info("admitted")]
+
+    def _receive_number(self, header: Header, decided: Decided, now: float) -> list[Step]:
+        state, number = self.acceptor.state, decided.number
+        if number < state.config.number:
+            return [self._config_for(header)]
+        if state.has_accepted(number, ballot=decided.ballot):
+            return self._complete(now)
+        if number > state.config.number:
+            return [Tell(header.endpoint, Decided(state.config.number))]
+        return []
+
+    def _receive_config(self, header: Header, message: ConfigShare, now: float) -> list[Step]:
+        state, config = self.acceptor.state, message.config
+        if config.number <= state.config.number:
+            return []
+        if RULES.must_stop(self._me, config.former_peers):
+            return self._stop(header.sender, (self._me,))
+        if state.has_accepted(config.number, config):
+            return self._complete(now)
+        if state.config.by_majority and header.speaks < MAJORITY_SINCE and not state.leads_to(config):
+            return []  # after a downgrade, the sender has only a part of its configuration
+        if state.may_miss_decisions and not (
+            state.admitted and config.has_forgotten_since(state.config.number)
+        ):
+            return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
+        why = f"{header.sender.name} {MISSED_DECISION}"
+        return [TakeNewIdentity(f"{why}: it was removed, or its disk went back in time")]
+
+    def _config_for(self, header: Header) -> Tell:
+        return Tell(header.endpoint, ConfigShare(self.acceptor.state.config))
+
+    def _complete(self, now: float) -> list[Step]:
+        return [*self.acceptor.complete(now), *self.proposer.completed(now)]
+
+    def _stop(self, sender: Peer, removed: Collection[Peer]) -> list[Step]:
+        """Take a new identity, if this member is among the removed ones."""
+        if self._me not in removed:
+            return []
+        why = f"{sender.name} reports that this daemon was removed; other daemons own its addresses now"
+        return [TakeNewIdentity(why)]

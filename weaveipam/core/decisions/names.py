@@ -1,0 +1,89 @@
+"""Names in decisions: unused ones are taken from absent owners, and those of removed members are kept."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+from ring.address import Range, subtract
+from ring.ring import EMPTY, Peer, Ring, Run, Token
+from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRanges
+from weaveipam.core.protocol.values import NAMES, Allocation, Pool, RingId, RingRuns
+from weaveipam.core.state.extent import merge_spans
+
+
+def name_space(pools: Iterable[Pool]) -> tuple[RingRanges, ...]:
+    """The addresses of some pools that stand for names."""
+    return merge_spans(
+        RingRanges(RingId(pool.network, part.family), (both,))
+        for pool in pools
+        for part in pool.ranges
+        if (both := part.range.meet(NAMES))
+    )
+
+
+def unused_names(
+    space: Iterable[RingRanges],
+    rings: Mapping[RingId, Ring],
+    owners: Collection[Peer],
+    records: Iterable[NameRecord],
+) -> tuple[RingRanges, ...]:
+    """
+    The name addresses without a record that some members own, or have sent to another one.
+
+    The donor of a name address is its author until the grant arrives, and the receiver states it anew.
+    """
+    used: dict[RingId, list[Range]] = {}
+    for record in records:
+        used.setdefault(record.ring, []).append(record.address)
+    found = []
+    for span in space:
+        runs = (run for part in span.ranges for run in rings.get(span.ring, EMPTY).within(part))
+        theirs = [Range(run.start, run.stop) for run in runs if run.owner in owners or run.author in owners]
+        found.append(RingRanges(span.ring, subtract(theirs, used.get(span.ring, ()))))
+    return merge_spans(found)
+
+
+def given_to(owner: Peer, spans: Iterable[RingRanges], generation: int) -> Iterator[RingRuns]:
+    """The statements by which a decision gives some addresses to one member."""
+    for span in spans:
+        runs = (Run(part.start, part.stop, Token(generation, 0), owner, owner) for part in span.ranges)
+        yield RingRuns(span.ring, tuple(runs))
+
+
+def orphaned(
+    records: Iterable[NameRecord], rings: Mapping[RingId, Ring], removed: Collection[Peer]
+) -> tuple[Allocation, ...]:
+    """The allocations of sticky names of which removed members own all addresses."""
+
+    def is_taken(ring: RingId, addresses: Range) -> bool:
+        runs = rings.get(ring, EMPTY).within(addresses)
+        return sum(run.stop - run.start for run in runs if run.owner in removed) == addresses.size
+
+    allocations = (record.kept for record in records if record.kept is not None)
+    return tuple(kept for kept in allocations if all(is_taken(*addresses) for addresses in kept.ranges))
+
+
+def keepers(kept: Iterable[Allocation], members: Sequence[Peer]) -> dict[Peer, tuple[RingRanges, ...]]:
+    """The addresses of some names, divided among members so that each name stays together."""
+    found: dict[Peer, list[RingRanges]] = {}
+    for index, allocation in enumerate(kept):
+        spans = (RingRanges(ring, (addresses,)) for ring, addresses in allocation.ranges)
+        found.setdefault(members[index % len(members)], []).extend(spans)
+    return {member: merge_spans(spans) for member, spans in found.items()}
+
+
+class EndedNames:
+    """Tells which records the decisions up to a configuration have made obsolete."""
+
+    def __init__(self, config: ClusterConfig) -> None:
+        self._space = {span.ring: span.ranges for span in name_space(config.pools)}
+        self._stated = {statement.ring: Ring.of(statement.runs) for statement in config.statements}
+        self._kept = {allocation.ranges[-1] for allocation in config.kept}
+
+    def __call__(self, record: NameRecord) -> bool:
+        """Whether its address is in no pool, or a later decision has taken it without its allocation."""
+        if not any(part.covers(record.address) for part in self._space.get(record.ring, ())):
+            return True
+        run = self._stated.get(record.ring, EMPTY).at(record.address.start)
+        is_taken = run is not None and run.token.epoch == 0 and run.token > record.token
+        return is_taken and record.place not in self._kept

@@ -1,0 +1,192 @@
+"""
+What keeps members from deciding, in sentences for operators, with the command that helps.
+
+Decisions and new daemons need a majority of the electors, and addresses can be taken only with the answer of
+each identity that may own them.
+An identity that is gone never answers, so an operator must remove it.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import AcceptorState
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.messages.voting import Declined, Objection
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.values import MemberState
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.rules import RULES
+from weaveipam.core.state.neighbours import Neighbours, display_name, is_present
+
+TAINT = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+"""The controller removes the daemon of a Kubernetes node that has this taint."""
+SPELLED_OUT_MAX = 20
+"""Identities in a suggested command.  If more are silent, the network is probably cut."""
+
+
+def objection(member: Peer, declined: Declined, *, is_older: bool = False) -> str:
+    """Why a member takes no part in a ballot.  `is_older`: it cannot read what a majority has decided."""
+    named = ", ".join(peer.name for peer in declined.fenced)
+    match declined.why:
+        case Objection.HEARD:
+            return has_heard(member, declined.fenced)
+        case Objection.CLOSED:
+            return f"{member.name} knows that {named} is to be removed too"
+        case Objection.BALLOT:
+            return f"{member.name} takes part in another ballot"
+        case Objection.ROSTER_GREW:
+            return f"{member.name} has admitted a new member meanwhile"
+        case Objection.UNKNOWN if is_older:
+            return f"{member.name} missed a decision before a downgrade; upgrade it again, and it catches up"
+        case Objection.DECIDED | Objection.UNKNOWN:
+            return f"{member.name} knows more or fewer decisions than this daemon"
+
+
+def has_heard(member: Peer, running: Iterable[Peer]) -> str:
+    """That a member delays a removal, as it has heard from the daemons to remove."""
+    named = ", ".join(peer.name for peer in running)
+    return f"{member.name} has heard from {named} just now, and is asked again until it agrees"
+
+
+def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Neighbours) -> str:
+    """Which addresses a change of pools cannot take because their owners are away; empty if none."""
+    sentences = []
+    for owner in sorted(owners):
+        ranges = [range_in_words(span.ring.family, part) for span in owners[owner] for part in span.ranges]
+        sentences.append(f"{display_name(owner, neighbours)} does not answer, and may use {listed(ranges)}")
+    return "; ".join(sentences)
+
+
+def ask_for_survivors(known: Collection[str]) -> str:
+    """That an operator must name all members that remain; `known` are the names of those that seem to."""
+    ask = "half of the electors or more are to be removed, so name all remaining daemons with --survivors"
+    return f"{ask}; this one knows {','.join(sorted(known)) or 'none'}"
+
+
+def removal_command(gone: Collection[Peer], state: AcceptorState, neighbours: Neighbours) -> str:
+    """
+    The command for a shell that removes some identities, with `--survivors` if it needs that.
+
+    Args:
+        gone: At least one identity.  The command waits for each silent one that is not among them.
+        state: The state of this daemon.
+        neighbours: The members that this daemon knows.
+    """
+    command = f"weaveipam peer remove {' '.join(_word(peer, neighbours) for peer in sorted(gone))}"
+    # The members add those that have left to a removal that waits for them.
+    left = (elector for elector in state.electors if neighbours.state_of(elector) is MemberState.LEFT)
+    fenced = state.fenced.union(gone, left)
+    if RULES.electors_suffice(fenced, state.electors):
+        return command
+    present = {state.me, *(neighbour.peer for neighbour in neighbours.alive())}
+    survivors = {peer.name for peer in present - fenced - state.config.former_peers}
+    return f"{command} --survivors {shlex.quote(','.join(sorted(survivors)))}"
+
+
+def _word(identity: Peer, neighbours: Neighbours) -> str:
+    """The name of an identity as a word for a shell, which reads `#` as a comment only at its beginning."""
+    return shlex.quote(identity.name) + display_name(identity, neighbours).removeprefix(identity.name)
+
+
+def is_earlier(identity: Peer, neighbours: Neighbours) -> bool:
+    """Whether its daemon has a later identity, so that this one never answers again."""
+    latest = neighbours.get(identity.name)
+    return latest is not None and latest.peer > identity
+
+
+def unremoved(identities: Collection[Peer], state: AcceptorState, neighbours: Neighbours) -> list[Peer]:
+    """
+    The identities that do not answer, and are neither closed nor removed; sorted.
+
+    Those that have left are not among them, as the members remove these without an operator.
+    """
+    candidates = sorted(set(identities) - state.config.former_peers - {state.me})
+    return [identity for identity in candidates if not _answers_or_left(identity, neighbours)]
+
+
+@dataclass(frozen=True, slots=True)
+class WaysOut:
+    """The choices of an operator about identities that do not answer, at one moment."""
+
+    silent: frozenset[Peer]
+    """All that are `unremoved`.  A removal waits for each of them, so a command must name them all."""
+    state: AcceptorState
+    neighbours: Neighbours
+    on_kubernetes: bool = False
+
+    def advice(self, about: Collection[Peer]) -> str:
+        """
+        Each way out, for a message that has named some identities; empty if these all answer.
+
+        It begins in lower case, and ends with the command that removes them.
+        """
+        closed = set(self.state.config.closed).intersection(about)
+        gone = self.silent.intersection(about)
+        if closed and not gone:
+            return self._about_closed(closed)
+        if not gone:
+            return ""
+        if len(gone) == len(self.silent) or len(self.silent) > SPELLED_OUT_MAX:
+            return self._ways()
+        return f"a removal also needs an answer from {self._names(self.silent - gone)}; {self._ways()}"
+
+    def problem(self, identity: Peer) -> str:
+        """The problem with an identity that is silent or closed, with advice."""
+        if identity in self.state.config.closed:
+            return self._about_closed((identity,))
+        if is_earlier(identity, self.neighbours):
+            what = f"{identity} is an earlier identity of {identity.name} that was never removed"
+            return f"{what}: {self.advice((identity,))}"
+        return f"{identity.name} does not answer: {self.advice((identity,))}"
+
+    def left_over(self, owners: Collection[Peer]) -> list[Problem]:
+        """A problem for each silent identity that is not among `owners`.  Those are reported elsewhere."""
+        by_majority = self.state.config.by_majority
+        why = "no removal frees addresses" if by_majority else "nothing is decided"
+        return [
+            Problem("identity-left-over", f"{why} without {self._names((peer,))}. {self.problem(peer)}")
+            for peer in sorted(self.silent.difference(owners))
+        ]
+
+    def _about_closed(self, closed: Collection[Peer]) -> str:
+        what = f"the removal of {self._names(closed)} is decided, and frees the addresses"
+        if not self.silent:
+            return f"{what} in a moment"
+        return f"{what} after an answer from {self._names(self.silent)}: {self._ways()}"
+
+    def _ways(self) -> str:
+        if len(self.silent) > SPELLED_OUT_MAX:
+            taint = f", or give their Node objects the taint {TAINT}" if self.on_kubernetes else ""
+            return (
+                f"{len(self.silent)} members do not answer, so check the network, and start them again. "
+                f"Remove those that are gone for good{taint}. To list them: weaveipam members"
+            )
+        command = removal_command(self.silent, self.state, self.neighbours)
+        earlier = {peer for peer in self.silent if is_earlier(peer, self.neighbours)}
+        down = sorted({peer.name for peer in self.silent - earlier})
+        hosts = listed(sorted({peer.name for peer in earlier}))
+        drained = f"no pod on {hosts} has an address from an earlier identity"
+        if not down:
+            return f"once {drained}, run {command}"
+        gone = "all of them are gone for good" if down[1:] else "it is gone for good"
+        remove = f"if {gone}{f' and {drained}' if earlier else ''}, run {command}"
+        if not self.on_kubernetes:
+            return f"start {listed(down)} again, or {remove}"
+        return (
+            f"start {listed(down)} again. For hosts that are off, delete their Node objects, or run "
+            f"kubectl taint node {shlex.join(down)} {TAINT}; or {remove}"
+        )
+
+    def _names(self, identities: Collection[Peer]) -> str:
+        if len(identities) > SPELLED_OUT_MAX:
+            return f"{len(identities)} members"
+        return listed([display_name(peer, self.neighbours) for peer in sorted(identities)])
+
+
+def _answers_or_left(identity: Peer, neighbours: Neighbours) -> bool:
+    return is_present(identity, neighbours) or neighbours.state_of(identity) is MemberState.LEFT

@@ -1,0 +1,223 @@
+"""
+Checks changes of pools and networks, and translates them to requests for a decision.
+
+Whether addresses are in use is known only when the members have promised, see `Proposal.is_blocked`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import replace
+from itertools import pairwise
+
+from ring.address import Range, format_range
+from weaveipam.core.decisions.ballot import DecisionRequest
+from weaveipam.core.protocol import nesting
+from weaveipam.core.protocol.decisions import ClusterConfig
+from weaveipam.core.protocol.name_pools import is_automatic
+from weaveipam.core.protocol.nesting import Prefix
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.pools import Change, ChangeNetwork, ChangePool
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES, Pool, RingId, is_identical
+from weaveipam.core.protocol.wording import did_you_mean, listed
+from weaveipam.core.state.extent import added_ranges, removed_ranges
+from weaveipam.core.state.families import marked
+from weaveipam.core.state.nesting import prefix_of, prefixes
+
+NETWORKS_MAX = 1_000
+"""Network instances of a cluster: every copy of the cluster's configuration lists all of them."""
+POOLS_MAX = 10_000
+"""Pools of a cluster: each daemon looks at all of them whenever one of its timers is due."""
+RANGES_MAX = 250_000
+"""Ranges of all pools together: a new member gets them in one packet of at most 64 MiB."""
+OVERLAPS_MAX = 20
+"""Pairs of overlapping pools that are listed: one mistake can make thousands."""
+PROBLEMS_SHOWN = 3
+"""Problems that a refusal lists."""
+
+
+def clashes(pools: Collection[Pool]) -> list[str]:
+    """What is wrong with the pools of a cluster, a sentence for each problem."""
+    names = sorted(pool.name for pool in pools)
+    found = [f"there are two pools named {name}" for name, other in pairwise(names) if name == other]
+    found += [f"pool {pool.name} has no ranges" for pool in pools if not pool.ranges]
+    found += _misplaced(pools)
+    return [*found, *_overlaps(pools)]
+
+
+def exceeded_limit(pools: Collection[Pool], before: Collection[Pool] = ()) -> str:
+    """
+    Which limit these pools exceed, in a sentence; empty if they exceed none.
+
+    A cluster of an earlier release may have more than the limit.  It can change its pools, but not add to
+    them.
+    """
+    pools, before = ([pool for pool in some if not is_automatic(pool)] for some in (pools, before))
+    if len(pools) > max(POOLS_MAX, len(before)):
+        return f"there would be {len(pools)} pools. A cluster has at most {POOLS_MAX}."
+    count, had = (sum(len(pool.ranges) for pool in some) for some in (pools, before))
+    if count > max(RANGES_MAX, had):
+        return (
+            f"all pools together would have {count} ranges. A cluster has at most {RANGES_MAX}: "
+            "write neighbouring ranges as one."
+        )
+    return ""
+
+
+def _overlaps(pools: Iterable[Pool]) -> list[str]:
+    """
+    Which pools overlap that must not, a sentence for each pair; the first `OVERLAPS_MAX`.
+
+    Cost: n log n in the ranges, and linear in the overlapping pairs.
+    """
+    ranges = sorted(
+        (
+            RingId(pool.network, addresses.family),
+            addresses.range.start,
+            addresses.range.stop,
+            pool.name,
+            pool.kind,
+        )
+        for pool in pools
+        for addresses in pool.ranges
+    )
+    found: dict[tuple[str, str], str] = {}
+    for index, (ring, start, stop, name, kind) in enumerate(ranges):
+        for after in range(index + 1, len(ranges)):
+            other_ring, other_start, other_stop, other_name, other_kind = ranges[after]
+            if other_start >= stop or other_ring != ring:
+                break
+            if (kind and other_kind) or (name, other_name) in found:
+                continue
+            addresses = format_range(ring.family, Range(start, stop))
+            other = format_range(ring.family, Range(other_start, other_stop))
+            found[name, other_name] = (
+                f"pools {name} ({addresses}) and {other_name} ({other}) overlap in network {ring.network}"
+            )
+            if len(found) == OVERLAPS_MAX:
+                return list(found.values())
+    return list(found.values())
+
+
+def _misplaced(pools: Collection[Pool]) -> list[str]:
+    """What is wrong with single pools that have a kind, or else with their nesting."""
+    found: list[str] = []
+    placed: dict[str, list[Prefix]] = {}
+    for pool in pools:
+        if pool.kind and pool.ranges:
+            try:
+                placed.setdefault(pool.network, []).append(prefix_of(pool))
+            except ValueError as error:
+                found.append(f"pool {pool.name}: {error}")
+    return found or [
+        f"network {network}: {clash}"
+        for network in sorted(placed)
+        for clash in nesting.clashes(placed[network])
+    ]
+
+
+def request_for(change: Change, config: ClusterConfig) -> DecisionRequest | Refusal | None:
+    """
+    What to decide for a change; a refusal if it is impossible; None if it is already made.
+
+    Args:
+        change: The request of a client.
+        config: The current configuration of the cluster.
+    """
+    if isinstance(change, ChangeNetwork):
+        return _network_for(change, config)
+    pools = config.pools
+    current = next((pool for pool in pools if pool.name == change.name), None)
+    there = frozenset(pools)
+    beside = tuple(pool for pool in change.beside if pool not in there)
+    if is_identical([current], [change.wanted]) and not beside:
+        return None
+    if current != change.base:
+        return Refusal(Reason.CONFLICT, _meanwhile(change, current))
+    put = tuple(marked(pool, None) for pool in beside)
+    if change.wanted is not None:
+        put = (marked(change.wanted, current), *put)
+    missing = sorted({pool.network for pool in put}.difference(config.all_networks))
+    if missing:
+        return Refusal(Reason.NOT_FOUND, _no_network(missing[0], config))
+    replaced = _replaced(pools, put)
+    others = [pool for pool in pools if pool.name != change.name and pool.name not in replaced]
+    after = [*others, *put]
+    too_many = exceeded_limit(after, pools)
+    if too_many:
+        return Refusal(Reason.CONFLICT, too_many)
+    refusal = None if current is None else _unchangeable(current, change.wanted, others)
+    problems = clashes(after)
+    if refusal is None and problems:
+        more = len(problems) - PROBLEMS_SHOWN
+        problems = [*problems[:PROBLEMS_SHOWN], *([f"and {more} more like these"] if more > 0 else ())]
+        refusal = Refusal(Reason.CONFLICT, "; ".join(problems))
+    return refusal or DecisionRequest(
+        put=put,
+        drop=(*((change.name,) if change.wanted is None else ()), *replaced),
+        new_space=added_ranges(pools, after),
+        # The names stay, so they count as addresses of the new pool, which may exclude some.
+        vacates=removed_ranges(
+            [replace(pool, name=replaced[pool.name]) if pool.name in replaced else pool for pool in pools],
+            after,
+        ),
+    )
+
+
+def _replaced(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
+    """The names of automatic pools for names that overlap with new pools, each with that of the new pool."""
+    new = {
+        pool.network: pool.name
+        for pool in put
+        if not is_automatic(pool) and any(NAMES.meet(part.range) for part in pool.ranges)
+    }
+    return {pool.name: new[pool.network] for pool in pools if pool.network in new and is_automatic(pool)}
+
+
+def _unchangeable(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> Refusal | None:
+    """Why an existing pool cannot be changed so, or deleted; None if it can."""
+    if wanted is None:
+        for gone in prefixes([pool], pool.network):
+            if problem := nesting.removal_problem(prefixes(others, pool.network), gone):
+                return Refusal(Reason.IN_USE, problem)
+    elif pool.network != wanted.network:
+        return Refusal(Reason.INVALID, f"a pool stays in its network; {pool.name} is in {pool.network}")
+    elif pool.kind != wanted.kind:
+        kind = f"kind {pool.kind}" if pool.kind else "no kind"
+        return Refusal(Reason.INVALID, f"a pool keeps its kind; {pool.name} is of {kind}")
+    return None
+
+
+def _network_for(change: ChangeNetwork, config: ClusterConfig) -> DecisionRequest | Refusal | None:
+    if change.exists == (change.name in config.all_networks):
+        return None
+    if change.exists:
+        if len(config.networks) >= NETWORKS_MAX:
+            detail = f"there are {NETWORKS_MAX} networks already. Delete one that is not used any more."
+            return Refusal(Reason.CONFLICT, detail)
+        return DecisionRequest(open=(change.name,))
+    if change.name == DEFAULT_NETWORK:
+        return Refusal(Reason.INVALID, f"network {DEFAULT_NETWORK} always exists. Delete its pools instead.")
+    pools = [pool for pool in config.pools if pool.network == change.name]
+    inside = [pool.name for pool in pools if not is_automatic(pool)]
+    if inside:
+        detail = f"network {change.name} has pools: {listed(inside)}; delete them first"
+        return Refusal(Reason.IN_USE, detail)
+    return DecisionRequest(
+        drop=tuple(pool.name for pool in pools), close=(change.name,), vacates=removed_ranges(pools, ())
+    )
+
+
+def _no_network(name: str, config: ClusterConfig) -> str:
+    meant = did_you_mean(name, config.all_networks)
+    return f"there is no network {name}.{meant} To create it: weaveipam network create {name}"
+
+
+def _meanwhile(change: ChangePool, current: Pool | None) -> str:
+    if current is None:
+        return f"there is no pool {change.name}. To list the pools: weaveipam pools"
+    if is_automatic(current):
+        return f"weaveipam uses the name {change.name} itself. Choose another name for the pool."
+    if change.base is None:
+        return f"pool {change.name} exists already. To change it: weaveipam pool change {change.name}"
+    return f"somebody else changed pool {change.name} at the same time. Look at it, and repeat your change."

@@ -1,0 +1,599 @@
+"""
+The proposer of this daemon: it asks all members to decide something, and repeats that until they have.
+
+It has at most one ballot under way.  If a member objects, it begins another ballot, or leaves the decision to
+the other proposer.
+
+If a majority of the electors decides, the proposer waits only a moment for other members.  It begins no
+ballot for a request that needs a member which is away, so that other requests pass.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from dataclasses import replace
+from functools import partial
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.attendance import Attendance
+from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
+from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue, in_use, why_late
+from weaveipam.core.decisions.housekeeping import Housekeeping
+from weaveipam.core.decisions.names import name_space
+from weaveipam.core.decisions.obstacles import ask_for_survivors, has_heard, objection, owners_away
+from weaveipam.core.decisions.pool_change import request_for
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE, Ballot, RingRanges
+from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.voting import Accepted, Decided, Declined, Objection, Promise
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.pools import Change
+from weaveipam.core.rules import RULES
+from weaveipam.core.state.neighbours import (
+    Advise,
+    Neighbour,
+    Neighbours,
+    as_identity,
+    display_name,
+    no_advice,
+)
+from weaveipam.core.state.settings import AllocationSettings
+
+REPEAT_DOUBLINGS_MAX = 3
+"""Members that do not answer are asked again after `repeat_s`, then after twice that, up to so many times."""
+LEAVING_SOON_S = 30.0
+"""How long to avoid electors whose hosts will be gone soon.  The names are repeated while that is so."""
+LOOK_AFTER_JOIN = 0.2
+"""Times `member_check_s`: how soon after a new member an elector checks if there are enough electors."""
+
+
+class Proposer:
+    """Proposes what operators, clients and `Housekeeping` request."""
+
+    def __init__(
+        self, acceptor: Acceptor, settings: AllocationSettings, neighbours: Neighbours, rng: Random
+    ) -> None:
+        self._acceptor = acceptor
+        self._settings = settings
+        self._neighbours = neighbours
+        self._rng = rng
+        self.request: DecisionRequest | None = None
+        """What to decide before the changes of clients; None if there is nothing."""
+        self.proposal: Proposal | None = None
+        """The ballot under way."""
+        self.changes = ChangeQueue()
+        self.advise: Advise = no_advice
+        self._also_fenced: frozenset[Peer] = frozenset()
+        """Members that others, who objected, know to be removed too."""
+        self._round = 0
+        """The highest round of a ballot that this proposer knows."""
+        self._tries = 0
+        self._objections: dict[Peer, str] = {}
+        """The last objection of each member, in a sentence."""
+        self._again_at = math.inf
+        """When to ask again for missing answers, or to begin another ballot."""
+        self._patient_until = math.inf
+        """When to go on without the promises that a majority does not need; infinite after that."""
+        self._recheck_at = math.inf
+        """When to check whether the owners are back for which changes wait."""
+        self._look_at = math.inf
+        """When to ask `housekeeping` what to do."""
+        self._look_pause_s = settings.member_check_s
+        self.attendance = Attendance(acceptor, settings, neighbours)
+        self.housekeeping = Housekeeping(acceptor, neighbours, self.attendance)
+        self._is_housekeeping = False
+        """Whether `request` came from `housekeeping`, so that any other member can do it."""
+        self._leaving_soon: frozenset[str] = frozenset()
+        self._leaving_soon_until = -math.inf
+
+    def start(self, now: float) -> None:
+        """
+        Begin to look for decisions that others left unfinished.
+
+        In a new cluster the first looks come sooner, as only its first decision needs all members.
+        """
+        is_new = self._acceptor.state.config.number == 0
+        self._look_pause_s = self._settings.repeat_s / 2 if is_new else self._settings.member_check_s
+        self._look_later(now)
+
+    def _look_later(self, now: float) -> None:
+        self._look_at = now + self._look_pause_s * self._rng.uniform(1, 2)
+        self._look_pause_s = min(2 * self._look_pause_s, self._settings.member_check_s)
+
+    def member_joined(self, now: float) -> None:
+        """
+        Check soon whether there are too few electors.
+
+        If the only elector loses its disk, nobody can join any more.
+        """
+        self._look_at = min(self._look_at, now + self._settings.member_check_s * LOOK_AFTER_JOIN)
+
+    # Requests
+
+    def remove(
+        self, peers: Collection[Peer], survivors: frozenset[str] | None, now: float, *, forced: bool
+    ) -> list[Step]:
+        """
+        Remove some members, besides those whose removal is under way.
+
+        Unless it is forced, a removal does not begin while one of them seems to run, and the client must ask
+        again.  Otherwise a mistake could remove a daemon that restarts a week later.
+        """
+        is_closed = set(peers) <= set(self._acceptor.state.config.closed)
+        if is_closed and not self._can_free(now):
+            return []
+        self._is_housekeeping = False
+        before = self.request or DecisionRequest()
+        request = DecisionRequest(
+            removes=before.removes.union(peers),
+            forced=before.forced.union(peers if forced else ()),
+            survivors=survivors if survivors is not None else before.survivors,
+        )
+        repeated = request == before and self.request is not None
+        wrong_survivors = self._survivors_problem() if repeated and request.survivors else ""
+        if repeated and not wrong_survivors:
+            return []
+        fenced = self._acceptor.state.fenced.union(request.removes)
+        if request.survivors is None and not RULES.electors_suffice(fenced, self._acceptor.state.electors):
+            # Fencing cannot be undone, so it waits for the list of survivors.
+            present = self.attendance.present() - fenced
+            self._objections[self._acceptor.me] = ask_for_survivors({peer.name for peer in present})
+            return []
+        self.request = request
+        steps = self._propose(now)
+        if wrong_survivors and self.proposal is not None:
+            # They may be right by now, but the client gets its answer before any promise arrives.
+            self._objections[self._acceptor.me] = wrong_survivors
+        return steps
+
+    def change(self, request_id: int, change: Change, now: float) -> list[Step]:
+        """Change a pool or a network, after all earlier requests.  The reply comes with the decision."""
+        request = request_for(change, self._acceptor.state.config)
+        if isinstance(request, Refusal):
+            return [Reply(request_id, request)]
+        if len(self.changes) >= CHANGES_MAX:
+            detail = f"{CHANGES_MAX} changes wait already; try again shortly"
+            return [Reply(request_id, Refusal(Reason.OVERLOADED, detail))]
+        self.changes.add(request_id, change, now)
+        self._is_housekeeping = False
+        steps = self._answer_changes(now)
+        return [*steps, *(self._go_on(now) if self.busy else self._next(now))]
+
+    def cancel(self, request_id: int, now: float) -> list[Step]:
+        """Withdraw a change, as its client has gone.  If a member has accepted it, it may still be made."""
+        first = self.changes.first
+        self.changes.cancel(request_id)
+        return self._withdraw(first, now)
+
+    def replace_electors(self, leaving: frozenset[Peer], now: float) -> list[Step]:
+        """Choose other electors in place of these members."""
+        self.request, self._is_housekeeping = DecisionRequest(retired=leaving), False
+        return self._propose(now)
+
+    def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:
+        """Take the unused name addresses of some members.  Nothing happens while a ballot makes progress."""
+        if self.proposal is not None and (
+            self.proposal.command is not None or self._patient_until < math.inf
+        ):
+            return []
+        self.request, self._is_housekeeping = (
+            replace(self.request or DecisionRequest(), names_of=owners),
+            False,
+        )
+        return self._propose(now)
+
+    def avoid_as_electors(self, names: Collection[str], now: float) -> None:
+        """Choose daemons of these names last when the next decisions choose electors."""
+        self._leaving_soon, self._leaving_soon_until = frozenset(names), now + LEAVING_SOON_S
+
+    # Status
+
+    @property
+    def busy(self) -> bool:
+        """Whether a request is not decided yet."""
+        return self.proposal is not None or self.request is not None or self._again_at < math.inf
+
+    def obstacles(self, now: float) -> str:
+        """What keeps the members from deciding; empty if nothing does."""
+        objections = (self._objections[member] for member in sorted(self._objections))
+        owners = owners_away(self.awaited_owners(now), self._neighbours)
+        return "; ".join(filter(None, (self._survivors_problem(), *objections, owners)))
+
+    def awaited(self, now: float) -> tuple[str, ...]:
+        """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
+        awaited = {*self.awaited_owners(now), *(() if self.proposal is None else self.proposal.awaited)}
+        if self.changes and self.proposal is None:
+            awaited |= self.attendance.missing_electors()
+        if self._acceptor.state.config.closed:
+            awaited |= self.attendance.absent()
+        return tuple(display_name(peer, self._neighbours) for peer in sorted(awaited))
+
+    def _survivors_problem(self) -> str:
+        proposal = self.proposal
+        return proposal.survivors_problem() if proposal is not None and proposal.is_promised() else ""
+
+    # Changes of clients
+
+    def _answer_changes(self, now: float) -> list[Step]:
+        """Reply to the clients whose change is made, has become impossible, or took too long."""
+        config, first = self._acceptor.state.config, self.changes.first
+        replies = self.changes.answered(
+            config, partial(self._why_late, now), now, besides=self._accepted_change
+        )
+        return [*replies, *self._withdraw(first, now)]
+
+    @property
+    def _accepted_change(self) -> int | None:
+        """The first change, if this member has accepted it: then any ballot may still decide it."""
+        state = self._acceptor.state
+        if state.vote is None or not self.changes.request(state.config).is_made_by(state.vote.command):
+            return None
+        return self.changes.first
+
+    def awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
+        """The absent members for which changes wait, each with the addresses that it may own."""
+        return self.attendance.awaited_owners(self.changes.requests(self._acceptor.state.config), now)
+
+    def _has_ready_change(self, now: float) -> bool:
+        requests = self.changes.requests(self._acceptor.state.config)
+        return any(self._is_ready(now, request) for request in requests)
+
+    def _is_ready(self, now: float, request: DecisionRequest) -> bool:
+        return not self.attendance.awaited_owners([request], now)
+
+    def _why_late(self, now: float, request: DecisionRequest) -> str:
+        if self._acceptor.state.config.by_majority and self.attendance.older() & self._objections.keys():
+            return self.obstacles(now)
+        owners = self.attendance.awaited_owners([request], now)
+        electors = self.attendance.missing_electors()
+        why = why_late(self.proposal, owners, electors, self._neighbours, self.advise) or self.obstacles(now)
+        return why or "the members decide something else first; try again shortly"
+
+    def _refuse_change(self, refusal: Refusal, now: float) -> list[Step]:
+        first = self.changes.first
+        replies = self.changes.refuse_first(refusal)
+        return [*replies, *self._withdraw(first, now)]
+
+    def _withdraw(self, first: int | None, now: float) -> list[Step]:
+        """
+        Decide something else, if the ballot is for the change `first` and no client waits for it any more.
+
+        Members give out the addresses that this change would remove only after the next decision.
+        """
+        proposal = self.proposal
+        if self.changes.first == first or proposal is None or not proposal.request.changes_pools:
+            return []
+        self.request = self.request or DecisionRequest()
+        return self._propose(now)
+
+    # Phase 1: promises
+
+    def _next(self, now: float) -> list[Step]:
+        """Begin a ballot for the first request that needs no absent member, if there is one."""
+        state = self._acceptor.state
+        if self.request or self.changes.advance(state.config, partial(self._is_ready, now)):
+            return self._propose(now)
+        self._recheck_at = now + self._settings.inquiry_s if self.changes else math.inf
+        is_own = state.promised is not None and state.promised.proposer == state.me
+        if is_own and (state.withholds or state.freezes_names):
+            self.request = DecisionRequest()  # members give these out again only after a decision
+            return self._propose(now)
+        self._again_at = math.inf
+        return []
+
+    def _propose(self, now: float) -> list[Step]:
+        """Begin a ballot that is higher than all that this member knows."""
+        state = self._acceptor.state
+        ballot_round = max(self._round, _round_of(state.promised)) + 1
+        request = self.request or self.changes.request(state.config)
+        request = replace(request, away=self.housekeeping.away, mixed=self.attendance.is_mixed)
+        request = replace(request, name_space=name_space(state.pools))
+        if now < self._leaving_soon_until:
+            request = replace(request, leaving_soon=self._leaving_soon)
+        proposal = Proposal.begin(state, self._acceptor.rings, request, ballot_round, self._also_fenced)
+        survivors = [self._neighbours.get(name) for name in sorted(request.survivors or ())]
+        proposal = proposal.with_survivors(member.peer for member in survivors if member is not None)
+        self.proposal = proposal.withholding_later()
+        return self._ask_all(now)
+
+    def _ask_all(self, now: float) -> list[Step]:
+        """Promise to take part, and ask all others for their promises."""
+        assert self.proposal is not None, "there is something to ask"
+        request = self.proposal.prepare(self._acceptor.digest)
+        heard = {*self._acceptor.heard_lately(self._not_yet_fenced(), now), *self._still_present()}
+        state, declined = self._acceptor.state.promise(request, heard)
+        if declined is not None and declined.why is not Objection.HEARD:
+            return self._later(now)  # this member has promised another ballot meanwhile
+        if declined is not None:
+            self._objections = {self._acceptor.me: objection(self._acceptor.me, declined)}
+            self.request = self.proposal = None
+            return self._later(now) if self.changes else []
+        self._objections.pop(self._acceptor.me, None)
+        self._round = self.proposal.ballot.round
+        self._tries, self._again_at = 0, now + self._settings.repeat_s
+        self._patient_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
+        steps = self._acceptor.save(state, now)
+        self._add_promise(self._acceptor.me, self._acceptor.answer(request, now))
+        return [*steps, *self._ask(self.proposal.awaited), *self._go_on(now)]
+
+    def _add_promise(self, member: Peer, promise: Promise) -> None:
+        assert self.proposal is not None, "promises are for a ballot"
+        self.proposal = self.proposal.add_promise(member, promise)
+        self._objections.pop(member, None)
+        if promise.heard:
+            self._objections[member] = has_heard(member, promise.heard)
+
+    def _not_yet_fenced(self) -> frozenset[Peer]:
+        """The members whose removal this proposer refuses if it has just heard from them."""
+        assert self.proposal is not None, "a ballot names the fenced members"
+        state = self._acceptor.state
+        if not state.config.by_majority:
+            return self.proposal.fenced
+        return self.proposal.request.removes.difference(state.fenced, state.config.closed)
+
+    def _still_present(self) -> list[Peer]:
+        """Members that an operator wants to remove, but that seem to run."""
+        assert self.proposal is not None, "a ballot names the fenced members"
+        request = self.proposal.request
+        state = self._acceptor.state
+        named = self._reached(request.removes.difference(request.forced, state.fenced, state.config.closed))
+        return [member.peer for member in named if member.present]
+
+    def _ask(self, members: Collection[Peer]) -> list[Tell]:
+        proposal, members = self.proposal, set(members) - {self._acceptor.me}
+        if proposal is None:
+            return []
+        if proposal.command is None:
+            prepare = proposal.prepare(self._acceptor.digest)
+            return [Tell(member.endpoint, prepare) for member in self._reached(members)]
+        return [Tell(member.endpoint, proposal.accept(member.peer)) for member in self._reached(members)]
+
+    def _reached(self, members: Collection[Peer]) -> list[Neighbour]:
+        found = (as_identity(member, self._neighbours) for member in sorted(members))
+        return [member for member in found if member is not None]
+
+    def promised(self, header: Header, promise: Promise, now: float) -> list[Step]:
+        """A member has promised to take part."""
+        if self.proposal is None:
+            return []
+        before = self.proposal
+        if header.speaks < MAJORITY_SINCE and not before.request.mixed:
+            return self._meet_earlier_release(now)
+        self._add_promise(header.sender, promise)
+        return [*self._ask(self.proposal.quorum - before.quorum), *self._go_on(now)]
+
+    def _meet_earlier_release(self, now: float) -> list[Step]:
+        """Begin again with the rules that all members know, unless no client waits for the ballot."""
+        if self._is_housekeeping:
+            self._give_up()  # the next look finds what else there is to do
+            return []
+        return self._propose(now) if self.attendance.is_mixed else []
+
+    def _waits_for_more(self, proposal: Proposal, now: float) -> bool:
+        """Whether to wait for further promises, although there are enough for a decision."""
+        if proposal.all_promised():
+            return False
+        if self._only_frees(now):
+            return all(map(self.attendance.is_present, proposal.awaited))
+        is_patient = now < self._patient_until < math.inf
+        awaited = proposal.awaited - proposal.request.names_of
+        return is_patient and any(self.attendance.is_expected(member, now) for member in awaited)
+
+    def _only_frees(self, now: float) -> bool:
+        """Whether the ballot has no other purpose than to take the addresses of closed members."""
+        proposal, state = self.proposal, self._acceptor.state
+        if (
+            proposal is None
+            or not state.config.closed
+            or proposal.fenced
+            or proposal.votes
+            or state.withholds
+        ):
+            return False
+        request = proposal.request
+        is_needed = request.changes_pools or request.retired or request.away or request.names_of
+        return not (is_needed or state.freezes_names or self._has_ready_change(now))
+
+    def _can_free(self, now: float) -> bool:
+        """Whether a ballot for the addresses of closed members may succeed, and would delay no change."""
+        return not self.attendance.absent() and not self._has_ready_change(now)
+
+    # Phase 2: acceptances
+
+    def _go_on(self, now: float) -> list[Step]:
+        """Ask all members to accept, if enough have promised and nothing needs another question."""
+        proposal = self.proposal
+        if proposal is None or not proposal.is_promised() or proposal.survivors_problem():
+            return []
+        if self._waits_for_more(proposal, now):
+            return []
+        self.attendance.note(proposal, now)
+        more = proposal.with_next_question()
+        if more is not None:
+            self.proposal = more
+            return self._ask_all(now)
+        if proposal.is_blocked():
+            return self._wait_for_users(now)
+        if proposal.lacks_owners():
+            self.attendance.note_unconfirmed(proposal, now)
+            self.changes.postpone_first()
+            self.proposal, self._again_at = None, now + self._settings.repeat_s
+            return []
+        if (more := proposal.with_names_question()) is not None:
+            self.proposal = more
+            return self._ask_all(now)
+        proposal = proposal.with_command(self._acceptor.rings)
+        request = proposal.accept(self._acceptor.me)
+        state, declined = self._acceptor.state.accept(request)
+        if declined is not None:
+            return self._later(now)
+        self.proposal = proposal.add_accepted(self._acceptor.me)
+        self._tries, self._again_at = 0, now + self._settings.repeat_s
+        steps = [*self._acceptor.save_vote(state, request, now)]
+        return [*steps, *self._ask(self.proposal.awaited), *self._finish(now)]
+
+    def _wait_for_users(self, now: float) -> list[Step]:
+        """Addresses to remove from a pool are in use: ask again later, or refuse the change."""
+        assert self.proposal is not None, "members have named the uses in a ballot"
+        if self.changes.drains:
+            self._again_at = now + self._settings.repeat_s * 2**REPEAT_DOUBLINGS_MAX
+            return []
+        detail = f"{in_use(self.proposal.uses)}; release them, or wait with --drain"
+        return self._refuse_change(Refusal(Reason.IN_USE, detail), now)
+
+    def accepted(self, sender: Peer, accepted: Accepted, now: float) -> list[Step]:
+        """A member has accepted."""
+        proposal = self.proposal
+        if proposal is None or (accepted.number, accepted.ballot) != (proposal.number, proposal.ballot):
+            return []
+        self.proposal = proposal.add_accepted(sender)
+        return self._finish(now)
+
+    def _finish(self, now: float) -> list[Step]:
+        """Tell all members of the decision, if enough have accepted."""
+        proposal = self.proposal
+        if proposal is None or not proposal.is_decided():
+            return []
+        if proposal.is_overtaken(self._acceptor.state):
+            return self._later(now)
+        steps = [*self._acceptor.complete(now), *self.completed(now)]
+        decided = Decided(self._acceptor.state.config.number, proposal.ballot)
+        others = self._reached(proposal.quorum - {self._acceptor.me})
+        return [*steps, *(Tell(member.endpoint, decided) for member in others)]
+
+    def completed(self, now: float) -> list[Step]:
+        """A decision is complete, in any ballot: answer its clients, and go on with the next request."""
+        state = self._acceptor.state
+        removed, former = state.config.removed_peers, state.config.former_peers
+        self.proposal = None
+        self._also_fenced = self._also_fenced - former
+        self._objections.clear()
+        steps = self._answer_changes(now)
+        if self.request is not None and self.request.removes <= former and not state.fenced:
+            left = self.request.removes - removed
+            goes_on = left and self._can_free(now)
+            self.request = DecisionRequest(removes=left, forced=self.request.forced) if goes_on else None
+        more = self.request is not None or bool(self.changes)
+        self._again_at = now + self._settings.repeat_s * self._rng.random() if more else math.inf
+        return steps
+
+    # Objections
+
+    def declined(self, header: Header, declined: Declined, now: float) -> list[Step]:
+        """A member takes no part in the ballot."""
+        proposal = self.proposal
+        if proposal is None or (declined.number, declined.ballot) != (proposal.number, proposal.ballot):
+            return []
+        is_older = proposal.state.config.by_majority and header.speaks < MAJORITY_SINCE
+        self._objections[header.sender] = objection(header.sender, declined, is_older=is_older)
+        match declined.why:
+            case Objection.DECIDED | Objection.HEARD:
+                return []  # the configuration follows; or the member may agree when it is asked again
+            case Objection.UNKNOWN:
+                return [Tell(header.endpoint, Decided(self._acceptor.state.config.number))]
+            case Objection.CLOSED if not RULES.fits_ballot(proposal.fenced, declined.fenced):
+                self._also_fenced = self._also_fenced.union(declined.fenced)
+                return self._propose(now)
+            case _:
+                self._round = max(self._round, _round_of(declined.promised))
+                return [] if self._is_left_to(declined.promised) else self._later(now)
+
+    def _is_left_to(self, higher: Ballot | None) -> bool:
+        """Leave a request of `housekeeping` to the proposer of a higher ballot, if that one is present."""
+        if not self._is_housekeeping or higher is None or higher.proposer == self._acceptor.me:
+            return False
+        if not self.attendance.is_present(higher.proposer):
+            return False
+        self._give_up()
+        return True
+
+    def _give_up(self) -> None:
+        self.request, self.proposal, self._again_at = None, None, math.inf
+        self._objections.clear()
+
+    def _later(self, now: float) -> list[Step]:
+        """Begin another ballot after a random time, so that two proposers do not keep blocking each other."""
+        self.proposal = None
+        names_of = frozenset[Peer]() if self.request is None else self.request.names_of
+        if names_of and self.request == DecisionRequest(names_of=names_of) and not self.changes:
+            self._give_up()  # its clients ask again, when the other ballot has had its time
+            return []
+        if not self.changes:
+            self.request = self.request or DecisionRequest()
+        self._again_at = now + self._settings.repeat_s * self._rng.uniform(1, 8)
+        return []
+
+    # Time
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        late_at = self.changes.late_at(self._accepted_change) if self.changes else math.inf
+        return min(self._again_at, self._patient_until, self._recheck_at, self._look_at, late_at)
+
+    def wake(self, now: float) -> list[Step]:
+        """Answer late clients, ask again for missing answers, and look for unfinished decisions."""
+        steps: list[Step] = []
+        if self.changes.late_at(self._accepted_change) <= now:
+            steps += self._answer_changes(now)
+        if self._patient_until <= now:
+            self._patient_until = math.inf
+            steps += self._go_on(now)
+        if self._recheck_at <= now:
+            self._recheck_at = math.inf
+            steps += [] if self.busy else self._next(now)
+        if self._again_at <= now:
+            self._again_at = math.inf
+            steps += self._next(now) if self.proposal is None else self._repeat(self.proposal, now)
+        if self._look_at <= now:
+            self._look_later(now)
+            steps += self._look(now)
+        return steps
+
+    def _repeat(self, proposal: Proposal, now: float) -> list[Step]:
+        """Ask again for what the ballot lacks."""
+        me, command = self._acceptor.me, proposal.command
+        if (proposal.is_blocked() and proposal.is_promised()) or (command is None and me in proposal.awaited):
+            self.proposal = proposal.again()  # an answer may be another one by now
+            return self._ask_all(now)
+        if command is not None and not proposal.needs_all():
+            electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
+            if not all(map(self.attendance.is_present, electors)):
+                return self._propose(now)  # only electors that have promised can take their place
+        self._tries = min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
+        self._again_at = now + self._settings.repeat_s * 2**self._tries
+        return [*self._ask(proposal.awaited), *self._go_on(now)]
+
+    def _look(self, now: float) -> list[Step]:
+        """Propose what `housekeeping` finds, and remove members that have left since the ballot began."""
+        if not self.busy:
+            self._objections.clear()
+        can_finish = self.busy and not self._is_stuck() and not self._only_frees(now)
+        request, left = self.housekeeping.look(busy=can_finish), self._left_meanwhile(now)
+        if request is None and not left:
+            return []
+        if self.busy:
+            before = self.request or DecisionRequest()
+            self.request = replace(before, removes=before.removes | left)
+        else:
+            self.request, self._is_housekeeping = request, True
+        return self._propose(now)
+
+    def _is_stuck(self) -> bool:
+        """Whether this member has promised the ballot of another proposer, which is gone."""
+        promised = self._acceptor.state.promised
+        if self.proposal is None or promised is None or promised.proposer == self._acceptor.me:
+            return False
+        return not self.attendance.is_present(promised.proposer)
+
+    def _left_meanwhile(self, now: float) -> frozenset[Peer]:
+        """Members that have left while this ballot waits for them.  Only its proposer can remove them."""
+        left = self.housekeeping.left(() if self.proposal is None else self.proposal.awaited)
+        return left.difference(self._acceptor.heard_lately(left, now))
+
+
+def _round_of(ballot: Ballot | None) -> int:
+    return 0 if ballot is None else ballot.round

@@ -1,0 +1,387 @@
+"""
+How a daemon forms a cluster, or finds one.
+
+A daemon that belongs to no cluster asks all endpoints that it knows.  If a member answers, it joins.
+Otherwise the first of the `seeds` forms a cluster, or the daemon that wins the election of `consensus`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.decisions.pool_change import clashes
+from weaveipam.core.forming.election import Election
+from weaveipam.core.forming.known_identities import KnownIdentities
+from weaveipam.core.forming.other_clusters import OtherClusters
+from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init, OtherDaemon, OtherDaemons
+from weaveipam.core.forming.seeds import Seeds
+from weaveipam.core.protocol.effects import Durability, Persist, Report, Tell
+from weaveipam.core.protocol.messages import UNFORMED, Header
+from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
+from weaveipam.core.protocol.records import BirthVote, KnownPeer, Record
+from weaveipam.core.protocol.requests.settings import Join, SetInit, SetJoin, SetWaitReason
+from weaveipam.core.protocol.requests.status import UnformedPeer
+from weaveipam.core.protocol.values import ROUND_MAX, Birth, BirthBallot, Endpoint, Pool
+from weaveipam.core.state.settings import AllocationSettings
+
+GREETERS = 8
+"""Members that contact the endpoint of a lost founder in each round, as it listens for them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InitOptions:
+    """The options with which a daemon starts."""
+
+    endpoint: Endpoint
+    join: tuple[Endpoint, ...]
+    """The endpoints to ask for a cluster."""
+    init: Init
+    """How to form a cluster."""
+    pools: tuple[Pool, ...]
+    """The pools of a cluster that this daemon forms."""
+    waits_for: str = ""
+    """The reason to show while it waits; empty: the one that it finds itself."""
+
+
+class Formation:
+    """What a daemon does before it belongs to a cluster, and how it answers others that belong to none."""
+
+    def __init__(
+        self, me: Peer, options: InitOptions, settings: AllocationSettings, rng: Random, now: float
+    ) -> None:
+        self.other_clusters = OtherClusters()
+        self._me = me
+        self._options = options
+        self._inquiry_s = settings.inquiry_s
+        self._listen_s = settings.listen_s
+        self._rng = rng
+        self.known = KnownIdentities(me)
+        self._others = OtherDaemons()
+        self._seeds = Seeds(me, options.init, options.pools, self._others, rng)
+        self._election = Election(me, options.init.consensus)
+        self._accepted_from: Peer | None = None
+        """The proposer of a cluster that this daemon has accepted with an earlier release."""
+        self._is_first = False
+        """Whether this daemon forms a cluster at once, as it is certain that there is none."""
+        self._wait_reason = options.waits_for
+        """Why this daemon waits, if it was told so."""
+        self._differed = False
+        """Whether a daemon with other options was reported already."""
+        self._inquire_at = now
+        self._alone_at = now + settings.listen_s
+        """When it may form a cluster alone, if it has heard of none."""
+        self._greeters: list[Endpoint] = []
+        """Endpoints of members that contacted this daemon, and that are not in its options."""
+        self._founder = ""
+        """The name of the daemon that formed the cluster, if it was alone."""
+        self.refused = ""
+        """Why this daemon must not join the cluster that it found; empty if it may."""
+        self._name_lasts_s = settings.name_conflict_s
+        self._in_use_at = math.inf
+        """When a member first said that the name of this daemon is in use."""
+        self._in_use_until = -math.inf
+        """When a member last said so."""
+
+    def restore(self, records: Iterable[Record]) -> None:
+        """Take over the known identities and the vote that are on disk."""
+        for record in records:
+            match record:
+                case KnownPeer():
+                    self.known.restore(record)
+                case BirthVote(promised, accepted):
+                    if promised.round == ROUND_MAX:
+                        self._election.vote = promised.proposer
+                    elif accepted is not None:
+                        self._accepted_from = accepted.proposer
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when to call `wake`; infinity in a cluster."""
+        return self._inquire_at
+
+    def reconfigure(self, request: SetJoin | SetInit | SetWaitReason | Join, now: float) -> None:
+        """Change the options.  Call `decide` afterwards."""
+        match request:
+            case SetJoin():
+                if self._inquire_at < math.inf and not {*request.join} <= {*self._options.join}:
+                    self._inquire_at = now
+                self._options = replace(self._options, join=request.join)
+            case SetWaitReason():
+                self._wait_reason = request.reason
+            case SetInit(is_first=True):
+                self._is_first = not self.refused  # otherwise there is a cluster
+            case SetInit():
+                self._change_init(Init(request.seeds, request.consensus), now)
+            case Join():
+                pass  # the node handles it
+
+    def _change_init(self, init: Init, now: float) -> None:
+        """Begin again with another way to form a cluster."""
+        if init == self._options.init or self._inquire_at == math.inf:
+            return
+        self._options = replace(self._options, init=init)
+        self._seeds = Seeds(self._me, init, self._options.pools, self._others, self._rng)
+        self._election = Election(self._me, init.consensus, self._election.vote)
+        self._differed = False
+        self._inquire_at, self._alone_at = now, now + self._listen_s
+
+    def set_endpoint(self, endpoint: Endpoint) -> None:
+        """Take another endpoint for this daemon."""
+        self._options = replace(self._options, endpoint=endpoint)
+
+    def stop(self, birth: Birth) -> None:
+        """Ask nobody any more, as the daemon belongs to a cluster now."""
+        self._inquire_at = math.inf
+        self._founder = birth.seeds[0].name if len(birth.seeds) == 1 else ""
+
+    def endpoints(self) -> tuple[Endpoint, ...]:
+        """The endpoints of the options, and of all known identities, without duplicates."""
+        found = dict.fromkeys((*self._options.join, *self.known.endpoints()))
+        return tuple(endpoint for endpoint in found if endpoint != self._options.endpoint)
+
+    @property
+    def _asked(self) -> tuple[Endpoint, ...]:
+        """The endpoints to ask for a cluster."""
+        return (*self.endpoints(), *self._greeters)
+
+    def endpoints_to_greet(self, listening: frozenset[Endpoint]) -> set[Endpoint]:
+        """
+        Where members could be that do not know of this cluster: mostly none, otherwise one of `endpoints`.
+
+        Also the endpoint of a daemon that formed this cluster alone.  If it lost its disk, it would form
+        another cluster.
+
+        Args:
+            listening: The endpoints of all members.
+        """
+        missed = {*self._options.join, *self.known.endpoints()} - listening - {self._options.endpoint}
+        if not missed:
+            return set()
+        founder = missed & self.known.endpoints_of(self._founder)
+        chosen = founder if self._rng.random() * len(listening) < GREETERS else set()
+        return {self._rng.choice(sorted(missed)), *chosen}
+
+    @property
+    def may_form(self) -> bool:
+        """Whether this daemon may form a cluster, and not only join one."""
+        return bool(self._options.init.consensus) or self._me.name in self._options.init.seeds
+
+    def wake(self, now: float) -> list[Persist | Tell]:
+        """Ask all endpoints for a cluster, and vote if it is time."""
+        steps: list[Persist | Tell] = []
+        if self._inquire_at <= now:
+            self._inquire_at = now + self._inquiry_s * self._rng.uniform(0.9, 1.1)
+            for endpoint in self._asked:
+                self._others.ask(endpoint)
+                inquiry = Inquiry(*self._options.init, back=endpoint in self._greeters)
+                steps.append(Tell(endpoint, inquiry))
+        return [*steps, *self._vote()]
+
+    def answer(
+        self, asker: Header, inquiry: Inquiry, birth: Birth | None, *, in_use: bool
+    ) -> list[Persist | Report | Tell]:
+        """Answer a daemon that belongs to no cluster."""
+        # Members store only members, as the space is limited and the other daemon may never join.
+        met = self.known.store(asker.sender, asker.endpoint) if birth is None else []
+        if birth is None and asker.sender not in self.known:
+            # Without the identity on disk, an answer could let a second cluster form.
+            return [*met]
+        noted = [] if birth is not None else self._note(asker, Init(inquiry.seeds, inquiry.consensus))
+        reply = self.reply(asker, birth, in_use=in_use, back=inquiry.back)
+        return [*met, *noted, *self.compare_init(asker, inquiry), reply]
+
+    def receive_foreign(
+        self, header: Header, source: Endpoint, ours: bytes, birth: Birth | None, now: float
+    ) -> list[Report | Tell]:
+        """
+        Handle a packet that no member of this cluster has sent.
+
+        If it comes from another cluster, it is reported now and then, and its sender gets an answer: it may
+        hear of this cluster in no other way.  A daemon that is about to form a cluster alone asks the sender
+        first. The arguments are those of `OtherClusters.heard`, and `birth` of this cluster.
+        """
+        if birth is None and self._forms_alone and header.cluster_id != UNFORMED:
+            if header.endpoint not in self._asked and len(self._greeters) < GREETERS:
+                self._greeters.append(header.endpoint)
+                self._inquire_at = now  # this daemon may have been a member
+            return []
+        reports = self.other_clusters.heard(header, source, ours, now)
+        return [*reports, self.reply(header, birth, in_use=False)] if reports else []
+
+    def reply(self, asker: Header, birth: Birth | None, *, in_use: bool, back: bool = False) -> Tell:
+        """What this daemon tells another one about itself and its cluster."""
+        seeds, consensus = self._options.init
+        earlier = self.known.latest_other(asker.sender)
+        vote = self._election.vote if consensus else None
+        return Tell(
+            asker.endpoint,
+            InquiryReply(asker.sender, birth, seeds, earlier, consensus, back, in_use, vote),
+        )
+
+    def receive_reply(self, header: Header, reply: InquiryReply, now: float) -> list[Persist | Report | Tell]:
+        """Note the answer of a daemon that belongs to no cluster either."""
+        met = self.known.store(header.sender, header.endpoint)
+        if self._options.init.consensus and reply.earlier is not None:
+            # The daemon that knows the earlier identity may be gone next time.
+            met += self.known.store(reply.earlier, self._options.endpoint)
+        noted = self._note(header, Init(reply.seeds, reply.consensus))
+        other = self._others.others.get(header.sender.name)
+        if other is not None:
+            other.answered, other.earlier, other.answered_at = True, reply.earlier, now
+            other.vote = reply.vote
+        return [*met, *noted, *self.compare_init(header, reply), *self._vote()]
+
+    def compare_init(self, header: Header, message: Inquiry | InquiryReply) -> list[Report]:
+        """Report another daemon that has other options to form a cluster, but only the first one."""
+        theirs, ours = Init(message.seeds, message.consensus), self._options.init
+        if self._differed or theirs == ours or NOT_TO_FORM in {theirs, ours}:
+            return []
+        self._differed = True
+        return [Report.warning("seeds-differ", peer=str(header.sender), theirs=str(theirs), ours=str(ours))]
+
+    def _note(self, header: Header, init: Init) -> list[Report]:
+        needed = header.sender.name in self._options.init.seeds
+        if self._others.note(header, init, needed=needed):
+            return []
+        return [Report.warning("answers-full", peer=str(header.sender))]
+
+    def _alike(self) -> list[OtherDaemon]:
+        """Daemons with the same options to form a cluster, sorted by name."""
+        return [other for _, other in sorted(self._others.others.items()) if other.init == self._options.init]
+
+    def _votes(self) -> dict[Peer, Peer | None]:
+        """
+        The votes of all others.
+
+        A daemon with an earlier identity does not count, as that one could have voted too.
+        """
+        votes = {other.header.sender: other.vote for other in self._alike()}
+        return {
+            peer: vote
+            for peer, vote in votes.items()
+            if peer in self.known and self.known.latest_other(peer) is None
+        }
+
+    def _vote(self) -> list[Persist | Tell]:
+        """Vote or change the vote if it is time, and tell all others."""
+        if (
+            not self._options.init.consensus
+            or self._why_no_vote()
+            or not self._election.vote_again(self._votes())
+        ):
+            return []
+        assert self._election.vote is not None, "a vote is only changed"
+        vote = BirthVote(BirthBallot(ROUND_MAX, self._election.vote), None, None)
+        replies = [self.reply(other.header, None, in_use=False) for other in self._alike()]
+        return [Persist((vote,), (), Durability.HOST), *replies]
+
+    def _why_no_vote(self) -> str:
+        """Why this daemon must not vote; empty if it may."""
+        alike = self._alike()
+        if len(alike) + 1 > self._options.init.consensus:
+            names = ",".join((self._me.name, *(other.header.sender.name for other in alike)))
+            return (
+                f"more daemons than expected were started with --init {self._options.init} ({names}): start "
+                "the surplus with --init observe; if one of them is gone for good, start the others again"
+            )
+        lost = self._others.earlier_identity()
+        earlier = self.known.others(self._me)
+        if earlier and not lost:
+            lost = f"another daemon knew an earlier identity of this one ({earlier[-1]})"
+        if lost:
+            return (
+                f"{lost}, so it does not vote, and joins the cluster that the others form; if there is none, "
+                "and they cannot form one, stop all, remove their data directories, and start them again"
+            )
+        if self._accepted_from is not None:
+            return (
+                f"in an earlier release this daemon agreed to a cluster of {self._accepted_from.name}: start "
+                "that one, or if it is gone stop all, remove their data directories, and start them again"
+            )
+        return "" if self._election.vote is not None else self._others.still_asking(self._asked)
+
+    def check_name(self, reply: InquiryReply, now: float) -> str:
+        """Why this daemon must not join a cluster where its name is in use; empty if it may."""
+        name, earlier = self._me.name, reply.earlier
+        if reply.in_use:
+            self._in_use_at, self._in_use_until = min(self._in_use_at, now), now
+            self.refused = (
+                f"the name {name} is in use by {earlier}; give this daemon another --name, or start it again "
+                "once that one is gone"
+            )
+        elif self._in_use_until >= self._in_use_at + self._name_lasts_s:
+            self.refused = (
+                f"the name {name} was in use by another daemon, which may come back; give this one another "
+                "--name, or start it again if the other one is gone for good"
+            )
+        else:
+            self.refused = ""
+        return self.refused
+
+    def may_join(self, reply: InquiryReply) -> bool:
+        """Whether to join a cluster: its endpoints are in the options, or this daemon was a member of it."""
+        founders = () if reply.birth is None else reply.birth.seeds
+        if reply.earlier is not None or any(founder.name == self._me.name for founder in founders):
+            return True
+        return not reply.back and (bool(self._join_others) or not self._forms_alone)
+
+    @property
+    def _forms_alone(self) -> bool:
+        return self._options.init in {Init((self._me.name,)), Init(consensus=1)}
+
+    def decide(self, now: float) -> Birth | None:
+        """The new cluster, if this daemon may form one now."""
+        if self._is_first:
+            return self._seeds.new_birth()
+        if self._forms_alone and (now < self._alone_at or self.refused):
+            return None
+        if not self._options.init.consensus:
+            return self._seeds.decide([*self._join_others, *self._greeters])
+        votes = self._votes()
+        won = self._election.has_won(votes) and not self._why_no_vote()
+        return self._seeds.new_birth(votes) if won else None
+
+    @property
+    def _join_others(self) -> list[Endpoint]:
+        return [endpoint for endpoint in self._options.join if endpoint != self._options.endpoint]
+
+    def why(self) -> str:
+        """Why this daemon belongs to no cluster yet, and what to do."""
+        return self.refused or self._wait_reason or self._why() + self._others.silence(self.endpoints())
+
+    def _why(self) -> str:
+        init = self._options.init
+        if init.consensus:
+            why = self._why_no_vote() or self._election.why(self._votes())
+            return f"{why}{self._others.unlike(init)}"
+        if not init.seeds:
+            endpoints = ", ".join(map(str, self.endpoints())) or "nobody: give --join"
+            return f"waiting for a member of a cluster to answer; asking {endpoints}"
+        if self._me.name not in init.seeds:
+            return f"waiting for the seeds {','.join(init.seeds)} to form a cluster"
+        return self._seeds.why(self._join_others)
+
+    def answered(self) -> tuple[UnformedPeer, ...]:
+        """Daemons that belong to no cluster, and have no options to form one; sorted by name."""
+        return tuple(
+            UnformedPeer(other.header.sender, other.header.endpoint, other.answered_at)
+            for _, other in sorted(self._others.others.items())
+            if other.answered and other.init == NOT_TO_FORM
+        )
+
+    def announce(self, birth: Birth) -> list[Tell]:
+        """Tell all daemons that wait of a new cluster.  They ask again if the message is lost."""
+        return [self.reply(other.header, birth, in_use=False) for other in self._others.others.values()]
+
+    def heard_seeds(self, birth: Birth) -> list[Header]:
+        """The founding members of a cluster from which this daemon has heard."""
+        return [other.header for other in self._others.others.values() if other.header.sender in birth.seeds]
+
+
+def is_sound(birth: Birth) -> bool:
+    """Whether the data of a new cluster are valid: it has seeds, and its pools do not overlap."""
+    return bool(birth.seeds) and not clashes(birth.pools)

@@ -1,0 +1,208 @@
+"""
+Detects that the disk of a daemon went back in time, such as after a snapshot was restored.
+
+Lost statements about owners come back by gossip.  Lost allocations do not, as only the daemon itself knows
+them. So each daemon has a *mark*: a number that it raises when it has allocated something, at most once in
+`rollback_mark_s`.  It writes the mark to disk, and sends it to `WITNESSES` members, which store it. After a
+restart, the daemon asks them.  If a witness knows a higher mark than its disk has, the daemon takes a new
+identity, as addresses that seem to be free may be in use.
+
+- There is no false alarm: a mark is on disk before it is sent.
+- A daemon with an old disk that serves alone raises its mark above the lost one.  So each message also has
+  the last *proven* mark, which was raised while witnesses confirmed the disk.
+- Not detected: allocations of the last `rollback_mark_s` before the daemon ended, and all others while no
+  witness can be reached.
+
+Witnesses are chosen by rendezvous hashing (Thaler and Ravishankar, 1998).  So after a restart the daemon asks
+the same ones, and a member that comes or goes changes at most one of them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from functools import lru_cache, partial
+from hashlib import blake2b
+from heapq import nlargest
+
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Durability, Persist, Report, Step, TakeNewIdentity, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.identity import WitnessReply, WitnessRequest
+from weaveipam.core.protocol.records import RecordKey, RollbackMark
+from weaveipam.core.state.neighbours import Neighbour, Neighbours
+from weaveipam.core.state.settings import AllocationSettings
+
+WITNESSES = 3
+"""Members that store the mark of a daemon.  Two of them may be lost at once."""
+WITNESSES_ASKED = 2 * WITNESSES
+"""Members to ask after a restart, as some witnesses may have been away when the mark was sent."""
+NOTED_MAX = 20_000
+"""Daemons whose marks are stored."""
+REPEAT_S = 5.0
+"""Seconds until a mark is sent again to a witness that does not answer."""
+LOOK_S = 10.0
+"""Seconds between two checks whether the witnesses are still the same."""
+
+
+class RollbackWitness:
+    """The mark of this daemon, and those for which it is a witness."""
+
+    def __init__(self, me: Peer, settings: AllocationSettings, neighbours: Neighbours, process: int) -> None:
+        self._me = me
+        self._settings = settings
+        self._neighbours = neighbours
+        self._process = process
+        """The number of this process, as in `DuplicateIdentity`."""
+        self._mark = 0
+        self._proven = 0
+        """The last mark that was raised while members confirmed this disk."""
+        self._began = 0
+        """The mark on disk when this process started."""
+        self.confirmed = True
+        """
+        Whether a member has confirmed that mark to this process, if there was one.
+
+        After a power failure, the first members that are back may not know it.
+        """
+        self._weight = lru_cache(NOTED_MAX)(partial(_weight, me.name))
+        """The weight of a member, by name.  It is cached, as a start needs all of them several times."""
+        self._noted: dict[str, RollbackMark] = {}
+        self._knows: dict[Peer, int] = {}
+        """The mark that each member has confirmed to this process."""
+        self._asked: dict[str, tuple[int, int | None]] = {}
+        """For each name the process that sent its mark last, and the mark that was stored before."""
+        self._due_at = math.inf
+        """When to raise the mark."""
+        self._tell_at = math.inf
+        """When to check whether all witnesses know the mark.  It is not in `wake_at`: daemons wake often."""
+
+    @property
+    def mark(self) -> int:
+        """The current mark."""
+        return self._mark
+
+    def restore(self, records: Iterable[RollbackMark], now: float) -> None:
+        """Take over the marks that are on disk."""
+        self._noted = {record.peer.name: record for record in records}
+        mine = self._noted.pop(self._me.name, None)
+        self.confirmed = mine is None or mine.peer != self._me  # there is nothing to confirm
+        if mine is not None and mine.peer == self._me:
+            self._mark, self._began, self._proven = mine.mark, mine.mark, mine.proven
+        self._tell_at = now + REPEAT_S
+
+    def identity_keys(self) -> tuple[RecordKey, ...]:
+        """The key of the record to delete when this daemon takes a new identity."""
+        return (RollbackMark(self._me, 0).record_key,) if self._mark else ()
+
+    # The mark of this daemon
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return self._due_at
+
+    def note_allocation(self, now: float) -> None:
+        """Raise the mark soon, as something was allocated."""
+        self._due_at = min(self._due_at, now + self._settings.rollback_mark_s)
+
+    def wake(self, now: float) -> list[Step]:
+        """Raise the mark if it is time, and send it to the witnesses that have not confirmed it."""
+        steps: list[Step] = []
+        if self._due_at <= now:
+            self._due_at = math.inf
+            proven = self.confirmed and bool(self._knows) and (self._proven == self._mark or self.known)
+            self._mark += 1
+            self._proven = self._mark if proven else self._proven
+            steps.append(Persist((RollbackMark(self._me, self._mark, self._proven),), (), Durability.HOST))
+            self._tell_at = now
+        if self._tell_at <= now:
+            requests = self.ask()
+            self._tell_at = now + (REPEAT_S if requests else LOOK_S)
+            steps += requests
+        return steps
+
+    def ask(self, count: int = WITNESSES) -> list[Tell]:
+        """Send the mark to the first `count` witnesses, except those that have confirmed it."""
+        unaware = (
+            witness for witness in self._witnesses(count) if self._knows.get(witness.peer) != self._mark
+        )
+        return [
+            Tell(
+                neighbour.endpoint,
+                WitnessRequest(self._mark, self._proven, self._process, neighbour.peer.name),
+            )
+            for neighbour in unaware
+        ]
+
+    @property
+    def known(self) -> bool:
+        """Whether all witnesses that were asked have confirmed the mark."""
+        count = sum(mark == self._mark for mark in self._knows.values())
+        if count < min(WITNESSES_ASKED, len(self._neighbours.alive())):
+            return False  # a quick answer, as this runs for each packet after a start
+        return all(
+            self._knows.get(witness.peer) == self._mark for witness in self._witnesses(WITNESSES_ASKED)
+        )
+
+    @property
+    def partly_known(self) -> bool:
+        """Whether any member has answered, a witness or not."""
+        return bool(self._knows)
+
+    def receive_reply(self, header: Header, reply: WitnessReply, *, serving: bool) -> list[TakeNewIdentity]:
+        """
+        A member says which mark it has stored.
+
+        If it knows a later identity, that matters only until this daemon serves.  Otherwise two daemons with
+        the same name would replace each other for ever.
+        """
+        if reply.identity.name == self._me.name and reply.identity > self._me and not serving:
+            return [
+                TakeNewIdentity(
+                    f"members know a later identity of this daemon, {reply.identity}", reply.identity
+                )
+            ]
+        if reply.identity != self._me:
+            return []
+        lost = reply.before is not None and reply.before > self._began
+        if lost or reply.mark > self._mark or reply.proven > self._proven:
+            why = "members know of later allocations than its own store, so its disk went back in time"
+            return [TakeNewIdentity(why)]
+        self.confirmed = self.confirmed or reply.before == self._began
+        self._knows[header.sender] = reply.mark
+        return []
+
+    def _witnesses(self, count: int) -> list[Neighbour]:
+        return nlargest(count, self._neighbours.alive(), key=lambda member: self._weight(member.peer.name))
+
+    # As a witness
+
+    def receive_mark(self, header: Header, request: WitnessRequest) -> list[Persist | Report | Tell]:
+        """Store the mark of a member if it is new, and answer with the stored one."""
+        peer = header.sender
+        stored = self._noted.get(peer.name)
+        if request.witness != self._me.name or (stored is not None and stored.peer > peer):
+            return []  # it is for another member, or from an earlier identity
+        if stored is None and len(self._noted) >= NOTED_MAX:
+            return [Report.warning("marks-full", peer=str(peer))]
+        known = RollbackMark(peer, 0, 0, request.process)
+        if stored is not None and stored.peer == peer:
+            known = stored
+        if request.mark < known.mark:  # late, or of a disk that went back
+            return [Tell(header.endpoint, WitnessReply(peer, known.mark, request.process, known.proven))]
+        if self._asked.get(peer.name, (0, None))[0] != request.process:
+            self._asked[peer.name] = request.process, None if known.process == request.process else known.mark
+        _, before = self._asked[peer.name]
+        noted = RollbackMark(peer, request.mark, max(known.proven, request.proven), request.process)
+        answer = Tell(header.endpoint, WitnessReply(peer, noted.mark, request.process, noted.proven, before))
+        if noted == stored:
+            return [answer]
+        self._noted[peer.name] = noted
+        # It may be lost with the host, as two other members have it.
+        return [Persist((noted,), (), Durability.PROCESS), answer]
+
+
+def _weight(me: str, name: str) -> bytes:
+    # Names hold no zero bytes, and if they did, any order will do.
+    return blake2b(f"{me}\0{name}".encode(), digest_size=8).digest()

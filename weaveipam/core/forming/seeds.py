@@ -1,0 +1,76 @@
+"""
+Forming a cluster with `seeds=`: the first of these daemons, by name, decides.
+
+It waits until each other seed has answered that it belongs to no cluster, has the same list, and knows no
+earlier identity of the first seed.  So one list cannot lead to two clusters: the first seed stores the new
+cluster before any other daemon hears of it, and if it loses its disk later, the others know its earlier
+identity.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.forming.other_daemons import Init, OtherDaemons
+from weaveipam.core.protocol.values import Birth, Endpoint, Pool
+
+BIRTH_NONCE_BYTES = 16
+
+
+class Seeds:
+    """The part of this daemon.  If it is not the first seed, it only waits."""
+
+    def __init__(
+        self, me: Peer, init: Init, pools: tuple[Pool, ...], others: OtherDaemons, rng: Random
+    ) -> None:
+        self._me = me
+        self._init = init
+        self._pools = pools
+        self._others = others
+        self._rng = rng
+
+    def decide(self, join_others: Sequence[Endpoint]) -> Birth | None:
+        """
+        The new cluster, if this daemon may form it now.
+
+        Args:
+            join_others: Endpoints of others, which a seed that is alone asks first.
+        """
+        names = self._init.seeds
+        if not names or self._me.name != names[0] or self._missing(join_others):
+            return None
+        return self.new_birth(self._others.others[name].header.sender for name in names[1:])
+
+    def why(self, join_others: Sequence[Endpoint]) -> str:
+        """Why there is no cluster yet, and what to do."""
+        waits = f"waiting for seed {self._init.seeds[0]} to form the cluster"
+        if self._init.seeds == (self._me.name,):
+            waits = "listening for some seconds, as this daemon may have belonged to a cluster"
+        return self._missing(join_others) or waits
+
+    def new_birth(self, others: Iterable[Peer] = ()) -> Birth:
+        """The data of a new cluster with this daemon and some others."""
+        seeds = tuple(sorted((self._me, *others)))
+        return Birth(self._rng.randbytes(BIRTH_NONCE_BYTES), seeds, self._pools)
+
+    def _missing(self, join_others: Sequence[Endpoint]) -> str:
+        """Why this daemon cannot form the cluster yet; empty if it can."""
+        for name in self._init.seeds:
+            if name == self._me.name:
+                continue
+            other = self._others.others.get(name)
+            if other is None or not other.answered:
+                return f"seed {name} has not answered; is it running, and does --join reach it?"
+            if other.init.consensus:
+                return f"seed {name} was started with {other.init}"
+            if other.init != self._init:
+                return f"seed {name} was started with other seeds ({','.join(other.init.seeds) or 'none'})"
+        lost = self._others.earlier_identity()
+        if lost:
+            return (
+                f"{lost}, which may have formed a cluster: if there is one, start this daemon with --init "
+                "observe; otherwise stop all seeds, remove their data directories, and start them again"
+            )
+        return self._others.still_asking(join_others) if len(self._init.seeds) == 1 else ""

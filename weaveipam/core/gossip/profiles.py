@@ -1,0 +1,182 @@
+"""
+Spreads the profile of each member: a few bytes that only this member changes.
+
+A change is pushed at once. Whatever the pushes miss is pulled: each ack has a fingerprint of all profiles,
+and a prober with another one asks for the parts that differ. So idle traffic is the same for any profiles.
+
+Profiles are not stored. A restarted daemon learns its own from the others, and raises the version above it.
+"""
+
+from __future__ import annotations
+
+import math
+from hashlib import blake2b
+from random import Random
+from typing import NamedTuple, assert_never
+from zlib import crc32
+
+from ring.ring import Peer
+from weaveipam.core.gossip.members import Members
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.protocol.codec import SINCE
+from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.profiles import (
+    Profile,
+    ProfileMessage,
+    ProfileNews,
+    ProfileQuery,
+    ProfileSum,
+)
+
+PARTS = 64
+"""Of the table, by a hash of the name. With 5,000 members, a part has some 25 kB."""
+NOTICES = 8
+"""Members that are told at once when this daemon's profile changes."""
+PUSHES_MAX = 16
+"""Profiles of others that are passed on in one probe interval. If more change, pulling them costs less."""
+ANSWER_BYTES_MAX = 1 << 18
+"""Bytes of profiles that answer queries in one probe interval."""
+VERSION_MAX = 1 << 48
+"""Higher versions are ignored, so that a wrong one cannot make the next one too large for a packet."""
+_PRINTS = 1 << 32
+_ENTRY_BYTES = 32
+"""What a profile adds to a packet besides its content, roughly."""
+
+
+class _Entry(NamedTuple):
+    profile: Profile
+    part: int
+    fingerprint: int
+
+
+class Profiles:
+    """The profiles that one daemon knows. `now` is seconds on the monotonic clock."""
+
+    def __init__(self, members: Members, settings: GossipSettings, rng: Random) -> None:
+        self._members = members
+        self._settings = settings
+        self._rng = rng
+        self._entries: dict[str, _Entry] = {}
+        self._own: bytes | None = None
+        """What this process has published. None: nothing yet, so the profile of the last one stays."""
+        self._prints: tuple[int, ...] | None = None
+        """Of each part. None: not computed since the last change."""
+        self._counted_until = -math.inf
+        self._pushes = self._answered_bytes = 0
+
+    def of(self, peer: Peer) -> bytes:
+        """What an identity has published, also if it is dead. Empty if that is not known."""
+        entry = self._entries.get(peer.name)
+        return entry.profile.content if entry is not None and entry.profile.peer == peer else b""
+
+    def members_changed(self) -> None:
+        """Call it when a member has come, gone or changed its identity."""
+        self._prints = None
+
+    def publish(self, content: bytes) -> list[Tell]:
+        """Replace this daemon's profile."""
+        is_first, self._own = self._own is None, content
+        me = self._members.me.peer
+        tells = [] if content == self.of(me) else self._replace(me, content)
+        if is_first:  # sooner than the next ack would bring the others
+            query = ProfileQuery(self._fingerprints())
+            tells += [Tell(member.endpoint, query) for member in self._members.sample(self._rng, 1)]
+        return tells
+
+    def summary(self, header: Header) -> list[Tell]:
+        """What travels with the ack to a member's ping."""
+        return [Tell(header.endpoint, ProfileSum(self._sum()))] if self._entries else []
+
+    def heard(self, header: Header) -> list[Tell]:
+        """Clear the profile of a member that now runs a release without profiles, as it cannot do so."""
+        if header.speaks < SINCE["Profile"] and self.of(header.sender):
+            return self._replace(header.sender, b"")
+        return []
+
+    def receive(self, header: Header, message: ProfileMessage, now: float) -> list[Tell]:
+        """Handle a message of a member."""
+        if now >= self._counted_until:
+            self._counted_until = now + self._settings.probe_interval_s
+            self._pushes = self._answered_bytes = 0
+        match message:
+            case Profile():
+                return self._learn(message, is_news=False)
+            case ProfileNews():
+                return self._learn(message.profile, is_news=True)
+            case ProfileSum():
+                is_same = message.fingerprint == self._sum()
+                return [] if is_same else [Tell(header.endpoint, ProfileQuery(self._fingerprints()))]
+            case ProfileQuery():
+                return [Tell(header.endpoint, profile) for profile in self._differing(message)]
+            case _:
+                assert_never(message)
+
+    def _learn(self, profile: Profile, *, is_news: bool) -> list[Tell]:
+        member, known = self._members.get(profile.peer.name), self._known(profile.peer)
+        is_newer = (profile.version, profile.content) > (known.version, known.content)
+        if member is None or member.peer != profile.peer or not is_newer or profile.version > VERSION_MAX:
+            return []
+        self._store(profile)
+        if member is self._members.me and self._own is not None and self._own != profile.content:
+            return self._replace(profile.peer, self._own)
+        if not is_news or self._pushes >= PUSHES_MAX:
+            return []
+        self._pushes += 1
+        return self._push(profile, self._settings.fan_out)
+
+    def _known(self, peer: Peer) -> Profile:
+        entry = self._entries.get(peer.name)
+        return entry.profile if entry is not None and entry.profile.peer == peer else Profile(peer, 0, b"")
+
+    def _replace(self, peer: Peer, content: bytes) -> list[Tell]:
+        profile = Profile(peer, self._known(peer).version + 1, content)
+        self._store(profile)
+        return self._push(profile, NOTICES)
+
+    def _push(self, profile: Profile, count: int) -> list[Tell]:
+        news = ProfileNews(profile)
+        return [Tell(member.endpoint, news) for member in self._members.sample(self._rng, count)]
+
+    def _store(self, profile: Profile) -> None:
+        text = f"{profile.peer} {profile.version} ".encode() + profile.content
+        fingerprint = int.from_bytes(blake2b(text, digest_size=4).digest(), "big")
+        name = profile.peer.name
+        self._entries[name] = _Entry(profile, crc32(name.encode()) % PARTS, fingerprint)
+        self._prints = None
+
+    def _present(self) -> list[_Entry]:
+        """The entries of members that are alive or suspect. Drops those of forgotten identities."""
+        present = []
+        for name, entry in list(self._entries.items()):
+            member = self._members.get(name)
+            if member is None or member.peer != entry.profile.peer:
+                del self._entries[name]
+            elif member.present:
+                present.append(entry)
+        return present
+
+    def _fingerprints(self) -> tuple[int, ...]:
+        if self._prints is None:
+            sums = [0] * PARTS
+            for entry in self._present():
+                sums[entry.part] += entry.fingerprint
+            self._prints = tuple(total % _PRINTS for total in sums)
+        return self._prints
+
+    def _sum(self) -> int:
+        return sum(self._fingerprints()) % _PRINTS
+
+    def _differing(self, query: ProfileQuery) -> list[Profile]:
+        """The answer to a query. It begins at a random part, so that all get their turn if it is cut off."""
+        if len(query.fingerprints) != PARTS or self._answered_bytes >= ANSWER_BYTES_MAX:
+            return []
+        own, first = self._fingerprints(), self._rng.randrange(PARTS)
+        entries = [entry for entry in self._present() if own[entry.part] != query.fingerprints[entry.part]]
+        found = []
+        for entry in sorted(entries, key=lambda entry: (entry.part - first) % PARTS):
+            if self._answered_bytes >= ANSWER_BYTES_MAX:
+                break
+            self._answered_bytes += _ENTRY_BYTES + len(entry.profile.content)
+            found.append(entry.profile)
+        return found

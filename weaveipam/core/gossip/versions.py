@@ -1,0 +1,96 @@
+"""
+Which wire version each peer supports, and the answer to packets of unsupported versions.
+
+Every packet names the highest version that its sender supports. It supports the one before as well. A
+daemon sends the version before its own until it knows that the receiver supports its own. What is stored
+here may be lost or wrong: a peer that cannot read a packet says so at once.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from weaveipam.core.protocol.codec import Dialect, Wire
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.values import Endpoint
+
+KNOWN_MAX = 1 << 14
+"""Endpoints whose version is stored. If there are more, the oldest is dropped."""
+ANSWER_INTERVAL_S = 1.0
+"""Seconds between two answers to one name."""
+ANSWERS_MAX = 64
+"""Answers to all names in that time: some 20 kB/s, so that forged names are of little use to an attacker."""
+REPORT_INTERVAL_S = 60.0
+"""Seconds between two reports about one name."""
+REPORTS_MAX = 16
+"""Names that are reported in that time."""
+
+
+class Versions:
+    """The versions that peers support."""
+
+    def __init__(self, wire: Wire) -> None:
+        self._wire = wire
+        self._dialects: dict[Endpoint, Dialect] = {}
+        self._may_answer = _quota(ANSWER_INTERVAL_S, ANSWERS_MAX)
+        self._may_report = _quota(REPORT_INTERVAL_S, REPORTS_MAX)
+
+    def dialect(self, target: Endpoint) -> Dialect:
+        """The version for packets to this endpoint."""
+        return self._dialects.get(target, self._wire.common)
+
+    def is_known(self, target: Endpoint) -> bool:
+        """Whether a packet from this endpoint has shown its version."""
+        return target in self._dialects
+
+    def heard(self, header: Header) -> None:
+        """Store the version of a packet's sender."""
+        wire = self._wire
+        self._dialects[header.endpoint] = wire.common if header.speaks < wire.own.version else wire.own
+        if len(self._dialects) > KNOWN_MAX:
+            del self._dialects[next(iter(self._dialects))]
+
+    def not_understood(self, header: Header, now: float) -> tuple[bool, list[Report]]:
+        """
+        What to do about a packet of an unsupported version.
+
+        Returns:
+            Whether to send the sender any packet, which tells it the versions of this daemon, and reports for
+                the log.
+            There is no answer if the two have no version in common.
+        """
+        self.heard(header)
+        lowest, highest = self._wire.common.version, self._wire.own.version
+        apart = highest < header.speaks - 1 or header.speaks < lowest
+        if not (self._may_report if apart else self._may_answer)(header.sender.name, now):
+            return False, []
+        fields: dict[str, str | int] = {
+            "peer": str(header.sender),
+            "endpoint": str(header.endpoint),
+            "theirs": header.speaks,
+            "ours": highest,
+        }
+        if not apart:
+            return True, [Report.debug("version-shown", **fields)]
+        detail = "upgrade all daemons to each release in between first"
+        return False, [Report.error("wire-version", **fields, detail=detail)]
+
+
+def _quota(interval_s: float, names_max: int) -> Callable[[str, float], bool]:
+    """Returns a function that grants each name one turn in an interval, to at most `names_max` names."""
+    granted: set[str] = set()
+    began = -math.inf
+
+    def grant(name: str, now: float) -> bool:
+        nonlocal began
+        if began + interval_s <= now:
+            began = now
+            granted.clear()
+        if name in granted or len(granted) >= names_max:
+            return False
+        granted.add(name)
+        return True
+
+    return grant

@@ -1,0 +1,167 @@
+"""
+Anti-entropy: two members compare what they know of the rings and of each other, and exchange the differences.
+
+`weaveipam.core.gossip.reconcile` finds the differences. Here are the tables that it compares.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from random import Random
+
+from ring.ring import TOTALS
+from weaveipam.core.decisions.member import DecisionMember
+from weaveipam.core.gossip import reconcile
+from weaveipam.core.gossip.gossip import Effect, Gossip, Reconcile
+from weaveipam.core.protocol.effects import Publish, Step, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.anti_entropy import (
+    MemberShare,
+    Ownership,
+    RingShare,
+    Sync,
+    Synced,
+    TableDigest,
+)
+from weaveipam.core.protocol.messages.voting import Decided
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.requests.allocator import Allocator
+
+SPARE = 4096
+"""Statements and fingerprints that may answer one packet, besides two for each statement in the tables."""
+DECISION_WEIGHT = 0x9E3779B97F4A7C15
+"""Weight of each decision in the fingerprint. Odd, so that different numbers of decisions always differ."""
+
+
+class AntiEntropy:
+    """Compares the knowledge of one node with that of other members."""
+
+    def __init__(self, gossip: Gossip, allocator: Allocator, decisions: DecisionMember, rng: Random) -> None:
+        self._gossip = gossip
+        self._decisions = decisions
+        self._allocator = allocator
+        self._rng = rng
+        self._answered = 0
+        """Statements and fingerprints that have answered the current packet."""
+
+    @property
+    def fingerprint(self) -> int:
+        """64 bits over everything that members share: equal if they know the same."""
+        rings, members = self._allocator.local.rings.fingerprint, self._gossip.member_digest.fingerprint
+        return (rings + members + self._decisions.number * DECISION_WEIGHT) % TOTALS
+
+    def follow(self, effects: Iterable[Effect]) -> list[Step]:
+        """
+        The steps that gossip asks for. Where fingerprints differ, a comparison begins.
+
+        Call this before the next message is handled: only what earlier steps have stored may be sent.
+        """
+        steps: list[Step] = []
+        for effect in effects:
+            if isinstance(effect, Reconcile):
+                steps += self.begin(effect.endpoint)
+            else:
+                steps.append(effect)
+        return steps
+
+    def begin(self, partner: Endpoint) -> list[Tell]:
+        """Find the differences to a member whose fingerprint differs."""
+        number = Tell(partner, Decided(self._decisions.number))
+        return [number, *(Tell(partner, outline) for outline in reconcile.begin(self._tables()))]
+
+    def ask(self, *partners: Endpoint) -> list[Tell]:
+        """Ask each of these members for everything that this node lacks."""
+        duplicates = self._gossip.duplicates
+        outlines = reconcile.sync(self._tables())  # once for all, as it takes milliseconds for large tables
+        sync = Sync(duplicates.process, outlines, self._decisions.number, duplicates.serving)
+        return [Tell(partner, sync, stream=True) for partner in partners]
+
+    def answers(self, message: Synced) -> bool:
+        """Whether this answers a question of this process, not of one before a restart."""
+        return message.asked == self._gossip.duplicates.process
+
+    def next_packet(self) -> None:
+        """Begin to count the answers to another packet."""
+        self._answered = 0
+
+    def receive(
+        self,
+        header: Header,
+        message: TableDigest | Sync | RingShare | MemberShare,
+        now: float,
+        *,
+        is_newcomer: bool,
+    ) -> list[Step]:
+        """
+        Learn what a member shares, and share what it lacks.
+
+        A newcomer does not know everything: it never says that its answer to a `Sync` is complete.
+        """
+        steps: list[Step]
+        match message:
+            case TableDigest():
+                if self._enough():
+                    return []
+                rng = self._rng if message.ring is None else None  # rumours tell of members too
+                answers = reconcile.answer(message, self._table(message.ring), rng)
+                return [self._tell(header, answer) for answer in answers]
+            case Sync():
+                # Decisions first: without them the sender may reject what the answer says of the rings.
+                steps = [*self._decisions.missing_config(header, message.number)]
+                steps += [self._tell(header, share, stream=True) for share in self._all_beyond(message)]
+                if is_newcomer or self._enough():
+                    return steps
+                return [*steps, Tell(header.endpoint, Synced(message.asked), stream=True)]
+            case RingShare():
+                learned = self._allocator.learn(Ownership(message.ring, message.runs), now)
+                asks = message.asks and not self._enough()
+                lacking = self._allocator.local.rings.missing_from(message) if asks else None
+                # Not published: the few other members that lack it find out by comparing too.
+                steps = [step for step in learned if not isinstance(step, Publish)]
+                return steps if lacking is None else [*steps, self._tell(header, lacking)]
+            case MemberShare():
+                return self._members_shared(header, message, now)
+
+    def _members_shared(self, header: Header, message: MemberShare, now: float) -> list[Step]:
+        steps: list[Step] = []
+        for rumour in message.rumours:
+            steps += self._gossip.receive_rumour(header, rumour, now, bulk=True)
+        lacking = None if self._enough() else self._gossip.member_digest.lacking(message)
+        return steps if lacking is None else [*steps, self._tell(header, lacking)]
+
+    def _all_beyond(self, message: Sync) -> Iterator[reconcile.Share]:
+        """Everything in the parts that differ, and whole tables that the sender did not mention."""
+        for outline in message.outlines:
+            if self._enough():
+                return
+            yield from reconcile.shares(outline, self._table(outline.ring))
+        named = frozenset(outline.ring for outline in message.outlines)
+        for name, table in self._tables():
+            if name not in named and not self._enough():
+                yield table.share(0, table.places)
+
+    def _tell(self, header: Header, answer: TableDigest | reconcile.Share, *, stream: bool = False) -> Tell:
+        match answer:
+            case TableDigest():
+                self._answered += 1 + len(answer.lengths)
+            case RingShare():
+                self._answered += 1 + len(answer.runs)
+            case MemberShare():
+                self._answered += 1 + len(answer.rumours)
+        return Tell(header.endpoint, answer, stream)
+
+    def _enough(self) -> bool:
+        """
+        Whether a packet got more answers than one that asks for everything once.
+
+        This caps the replies that one packet can trigger. A `Sync` that is cut off gets no `Synced`, and the
+        next difference in fingerprints begins a comparison again.
+        """
+        beyond = self._answered - SPARE
+        return beyond > 0 and beyond > 2 * sum(table.count(0, table.places) for _, table in self._tables())
+
+    def _tables(self) -> list[tuple[reconcile.Name, reconcile.Table]]:
+        return [*self._allocator.local.rings.tables(), (None, self._gossip.member_digest)]
+
+    def _table(self, name: reconcile.Name) -> reconcile.Table:
+        return self._gossip.member_digest if name is None else self._allocator.local.rings.table(name)

@@ -1,0 +1,71 @@
+"""Applies what the members decide to the addresses of this node."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from weaveipam.core.decisions.member import DecisionMember
+from weaveipam.core.protocol.effects import Step
+from weaveipam.core.protocol.records import Leased, Record
+from weaveipam.core.protocol.values import Birth
+from weaveipam.core.requests.allocator import Allocator
+
+
+class DecisionFollower:
+    """Call `follow` after everything that may have completed a decision."""
+
+    def __init__(self, decisions: DecisionMember, allocator: Allocator) -> None:
+        self._decisions = decisions
+        self._allocator = allocator
+        self._local = allocator.local
+        self._state = decisions.acceptor.state
+        """The acceptor's state at the last call."""
+        self._number = -1
+        """Decisions that are applied. -1 after a start: the last one may not have been applied before it."""
+        self._pools = self._local.pools
+
+    def join(self, birth: Birth, now: float) -> list[Step]:
+        """Take part in the decisions of a cluster, and own this node's share of its addresses."""
+        self._begin(birth, (), now)
+        return self._local.join_cluster(birth)
+
+    def restore(self, birth: Birth, records: Sequence[Record], now: float) -> list[Step]:
+        """Go on with the records of the store."""
+        few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
+        self._begin(birth, few, now)
+        steps = self._allocator.restore(birth, self._state.pools, records, now)
+        self._local.withhold(self._state.withheld)
+        self._pools = self._local.pools
+        return steps
+
+    def _begin(self, birth: Birth, records: Sequence[Record], now: float) -> None:
+        self._decisions.restore(birth, records, now)
+        self._state = self._decisions.acceptor.state
+        self._allocator.readiness.admitted = self._decisions.admitted
+        self._allocator.names.follow(self._state)
+
+    def follow(self, now: float) -> list[Step]:
+        """Apply the decisions that were completed since the last call."""
+        steps: list[Step] = []
+        if (owners := self._allocator.names.take_absent_owners()) is not None:
+            steps += self._decisions.take_names(owners, now)
+        before, self._state = self._state, self._decisions.acceptor.state
+        if self._state is not before and self._state != before:
+            # Members rely on a vote as clients do on an allocation.
+            self._allocator.rollback.note_allocation(now)
+        if self._allocator.leaver.leaving:
+            self._allocator.leaver.follow_decisions(is_bound=self._decisions.must_stay)
+            steps += self._decisions.resign_as_elector(now)
+        self._allocator.names.follow(self._decisions.acceptor.state)
+        is_decided = self._number != self._decisions.number
+        if is_decided:
+            self._number = self._decisions.number
+            steps += self._allocator.giver.follow_decisions()
+        if self._pools is not self._local.pools:
+            self._pools = self._local.pools
+            steps += self._allocator.follow_pools(now)
+        if is_decided:
+            steps += self._allocator.follow_name_owners(now)
+        if self._decisions.admitted and not self._allocator.readiness.admitted:
+            steps += self._allocator.admit(now)
+        return steps

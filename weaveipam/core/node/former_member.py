@@ -1,0 +1,150 @@
+"""
+A daemon that has left its cluster, and stays out of it until it is told to join again.
+
+A supervisor such as the kubelet restarts a daemon whatever its exit status. If the daemon joined again then,
+a node that is about to be removed would get a new member, and later removals would wait for it. So the daemon
+runs, answers its clients, and sends nothing to peers.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from random import Random
+from typing import TypeAlias
+
+from ring.ring import Peer
+from weaveipam import __version__
+from weaveipam.core.gossip.packet_security import PacketSecurity
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol.effects import Durability, Effect, Level, Persist, Reply, Report, Restart
+from weaveipam.core.protocol.records import Admitted, Left, Record
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import (
+    Allocations,
+    Collect,
+    GetAllocations,
+    Release,
+    Released,
+)
+from weaveipam.core.protocol.requests.conflicts import Check, GetCheck, Problem
+from weaveipam.core.protocol.requests.membership import GetLeaveProgress, Leave, LeaveProgress
+from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
+from weaveipam.core.protocol.requests.settings import GetKeyring, Join, SetKeyring, Setting
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
+
+WHAT_HELPS = "run `weaveipam join` to join again"
+WHY = f"this node has left the cluster: {WHAT_HELPS}"
+
+StateMachine: TypeAlias = "Node | FormerMember"
+"""What the daemon's driver calls."""
+
+
+def restore(
+    identity: Peer, settings: NodeSettings, rng: Random, records: Sequence[Record], now: float
+) -> StateMachine:
+    """A node, or a daemon that stays out, from the records in its store. Arguments as in `Node.restore`."""
+    left = former_identity(records) if settings.stays_out else None
+    if left is None:
+        return Node.restore(identity, settings, rng, records, now)
+    return FormerMember(left, settings)
+
+
+def former_identity(records: Sequence[Record]) -> Peer | None:
+    """The identity that has left, if the next one must not join by itself. Otherwise None."""
+    if any(isinstance(record, Admitted) for record in records):
+        return None  # an earlier release has joined since: it does not know this record
+    return next((record.peer for record in records if isinstance(record, Left) and record.stays_out), None)
+
+
+class FormerMember:
+    """
+    A state machine like `Node`, with the same four inputs.
+
+    Args:
+        left: The identity that has left the cluster; status and departure show it.
+        settings: As for the node; only the keys are used.
+    """
+
+    def __init__(self, left: Peer, settings: NodeSettings) -> None:
+        self._left = left
+        self._security = PacketSecurity(settings.keyring, settings.session)
+        self._is_reported = False
+
+    @property
+    def wake_at(self) -> float:
+        """At once, and then never."""
+        return math.inf if self._is_reported else -math.inf
+
+    def wake(self, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as of a node
+        """Write to the log, once, why the daemon does nothing."""
+        if self._is_reported:
+            return ()
+        self._is_reported = True
+        return (Report(Level.INFO, "stays-out", (("detail", WHY),)),)
+
+    def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
+        """Nothing: peers know that it has left."""
+        return ()
+
+    def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
+        """Nothing: every request is answered at once."""
+        return ()
+
+    def request(self, request_id: int, request: Request, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
+        """Answer at once. After `Join`, a node takes over with the records in the store."""
+        if isinstance(request, SetKeyring):
+            reports = self._security.change(request.ring, ())
+            return (*reports, Reply(request_id, self._security.show(())))
+        if not isinstance(request, Join):
+            return (Reply(request_id, self._answer(request)),)
+        return (
+            # `used`: an operator wants this member, so it may get addresses at once.
+            Persist((Left(self._left, used=True),), (), Durability.HOST),
+            Report(Level.INFO, "joins-again"),
+            Reply(request_id, self._status("joining", "the daemon was told to join its cluster again")),
+            Restart(self._security.ring),
+        )
+
+    def _answer(self, request: Request) -> Answer:
+        match request:
+            case GetStatus():
+                return self._status("left", WHAT_HELPS)
+            case _ if isinstance(request, Setting):  # the node reads it anew
+                return self._status("left", WHAT_HELPS)
+            case GetLeaveProgress() | Leave():
+                return LeaveProgress(self._left, "left", "", (), 0, 0, (), (), ())
+            case Release() | Collect():
+                return Released(())
+            case GetAllocations():
+                return Allocations(())
+            case GetRouting():  # no routes: the former ones would lead to wrong nodes
+                unrouted = tuple((pool, WHY) for pool in request.pools)
+                return RoutingView(
+                    self._left.name, "left", known=True, pools=(), unrouted=unrouted, members=()
+                )
+            case GetKeyring():
+                return self._security.show(())
+            case GetCheck():
+                return Check((Problem("not-ready", f"left: {WHAT_HELPS}"),))
+            case _:
+                return Refusal(Reason.NOT_READY, WHY)
+
+    def _status(self, state: str, why: str) -> Status:
+        return Status(
+            peer=self._left,
+            ready=False,
+            state=state,
+            why_not_ready=why,
+            cluster_id="",
+            members_alive=1,
+            members_total=1,
+            pools=(),
+            pending=0,
+            outgoing=0,
+            conflicts=(),
+            version=__version__,
+            sealed=self._security.sealed,
+        )

@@ -1,0 +1,77 @@
+"""Ending an identity: the daemon has left its cluster, or must not go on with what its store says."""
+
+from __future__ import annotations
+
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.decisions.member import DecisionMember
+from weaveipam.core.forming import new_identity
+from weaveipam.core.gossip.packet_security import PacketSecurity
+from weaveipam.core.protocol.effects import Effect, Level, Persist, Report, Restart, Stop, TakeNewIdentity
+from weaveipam.core.protocol.records import Left, RecordKey
+from weaveipam.core.requests.allocator import Allocator
+
+
+class IdentityChange:
+    """
+    Replaces the identity in the store.
+
+    Args:
+        me: The identity so far.
+        allocator: Knows most of the records that belong to that identity.
+        decisions: Knows the others.
+        security: Has the keys, which the next identity keeps.
+        rng: Makes the next identity different from that of a copied disk.
+        stays_out: As in `NodeSettings`.
+        machine: As in `Identity`; the next identity keeps it.
+    """
+
+    def __init__(
+        self,
+        me: Peer,
+        allocator: Allocator,
+        decisions: DecisionMember,
+        security: PacketSecurity,
+        rng: Random,
+        *,
+        stays_out: bool,
+        machine: str | None,
+    ) -> None:
+        self._me = me
+        self._allocator = allocator
+        self._decisions = decisions
+        self._security = security
+        self._rng = rng
+        self._stays_out = stays_out
+        self._machine = machine
+        self.has_left = False
+        """Whether the store belongs to the next identity already. Then this one must not write to it."""
+
+    def leave(self) -> Persist:
+        """Give the store to the next identity. This one has left, and only says so to peers."""
+        self.has_left = True
+        identity = new_identity.next_identity((self._me,), self._rng)
+        left = Left(self._me, stays_out=self._stays_out)
+        return new_identity.take_identity(identity, self._records(), (left,), self._machine)
+
+    def end(self, why: TakeNewIdentity | Stop) -> tuple[Effect, ...]:
+        """Stop this node. With `TakeNewIdentity`, the daemon goes on with an identity that owns nothing."""
+        if isinstance(why, Stop):
+            return (Restart(self._security.ring) if self._stays_out else why,)
+        known = (self._me,) if why.later is None else (self._me, why.later)
+        identity = new_identity.next_identity(known, self._rng)
+        fields = (("was", str(self._me)), ("life", str(identity)), ("why", why.why))
+        records = self._records()
+        returned, reports = self._allocator.giver.end_grants()
+        return (
+            *self._allocator.clients.refuse_waiting(new_identity.NEW_IDENTITY_DETAIL),
+            new_identity.take_identity(identity, records, returned, self._machine),
+            *reports,
+            Report(Level.ERROR, "next-life", fields),
+            Restart(self._security.ring),
+        )
+
+    def _records(self) -> tuple[RecordKey, ...]:
+        """Records that mean nothing to another identity."""
+        return (*self._allocator.identity_records(), *self._decisions.identity_keys())

@@ -1,0 +1,152 @@
+"""
+Becoming a member of a cluster: what follows in all parts of a node once it forms a cluster or finds one.
+
+`Formation` decides which cluster that is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from weaveipam.core.forming.formation import Formation, InitOptions, is_sound
+from weaveipam.core.forming.other_daemons import Init
+from weaveipam.core.gossip.gossip import Gossip
+from weaveipam.core.node.anti_entropy import AntiEntropy
+from weaveipam.core.node.decision_follower import DecisionFollower
+from weaveipam.core.node.packets import Packets
+from weaveipam.core.node.startup import Startup
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import Durability, Level, Persist, Report, Step, TakeNewIdentity
+from weaveipam.core.protocol.messages import UNFORMED, Header, Message
+from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
+from weaveipam.core.protocol.records import Born
+from weaveipam.core.protocol.values import Birth, Endpoint
+from weaveipam.core.settings import NodeSettings
+
+
+def init_options(settings: NodeSettings) -> InitOptions:
+    """The settings with which a node forms a cluster, or finds one."""
+    return InitOptions(
+        endpoint=settings.endpoint,
+        join=settings.join,
+        init=Init(settings.seeds, settings.consensus),
+        pools=settings.pools,
+        waits_for=settings.waits_for,
+    )
+
+
+class Joining:
+    """Which cluster a node belongs to, and how it came to that."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        gossip: Gossip,
+        formation: Formation,
+        packets: Packets,
+        anti_entropy: AntiEntropy,
+        startup: Startup,
+        decisions: DecisionFollower,
+    ) -> None:
+        self._me = gossip.members.me.peer
+        self._settings = settings
+        self._gossip = gossip
+        self._formation = formation
+        self._packets = packets
+        self._anti_entropy = anti_entropy
+        self._startup = startup
+        self._decisions = decisions
+        self.birth: Birth | None = None
+        """The birth of this node's cluster. None: it belongs to no cluster yet."""
+        self.cluster_id = UNFORMED
+
+    def is_fellow(self, header: Header) -> bool:
+        """Whether the sender of a packet belongs to the same cluster as this node."""
+        return self.birth is not None and header.cluster_id == self.cluster_id
+
+    def restore(self, birth: Birth, now: float) -> None:
+        """Belong to the cluster that is in the store."""
+        self._bind(birth)
+        others = bool(self._formation.endpoints()) or len(birth.seeds) > 1
+        self._startup.come_back(now, others=others)
+
+    def try_to_form(self, now: float) -> list[Step]:
+        """Form a cluster, if this node may do so now."""
+        birth = None if self.birth is not None else self._formation.decide(now)
+        if birth is None:
+            return []
+        announcements = self._formation.announce(birth)
+        return [*self._enter(birth, now), *announcements, *self._startup.serve(now)]
+
+    def hear_stranger(
+        self, header: Header, source: Endpoint, messages: Iterable[Message], now: float
+    ) -> list[Step]:
+        """Handle a packet that comes from outside this node's cluster, or while it has none."""
+        steps: list[Step] = []
+        steps += self._formation.receive_foreign(header, source, self.cluster_id, self.birth, now)
+        for message in messages:
+            match message:
+                case Inquiry():
+                    in_use = self._is_name_in_use(header)
+                    steps += self._formation.answer(header, message, self.birth, in_use=in_use)
+                case InquiryReply() if self.birth is None and message.asker == self._me:
+                    steps += self._hear_reply(header, message, now)
+                case _:
+                    pass
+        return steps
+
+    def _hear_reply(self, header: Header, reply: InquiryReply, now: float) -> list[Step]:
+        if reply.birth is None:
+            return [*self._formation.receive_reply(header, reply, now), *self.try_to_form(now)]
+        if not is_sound(reply.birth):
+            why = "it describes a cluster that cannot exist"
+            return [Report(Level.WARNING, "bad-packet", (("source", str(header.endpoint)), ("why", why)))]
+        before, why = self._formation.refused, self._formation.check_name(reply, now)
+        if why:
+            fields = (("detail", why), ("seen_by", str(header.sender)))
+            return [Report(Level.ERROR, "name-in-use", fields)] if why != before else []
+        if not self._formation.may_join(reply):
+            return []
+        if reply.earlier is not None and reply.earlier > self._me:
+            return [TakeNewIdentity("the cluster knows a later identity of this daemon", reply.earlier)]
+        return [*self._formation.compare_init(header, reply), *self._join(header, reply.birth, now)]
+
+    def _is_name_in_use(self, header: Header) -> bool:
+        member = self._gossip.members.get(header.sender.name)
+        if self.birth is None or member is None or member.peer == header.sender:
+            return False
+        return member.present and member.endpoint != header.endpoint
+
+    def _join(self, header: Header, birth: Birth, now: float) -> list[Step]:
+        """Enter the cluster of a member. This node may have belonged to it before."""
+        steps: list[Step] = [*self._formation.known.store(header.sender, header.endpoint)]
+        steps += self._enter(birth, now)
+        if self._me in birth.seeds:
+            self._startup.come_back(now, others=True)
+            return steps
+        return [*steps, *self._startup.ask_for_all(header.endpoint)]
+
+    def _enter(self, birth: Birth, now: float) -> list[Step]:
+        steps: list[Step] = []
+        if self._settings.pools and self._settings.pools != birth.pools:
+            names = ", ".join(pool.name for pool in birth.pools) or "none"
+            detail = f"the cluster's pools are used instead of the configured ones: {names}"
+            steps.append(Report(Level.WARNING, "pools-differ", (("detail", detail),)))
+        self._bind(birth)
+        self._startup.begin(now)
+        steps += [Persist((Born(birth),), (), Durability.HOST), *self._decisions.join(birth, now)]
+        names = ",".join(seed.name for seed in birth.seeds)
+        fields = (("cluster", self.cluster_id.hex()), ("seeds", names))
+        steps.append(Report(Level.INFO, "cluster-joined", fields))
+        # Without this, the addresses of the other founders would seem unreachable at first.
+        for header in self._formation.heard_seeds(birth):
+            steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))
+        return steps
+
+    def _bind(self, birth: Birth) -> None:
+        self.birth = birth
+        self.cluster_id = codec.cluster_id(birth)
+        self._gossip.duplicates.serving = False
+        self._packets.introduce(self.cluster_id)
+        self._gossip.bind(codec.digest_key(birth))
+        self._formation.stop(birth)

@@ -1,0 +1,418 @@
+"""
+The whole behaviour of one daemon, without I/O. Start reading here.
+
+`weaveipam.daemon` calls a `Node` with four inputs: a packet, a client's request, a client that has gone, and
+the time. The node passes each to the part that handles it, and returns effects for the daemon to perform in
+order: store records, send packets, answer clients, write to the log.
+
+| part | does |
+| --- | --- |
+| `Formation`, `Joining` | find a cluster, or form one |
+| `Startup` | after a start, ask members for news before clients are answered |
+| `Gossip` | know which members are alive, and spread news among them |
+| `AntiEntropy` | compare what two members know, and exchange the differences |
+| `Allocator` | allocate addresses to clients, and transfer them between members |
+| `DecisionMember`, `DecisionFollower` | agree with the members on removals and pools, and apply that here |
+| `Queries` | answer requests that change nothing |
+| `RemoteRequests` | ask other members for this daemon's clients |
+| `PacketSecurity`, `Packets` | encrypt, encode and decode |
+| `IdentityChange` | end an identity: the daemon has left, was removed, or has an outdated store |
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from itertools import groupby
+from random import Random
+from typing import ClassVar, TypeAlias
+
+from ring.ring import Peer
+from weaveipam.core.decisions.member import DecisionMember
+from weaveipam.core.forming.formation import Formation
+from weaveipam.core.forming.waiting_reasons import WaitingReasons
+from weaveipam.core.gossip.gossip import Digest, Gossip
+from weaveipam.core.gossip.packet_security import PacketSecurity
+from weaveipam.core.node.anti_entropy import AntiEntropy
+from weaveipam.core.node.decision_follower import DecisionFollower
+from weaveipam.core.node.identity_change import IdentityChange
+from weaveipam.core.node.join import Joining, init_options
+from weaveipam.core.node.packets import Packets
+from weaveipam.core.node.queries import Queries
+from weaveipam.core.node.remote_requests import RemoteRequests
+from weaveipam.core.node.startup import Startup
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import (
+    Effect,
+    FinishLeave,
+    Persist,
+    Publish,
+    Reply,
+    Report,
+    Step,
+    Stop,
+    TakeNewIdentity,
+    Tell,
+)
+from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages.anti_entropy import Ownership, ReconcileMessage, RingShare
+from weaveipam.core.protocol.messages.forming import FormingMessage
+from weaveipam.core.protocol.messages.identity import (
+    PresenceMessage,
+    PresenceQuery,
+    PresenceReply,
+    WitnessMessage,
+)
+from weaveipam.core.protocol.messages.membership import ProbeMessage, Rumour
+from weaveipam.core.protocol.messages.names import NameMessage
+from weaveipam.core.protocol.messages.profiles import ProfileMessage
+from weaveipam.core.protocol.messages.remote import RemoteMessage
+from weaveipam.core.protocol.messages.transfer import Grant, TransferMessage
+from weaveipam.core.protocol.records import Born, Identity, Leased, Record
+from weaveipam.core.protocol.requests import Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
+from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished, ResolveConflict
+from weaveipam.core.protocol.requests.membership import (
+    GetDecisionProgress,
+    Leave,
+    RemovePeers,
+    ReplaceElectors,
+    Stay,
+)
+from weaveipam.core.protocol.requests.network import ReportNetwork
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberRequest
+from weaveipam.core.protocol.requests.settings import (
+    GetKeyring,
+    SetCordoned,
+    SetEndpoint,
+    SetKeyring,
+    SetNodeLabels,
+    SetPodCidrs,
+    SetProfile,
+    Setting,
+)
+from weaveipam.core.protocol.requests.status import GetStatus
+from weaveipam.core.protocol.values import Endpoint, MemberState
+from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.name_pools import NamePools
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.audit import pod_problems
+from weaveipam.core.transfer.conflicts import resolution
+from weaveipam.errors import PeerError
+
+MakeGossip: TypeAlias = Callable[..., Gossip]
+"""As `Gossip` itself. Measurements compare others with it."""
+
+
+class Node:
+    """
+    One daemon as a state machine: the same inputs always give the same effects.
+
+    Each `Persist` comes before the effects that rely on it.
+
+    Args:
+        me: The identity of this daemon. It is on stable storage already.
+        settings: What is configured.
+        rng: The only source of random numbers.
+        now: Seconds on the monotonic clock.
+        make_gossip: Makes the part that finds members and spreads news.
+        machine: As in `Identity`.
+    """
+
+    _ANTI_ENTROPY: ClassVar[type[AntiEntropy]] = AntiEntropy
+    """Measurements compare others with it."""
+
+    def __init__(
+        self,
+        me: Peer,
+        settings: NodeSettings,
+        rng: Random,
+        now: float,
+        make_gossip: MakeGossip = Gossip,
+        machine: str | None = None,
+    ) -> None:
+        self.me = me
+        size = settings.wire.own.encoded_size  # no message is longer in the version before
+        self._gossip = gossip = make_gossip(me, settings.endpoint, settings.gossip, rng, now, size=size)
+        self._security = security = PacketSecurity(settings.keyring, settings.session)
+        self._packets = packets = Packets(me, settings.endpoint, settings.wire, security, gossip)
+        members, process = gossip.members, gossip.duplicates.process
+        self._allocator = allocator = Allocator(me, settings.allocation, members, rng, process)
+        self._local, readiness = allocator.local, allocator.readiness
+        self._decisions = decisions = DecisionMember(
+            me, settings.allocation, members, self._local, rng, readiness, settings.wire.own.version
+        )
+        self._follower = follower = DecisionFollower(decisions, allocator)
+        self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, allocator, decisions, rng)
+        self._formation = formation = Formation(me, init_options(settings), settings.allocation, rng, now)
+        self._startup = startup = Startup(
+            settings.allocation, gossip, allocator, formation, anti_entropy, rng
+        )
+        self._joining = Joining(settings, gossip, formation, packets, anti_entropy, startup, follower)
+        self._queries = Queries(gossip, allocator, decisions, formation, security, startup, self._joining)
+        self._queries.on_kubernetes = settings.on_kubernetes
+        self._local.advise = decisions.proposer.advise = self._queries.advice
+        self._common_options = settings.common_options
+        self._remote = RemoteRequests(members, self._local, allocator.names, rng, self._answer_member)
+        self._name_pools = NamePools(self._local, allocator.waiting, decisions.proposer)
+        self._waiting_reasons = WaitingReasons(readiness, self._queries.not_ready)
+        self._identity = IdentityChange(
+            me, allocator, decisions, security, rng, stays_out=settings.stays_out, machine=machine
+        )
+        self._restored: list[Step] = []
+        """What `restore` found to do, for the first `wake`."""
+
+    @classmethod
+    def restore(
+        cls,
+        identity: Peer,
+        settings: NodeSettings,
+        rng: Random,
+        records: Iterable[Record],
+        now: float,
+        gossip: MakeGossip = Gossip,
+    ) -> Node:
+        """The node whose records are in a store, in any order. Call `wake` at once."""
+        records = tuple(records)
+        few = [
+            record for record in records if not isinstance(record, Leased)
+        ]  # there may be a million leases
+        machine = next((record.machine for record in few if isinstance(record, Identity)), None)
+        node = cls(identity, settings, rng, now, gossip, machine)
+        node._formation.restore(few)
+        born = next((record for record in few if isinstance(record, Born)), None)
+        if born is not None:
+            node._restored = node._follower.restore(born.birth, records, now)
+            node._joining.restore(born.birth, now)
+        return node
+
+    # The four inputs
+
+    def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:
+        """Handle bytes from the network. Any bytes may come: nothing is raised."""
+        try:
+            header, messages, key = self._packets.read(packet)
+        except codec.VersionError as error:
+            return self._packets.not_understood(error.header, now)
+        except PeerError as error:
+            return self._security.refused(error, source, now)
+        if header.sender == self.me:
+            return self._effects(self._hear_own_identity(header, messages, now))
+        if not self._joining.is_fellow(header):
+            return self._effects(self._joining.hear_stranger(header, source, messages, now))
+        steps: list[Step] = []
+        if self._gossip.duplicates.holder(header) is None:
+            steps += self._formation.known.store(header.sender, header.endpoint)
+        steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))
+        if self._gossip.members.get(header.sender.name) is not None:  # None: there are too many members
+            self._security.heard(header.sender.name, key)
+        steps += self._decisions.heard(header, now)
+        self._anti_entropy.next_packet()
+        for message in messages:
+            if not self._allocator.leaver.left or isinstance(message, ProbeMessage):
+                steps += self._hear_member(header, message, now)
+        return self._effects(steps)
+
+    def request(  # noqa: C901, PLR0912 - a case for each kind of request
+        self, request_id: int, request: Request, now: float
+    ) -> tuple[Effect, ...]:
+        """Handle a client's request. The `Reply` comes now or after a later input."""
+        match request:
+            case Allocate():
+                steps = self._allocator.allocate(request_id, request, now)
+            case Release():
+                steps = self._allocator.release(request_id, request, now)
+            case Collect():
+                steps = self._allocator.clients.collect(request_id, request, now)
+            case AskMembers():
+                steps = self._ask_members(request_id, request, now)
+            case ResolveConflict():
+                steps = [Reply(request_id, resolution(self._local, request))]
+            case ReportVanished():
+                self._local.vanished = request
+                steps = [Reply(request_id, Check(tuple(pod_problems(self._local))))]
+            case ReportNetwork():
+                self._local.inspections.take(request)
+                steps = [Reply(request_id, Check(request.network.findings))]
+            case GetReport():
+                steps = self._answer_member(request_id, request, now)
+            case Leave() | Stay():
+                steps = self._allocator.leave(request_id, request, now)
+            case RemovePeers():
+                steps = self._remove(request_id, request, now)
+            case ReplaceElectors():
+                steps = self._decisions.replace_electors(request.names, now)
+                steps += self._follower.follow(now)
+                steps.append(Reply(request_id, self._queries.answer(GetDecisionProgress(), now)))
+            case ChangePool() | ChangeNetwork() if not self._allocator.serving:
+                steps = [Reply(request_id, self._queries.not_ready(now))]
+            case ChangePool() | ChangeNetwork():
+                steps = self._decisions.proposer.change(request_id, request, now)
+                steps += self._follower.follow(now)
+            case _ if isinstance(request, Setting):
+                steps = self._reconfigure(request_id, request, now)
+            case _:
+                steps = [Reply(request_id, self._queries.answer(request, now))]
+        return self._effects(steps)
+
+    def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:
+        """Stop working on a request: its client has gone."""
+        steps = self._decisions.proposer.cancel(request_id, now)
+        self._allocator.waiting.drop(request_id)
+        self._remote.cancel(request_id)
+        return self._effects([*steps, *self._follower.follow(now)])
+
+    def wake(self, now: float) -> tuple[Effect, ...]:
+        """Do what is due at this time. An early call does no harm."""
+        steps, self._restored = self._restored, []
+        if self._joining.birth is None:
+            steps += self._formation.wake(now)
+            steps += self._joining.try_to_form(now)
+        else:
+            steps += self._startup.wake(now)
+            steps += self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
+            steps += [*self._name_pools.wake(now), *self._decisions.wake(now), *self._follower.follow(now)]
+        steps += [*self._waiting_reasons.say(now), *self._allocator.wake(now), *self._remote.wake(now)]
+        if self._allocator.names.needs_decision:
+            steps += self._follower.follow(now)
+        if self._allocator.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
+            steps += self._anti_entropy.follow(self._gossip.leave(now))
+        return self._effects(steps)
+
+    @property
+    def wake_at(self) -> float:
+        """When to call `wake` at the latest, in seconds on the monotonic clock. Infinity: never."""
+        if self._restored:
+            return -math.inf
+        if self._joining.birth is None:
+            return min(self._formation.wake_at, self._allocator.wake_at)
+        gossip_at, startup_at = self._gossip.wake_at, self._startup.wake_at
+        parts_at = min(self._allocator.wake_at, self._decisions.wake_at, self._remote.wake_at)
+        return min(gossip_at, startup_at, parts_at, self._name_pools.wake_at)
+
+    # Messages of members
+
+    def _hear_member(  # noqa: C901 - a case for each kind of message
+        self, header: Header, message: Message, now: float
+    ) -> Sequence[Step]:
+        if isinstance(message, ProbeMessage):
+            return self._anti_entropy.follow(self._gossip.receive(header, message, self._digest(), now))
+        if isinstance(message, Rumour):
+            return self._anti_entropy.follow(self._gossip.receive_rumour(header, message, now))
+        if isinstance(message, ProfileMessage):
+            return self._gossip.profiles.receive(header, message, now)
+        if isinstance(message, PresenceMessage):
+            return self._gossip.duplicates.receive(header, message, now)
+        if isinstance(message, Ownership | RingShare | Grant) and not self._decisions.learns_from(
+            header.sender
+        ):
+            return ()
+        if isinstance(message, ReconcileMessage | WitnessMessage):
+            return self._startup.hear(header, message, now)
+        if isinstance(message, Ownership):
+            return self._allocator.learn(message, now)
+        if isinstance(message, TransferMessage):
+            return self._allocator.receive(header, message, now)
+        if isinstance(message, NameMessage):
+            return [*self._allocator.hear_of_names(header, message, now), *self._follower.follow(now)]
+        if isinstance(message, RemoteMessage):
+            return self._remote.hear(header, message, now)
+        if isinstance(message, FormingMessage):
+            return ()  # sent before its sender had joined
+        return [*self._decisions.receive(header, message, now), *self._follower.follow(now)]
+
+    def _hear_own_identity(self, header: Header, messages: Iterable[Message], now: float) -> list[Step]:
+        """An echo, or a daemon with a copy of this store: only find out which of the two."""
+        steps = self._anti_entropy.follow(self._gossip.receive_header(header, now))
+        for message in messages if header.cluster_id == self._joining.cluster_id else ():
+            if isinstance(message, PresenceQuery | PresenceReply):
+                steps += self._gossip.duplicates.receive(header, message, now)
+        return steps
+
+    def _ask_members(self, request_id: int, request: AskMembers, now: float) -> list[Step]:
+        if self._joining.birth is None:
+            return [Reply(request_id, self._queries.not_ready(now))]
+        return self._remote.ask(request_id, request, now)
+
+    def _answer_member(self, request_id: int, request: MemberRequest, now: float) -> list[Step]:
+        """Answer a request of another member as for a client of this daemon."""
+        if isinstance(request, Release):
+            return self._allocator.release(request_id, request, now)
+        steps = self._local.inspections.want(request.inspection) if isinstance(request, GetReport) else []
+        answer = self._queries.answer(request, now)
+        if isinstance(answer, MemberReport):
+            answer = replace(answer, options=self._common_options)
+        return [*steps, Reply(request_id, answer)]
+
+    # Requests of operators
+
+    def _reconfigure(self, request_id: int, request: Setting, now: float) -> list[Step]:
+        steps: list[Step] = []
+        if isinstance(request, SetKeyring):
+            names = (member.name for member in self._gossip.members.identities())
+            steps += self._security.change(request.ring, names)
+            return [*steps, Reply(request_id, self._queries.answer(GetKeyring(), now))]
+        if isinstance(request, SetEndpoint):
+            self._formation.set_endpoint(request.endpoint)
+            self._packets.move(request.endpoint)
+            steps += self._gossip.move(request.endpoint)
+        elif isinstance(request, SetPodCidrs):
+            steps += self._allocator.follow_pod_cidrs(request.ranges, now)
+        elif isinstance(request, SetNodeLabels):
+            steps += self._allocator.follow_labels(request.labels, now)
+        elif isinstance(request, SetProfile):
+            steps += self._gossip.profiles.publish(request.content)
+        elif isinstance(request, SetCordoned):
+            steps += self._allocator.follow_cordon(now, cordoned=request.cordoned)
+        else:
+            self._formation.reconfigure(request, now)
+            steps += self._joining.try_to_form(now)
+        return [*steps, Reply(request_id, self._queries.answer(GetStatus(), now))]
+
+    def _remove(self, request_id: int, request: RemovePeers, now: float) -> list[Step]:
+        removed = self._queries.identities_to_remove(request, now)
+        if isinstance(removed, Refusal):
+            return [Reply(request_id, removed)]
+        survivors = None if request.survivors is None else frozenset(request.survivors)
+        steps: list[Step] = []
+        if removed:
+            steps += self._decisions.proposer.remove(removed, survivors, now, forced=request.forced)
+            steps += self._follower.follow(now)
+        return [*steps, Reply(request_id, self._queries.answer(GetDecisionProgress(request.names), now))]
+
+    # Effects
+
+    def _digest(self) -> Digest:
+        return Digest(self._anti_entropy.fingerprint, self._allocator.hints())
+
+    def _effects(self, steps: Sequence[Step]) -> tuple[Effect, ...]:
+        """The effects of some steps. Successive messages to one target share packets."""
+        if not steps:
+            return ()  # as most packets bring nothing new
+        effects: list[Effect] = []
+        for target, group in groupby(steps, _target):
+            if target is not None:
+                endpoint, stream = target
+                messages = [step.message for step in group if isinstance(step, Tell)]
+                effects += self._packets.sends(endpoint, messages, stream=stream)
+                continue
+            for step in group:
+                match step:
+                    case Publish():
+                        effects += self._gossip.push(step.ownership)
+                    case TakeNewIdentity() | Stop():
+                        return (*effects, *self._identity.end(step))
+                    case FinishLeave():
+                        effects.append(self._identity.leave())
+                    case Persist() if not self._identity.has_left:
+                        effects.append(step)
+                    case Reply() | Report() if not self._name_pools.takes(step):
+                        effects.append(step)
+        return tuple(effects)
+
+
+def _target(step: Step) -> tuple[Endpoint, bool] | None:
+    """Where a message goes, and whether on a stream. None: it is no message."""
+    return (step.target, step.stream) if isinstance(step, Tell) else None

@@ -1,0 +1,404 @@
+"""Answers requests that change nothing: status, members, pools, checks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from ring.ring import Peer
+from weaveipam import __version__
+from weaveipam.core.decisions.member import DecisionMember
+from weaveipam.core.decisions.obstacles import WaysOut, is_earlier, unremoved
+from weaveipam.core.forming.formation import Formation
+from weaveipam.core.gossip.gossip import Gossip
+from weaveipam.core.gossip.packet_security import PacketSecurity
+from weaveipam.core.node.join import Joining
+from weaveipam.core.node.startup import Startup
+from weaveipam.core.protocol.codec import WIRE_VERSION
+from weaveipam.core.protocol.decisions import REMOVED_MAX
+from weaveipam.core.protocol.requests import Answer, Query, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup
+from weaveipam.core.protocol.requests.conflicts import Check, Conflicts, GetCheck, GetConflicts, Problem
+from weaveipam.core.protocol.requests.membership import (
+    DecisionProgress,
+    GetDecisionProgress,
+    GetLeaveProgress,
+    LeaveProgress,
+    RemovePeers,
+)
+from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, Pools
+from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
+from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
+from weaveipam.core.protocol.requests.settings import GetKeyring
+from weaveipam.core.protocol.requests.status import (
+    Forming,
+    GetForming,
+    GetMembers,
+    GetRing,
+    GetServicePools,
+    GetStatus,
+    Members,
+    MemberView,
+    ServicePools,
+    Status,
+)
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.requests import views
+from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.listing import Listing
+from weaveipam.core.requests.routing import Routing
+from weaveipam.core.rules import RULES
+from weaveipam.core.state.audit import audit
+from weaveipam.core.state.neighbours import display_name, with_advice
+from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
+
+SENTENCES_MAX = 100
+"""Conflicts in a status. `GetConflicts` answers with all of them."""
+
+
+class Queries:
+    """Reads all parts of a node, and changes none."""
+
+    def __init__(
+        self,
+        gossip: Gossip,
+        allocator: Allocator,
+        decisions: DecisionMember,
+        formation: Formation,
+        security: PacketSecurity,
+        startup: Startup,
+        joining: Joining,
+    ) -> None:
+        self._me = gossip.members.me.peer
+        self._gossip = gossip
+        self._allocator = allocator
+        self._local = allocator.local
+        self._decisions = decisions
+        self._formation = formation
+        self._security = security
+        self._startup = startup
+        self._joining = joining
+        self._listing = Listing(allocator.local)
+        self._routing = Routing(self._me.name, self._host_of)
+        self._meant: frozenset[Peer] = frozenset()
+        """The identities that the last request for a removal was about."""
+        self.on_kubernetes = False
+        """As in `NodeSettings`."""
+
+    @property
+    def _cluster_id(self) -> bytes:
+        """Empty while the node belongs to no cluster."""
+        return b"" if self._joining.birth is None else self._joining.cluster_id
+
+    def answer(self, query: Query, now: float) -> Answer:  # noqa: C901, PLR0912 - a case for each question
+        """The answer at this time."""
+        match query:
+            case GetKeyring():
+                is_removed = self._local.trust.is_removed
+                return self._security.show(
+                    peer.name for peer in self._gossip.members.identities() if not is_removed(peer)
+                )
+            case GetStatus():
+                return self._status(now)
+            case GetForming():
+                return self._forming(now)
+            case GetMembers():
+                return self._members(now)
+            case GetAllocations():
+                return self._listing.answer(query, now)
+            case GetLeaveProgress():
+                return self._departure(now)
+            case GetPools():
+                return Pools(views.pool_uses(self._local, self._reachable()))
+            case GetServicePools():
+                labels = tuple(sorted(self._local.node_labels.items()))
+                return ServicePools(tuple(pool for pool in self._local.pools if pool.services), labels)
+            case GetNetworks():
+                config = self._decisions.acceptor.state.config
+                return Networks(
+                    views.networks(config.all_networks, views.pool_uses(self._local, self._reachable()))
+                )
+            case GetConflicts():
+                return self._conflicts()
+            case GetCheck():
+                return self._check(now)
+            case GetRouting():
+                return self._routes(query, now)
+            case GetReport():
+                return self._report(query, now)
+            case _ if not self._cluster_id:
+                return Refusal(Reason.NOT_READY, self._formation.why())
+            case GetDecisionProgress():
+                return self._decision_view(query, now)
+            case GetRing():
+                return views.ring_view(self._local, query)
+            case Lookup():
+                return views.lookup(self._local, self._me, query, now)
+
+    def not_ready(self, now: float) -> Refusal:
+        """The refusal of a request that this daemon cannot handle before it serves."""
+        return Refusal(Reason.NOT_READY, self._state(now)[1])
+
+    def advice(self, about: Collection[Peer]) -> str:
+        """Advice about some members; empty if they all answer."""
+        return self._ways_out(about).advice(about) if about else ""
+
+    def _ways_out(self, more: Collection[Peer] = ()) -> WaysOut:
+        state, members = self._decisions.acceptor.state, self._gossip.members
+        silent = unremoved(
+            self._admitted().union(self._decisions.proposer.attendance.absent(), more), state, members
+        )
+        return WaysOut(frozenset(silent), state, members, self.on_kubernetes)
+
+    def _departure(self, now: float) -> LeaveProgress:
+        departure = self._allocator.leaver.departure()
+        if departure.state != "leaving" or not self._decisions.must_stay:
+            return departure
+        return replace(departure, why=with_advice(departure.why, self._decisions.why_stalled(now)))
+
+    def identities_to_remove(self, query: RemovePeers, now: float) -> tuple[Peer, ...] | Refusal:
+        """
+        The identities to remove for some names, without those that were removed already.
+
+        `name#incarnation` names one identity, as in the field `awaited`. If a daemon runs with a new
+        identity, its name stands for the earlier ones, even if these are all removed: it may have come back
+        after the same removal was requested a moment ago.
+        """
+        if not self._allocator.serving:
+            return self.not_ready(now)
+        if len(query.names) > REMOVED_MAX // 2:  # each may have an earlier identity
+            detail = (
+                f"the request names {len(query.names)} daemons. Remove at most {REMOVED_MAX // 2} at once."
+            )
+            return Refusal(Reason.INVALID, detail)
+        identities = self._identities()
+        removed = set(self._removed(query.names))
+        # Only electors, and members that have met it, know a daemon that owns nothing.
+        known = identities.union(removed, self._formation.known.all())
+        found: set[Peer] = set()
+        for name in query.names:
+            its = sorted(peer for peer in known if name in (peer.name, str(peer)))
+            if name in (self._me.name, str(self._me)):
+                others = set(its) - {self._me}
+                if not others:
+                    detail = f"{name} is this daemon. To take it out of the cluster: weaveipam leave"
+                    return Refusal(Reason.INVALID, detail)
+                found |= others
+                continue
+            if not its:
+                meant = did_you_mean(name, sorted({peer.name for peer in identities} - {self._me.name}))
+                detail = f"there is no member {name}.{meant} To list the members: weaveipam members"
+                return Refusal(Reason.NOT_FOUND, detail)
+            member = self._gossip.members.get(name)  # None for `name#incarnation`
+            there = member is not None and member.present and len(its) > 1
+            found.update(its[:-1] if there else its)
+        self._meant = frozenset(found - removed)
+        return tuple(sorted(self._meant))
+
+    def _identities(self) -> set[Peer]:
+        """All identities that are known to have been members, and may own addresses."""
+        proposal = self._decisions.proposer.proposal
+        identities = {member.peer for member in self._gossip.members.all()}
+        state = self._decisions.acceptor.state
+        identities.update(state.roster, state.electors, () if proposal is None else proposal.quorum)
+        identities.update(self._local.rings.sizes())
+        return identities
+
+    def _admitted(self) -> set[Peer]:
+        """
+        All identities that may have been admitted and are not known to be removed.
+
+        Electors have a list of them. Other members know those that they have met, admitted or not.
+        """
+        state = self._decisions.acceptor.state
+        identities = {*state.roster, *state.electors, *self._local.rings.sizes()}
+        if self._me in state.electors:
+            return identities
+        members = self._gossip.members
+        met = {peer for peer in self._formation.known.all() if is_earlier(peer, members)}
+        return identities.union(met, (member.peer for member in members.all()))
+
+    def _removed(self, names: Collection[str]) -> list[Peer]:
+        removed = self._decisions.acceptor.state.config.removed
+        return sorted(
+            removal.peer
+            for removal in removed
+            if not {removal.peer.name, str(removal.peer)}.isdisjoint(names)
+        )
+
+    def _decision_view(self, query: GetDecisionProgress, now: float) -> DecisionProgress:
+        removed = tuple(self._removed(query.names))
+        view = replace(self._decisions.view(now), removed=removed)
+        view = self._with_advice(view, now, is_removal=bool(query.names))
+        left = [peer for name in query.names for peer in self._left_over(name, removed, view.fenced)]
+        if not left:
+            return view
+        detail = (
+            f"{', '.join(map(str, left))} was not removed: it runs, or has stopped just now. "
+            "It is removed once it no longer answers."
+        )
+        awaited = {*view.awaited, *(peer.name for peer in left)}
+        return replace(
+            view, awaited=tuple(sorted(awaited)), detail="; ".join(filter(None, (view.detail, detail)))
+        )
+
+    def _with_advice(self, view: DecisionProgress, now: float, *, is_removal: bool) -> DecisionProgress:
+        state, ways = self._decisions.acceptor.state, self._ways_out()
+        awaited = set(view.awaited)
+        about = {peer for peer in ways.silent if display_name(peer, self._gossip.members) in awaited}
+        needs_survivors = view.detail and not RULES.electors_suffice(
+            state.fenced | self._meant, state.electors
+        )
+        if is_removal and (about or needs_survivors):
+            about |= self._meant & ways.silent
+        stalled = self._decisions.why_stalled(now)
+        absent, closed = tuple(sorted(ways.silent)), state.config.closed
+        return replace(view, absent=absent, closed=closed, advice=ways.advice(about), stalled=stalled)
+
+    def _left_over(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
+        """
+        The current identity of a name whose earlier identities were all removed before, if it seems to run.
+
+        It may have stopped a moment ago: then the operator means this one.
+        """
+        earlier = {peer for peer in removed if peer.name == name}
+        member = self._gossip.members.get(name)
+        if not earlier or earlier & self._meant or member is None or not member.present:
+            return []
+        return [] if member.peer in (*removed, *fenced) else [member.peer]
+
+    def _reachable(self) -> frozenset[Peer]:
+        return frozenset((self._me, *(member.peer for member in self._gossip.members.alive())))
+
+    def _owners(self) -> set[Peer]:
+        return {peer for peer, size in self._local.rings.sizes().items() if size}
+
+    def _conflicts(self) -> Conflicts:
+        return all_conflicts(self._local, self._allocator.reclaimer)
+
+    def _check(self, now: float) -> Check:
+        state, why = self._state(now)
+        problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
+        if state == "ready":
+            ways = self._ways_out()
+            gone = {peer: ways.problem(peer) for peer in ways.silent.union(ways.state.config.closed)}
+            problems += audit(self._local, self._reachable(), gone)
+            problems += ways.left_over(self._owners())
+        else:
+            problems += audit(self._local, None)
+        problems += [
+            Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
+        ]
+        findings = self._local.inspections.network.findings
+        return Check((*problems, *conflict_problems(self._conflicts()), *findings))
+
+    def _report(self, query: GetReport, now: float) -> MemberReport:
+        state, why = self._state(now)
+        keys = sorted(self._security.show(()).keys, key=lambda key: not key.used)
+        return MemberReport(
+            version=__version__,
+            state=state,
+            why_not_ready=why,
+            counts=views.pool_counts(self._local, all_pools=query.all_pools),
+            keys=tuple(key.id for key in keys),
+            problems=self._check(now).problems if query.check else (),
+            network=self._local.inspections.shown(query.inspection),
+            inspecting=self._local.inspections.is_open(query.inspection),
+        )
+
+    def _status(self, now: float) -> Status:
+        state, why = self._state(now)
+        found = self._conflicts()
+        members = self._gossip.members
+        known = len(members.all()) if self._cluster_id else 0
+        alive = len(members.alive()) if self._cluster_id else 0
+        return Status(
+            peer=self._me,
+            ready=state == "ready",
+            state=state,
+            why_not_ready=why,
+            cluster_id=self._cluster_id.hex(),
+            members_alive=alive + 1,
+            members_total=known + 1,
+            pools=views.pool_uses(self._local, self._reachable()),
+            pending=len(self._allocator.waiting),
+            outgoing=len(self._allocator.giver.grants),
+            conflicts=(
+                *[conflict_problem.detail for conflict_problem in conflict_problems(found)][:SENTENCES_MAX],
+                *self._formation.other_clusters.conflicts(now),
+            ),
+            version=__version__,
+            sealed=self._security.sealed,
+            foreign=sum(foreign.range.size for foreign in found.foreign),
+            unadopted=sum(foreign.range.size for foreign in found.foreign if not foreign.adopted),
+            lent=sum(lent_out.range.size for lent_out in found.lent),
+            twice=sum(used_twice.range.size for used_twice in found.twice),
+            closed=tuple(sorted(filter(self._local.trust.is_closed, self._owners()))),
+        )
+
+    def _routes(self, query: GetRouting, now: float) -> RoutingView:
+        known = self._allocator.serving and not self._startup.newcomer
+        state, moves = self._state(now)[0], self._gossip.members.moves
+        borrowed = self._allocator.reclaimer.foreign_in_use()
+        older = tuple(
+            sorted(
+                peer.name
+                for peer in self._decisions.acceptor.speaking_before(WIRE_VERSION)
+                if (member := self._gossip.members.get(peer.name)) is not None and member.peer == peer
+            )
+        )
+        return self._routing.answer(query, self._local, borrowed, state, moves, known=known, older=older)
+
+    def _host_of(self, name: str) -> str | None:
+        member = self._gossip.members.get(name)
+        return None if member is None else member.endpoint.host
+
+    def _forming(self, now: float) -> Forming:
+        me = self._gossip.members.me
+        alive = self._gossip.members.alive_count if self._cluster_id else 0
+        answered = () if self._cluster_id else self._formation.answered()
+        return Forming(now, self._me, me.endpoint, self._cluster_id.hex(), alive, answered)
+
+    def _state(self, now: float) -> tuple[str, str]:
+        if not self._cluster_id:
+            refused = f"; {self._security.told}" if self._security.told else ""
+            forming = self._formation.may_form
+            return ("forming" if forming else "joining"), self._formation.why() + refused
+        if self._allocator.leaver.leaving:
+            departure = self._departure(now)
+            return departure.state, departure.why
+        if self._startup.newcomer:
+            return "syncing", "waiting for a member to send what it knows about the cluster"
+        if not self._decisions.admitted and self._allocator.serving:
+            return "syncing", self._decisions.admission.why(self._decisions.acceptor.state, self.advice)
+        if not self._allocator.serving:
+            return "syncing", self._why_not_alone(now)
+        return "ready", ""
+
+    def _why_not_alone(self, now: float) -> str:
+        """Why a restarted daemon does not serve yet, and when it will at the latest."""
+        if now < self._gossip.duplicates.refused_until:
+            return self._gossip.duplicates.why
+        left_s = max(0.0, self._startup.alone_at - now)
+        return f"waiting for members to answer before serving; it serves alone in {left_s:.1f} s if none does"
+
+    def _members(self, now: float) -> Members:
+        sizes = self._local.rings.sizes()
+        table = self._gossip.members
+        rows = sorted((table.me, *table.all()), key=lambda member: member.peer)
+        return Members(
+            tuple(
+                MemberView(
+                    row.peer,
+                    row.endpoint,
+                    row.state,
+                    max(0.0, now - row.since),
+                    sizes.get(row.peer, 0),
+                    row.peer == self._me,
+                    self._local.trust.is_removed(row.peer),
+                    self._local.trust.is_closed(row.peer),
+                    self._gossip.profiles.of(row.peer),
+                )
+                for row in rows
+            )
+        )

@@ -1,0 +1,348 @@
+"""
+Requests that several members answer: where is an address or a pod, which allocations are there, release one.
+
+The daemon that a client asks is the *asker*. It sends the request to the members that may know more, repeats
+it until they answer, and answers the client when all have, or when the client's time is over. Members that
+have not answered by then are in the answer too, so that nobody takes it for complete.
+
+A request for the addresses of names need not end with a silent owner. If the name is unused, a decision takes
+it from that owner (`requests.name_claims`), and the new owner answers.
+
+Any member may release addresses of any other one. Members trust each other: all have the keys of the cluster.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, field
+from random import Random
+from typing import TypeAlias
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from weaveipam.core.gossip.members import Member, Members
+from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.remote import RemoteAnswer, RemoteMessage, RemoteRequest
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
+from weaveipam.core.protocol.requests.remote import (
+    AskMembers,
+    GetReport,
+    MemberAnswer,
+    MemberAnswers,
+    MemberReply,
+    MemberReport,
+    MemberRequest,
+    Refused,
+    SilentMember,
+)
+from weaveipam.core.protocol.values import NAMES, MemberState
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.requests.name_claims import NameClaims
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import Place
+
+REPEAT_S = 0.25
+"""Seconds until a request without an answer is repeated. Doubles each time."""
+SEEK_S = 0.05
+"""Seconds between two checks whether a decision has taken names from a silent owner."""
+RELEASES_MAX = 1024
+"""Releases for other members whose answers are kept, in case the request is repeated."""
+HERE = -1
+"""The id of requests that this daemon answers for other members, or as one of them. Clients have others."""
+
+AnswerHere: TypeAlias = Callable[[int, MemberRequest, float], list[Step]]
+"""Answers a request of a client of this daemon, at once: a `Reply` with the same id is among the steps."""
+
+
+@dataclass(slots=True)
+class _Inquiry:
+    """A client's request, until all members have answered."""
+
+    request_id: int
+    request: MemberRequest
+    deadline: float
+    follows: bool
+    """Whether members that an answer names are asked as well. Not if the client has named all members."""
+    answers: list[MemberAnswer] = field(default_factory=list)
+    open: dict[int, Peer] = field(default_factory=dict)
+    """Members that have been asked and have not answered, by the number of the request."""
+    asked: set[Peer] = field(default_factory=set)
+    repeat_at: float = math.inf
+    pause_s: float = REPEAT_S
+    seek_at: float = math.inf
+    """For names: when to check their silent owners."""
+    awaits_decision: bool = False
+    """Whether a decision may still take names from a silent owner."""
+    owners: set[Peer] = field(default_factory=set)
+    """Of the names, at the last check."""
+
+
+class RemoteRequests:
+    """
+    Asks other members for this daemon's clients, and answers such requests of others.
+
+    Args:
+        members: All members that gossip knows.
+        local: What this daemon has.
+        names: Finds out whether the names of a silent member are in use.
+        rng: Chooses the numbers of requests.
+        answer_here: Answers a request as for a client of this daemon.
+    """
+
+    def __init__(
+        self, members: Members, local: LocalState, names: NameClaims, rng: Random, answer_here: AnswerHere
+    ) -> None:
+        self._members = members
+        self._local = local
+        self._names = names
+        self._rng = rng
+        self._answer_here = answer_here
+        self._inquiries: dict[int, _Inquiry] = {}
+        """By the client's request id."""
+        self._released: OrderedDict[tuple[Peer, int], RemoteAnswer] = OrderedDict()
+        """Answers to the last releases, by member and number of the request."""
+
+    # For clients of this daemon
+
+    def ask(self, request_id: int, request: AskMembers, now: float) -> list[Step]:
+        """Send a client's request to the members that can answer it."""
+        targets = self._named(request.names) if request.names else self._informed(request.request)
+        if isinstance(targets, Refusal):
+            return [Reply(request_id, targets)]
+        if request.request is None:
+            return [Reply(request_id, MemberAnswers((), self._all_silent(targets, now)))]
+        inquiry = _Inquiry(request_id, request.request, now + request.wait_s, follows=not request.names)
+        self._inquiries[request_id] = inquiry
+        steps = self._send(inquiry, targets, now)
+        if inquiry.follows and _names_in(inquiry.request) is not None:
+            inquiry.seek_at = now + REPEAT_S
+            if not all(map(self._present, inquiry.open.values())):
+                steps += self._seek(inquiry, now)
+        return [*steps, *self._finish(inquiry, now)]
+
+    def _receive(self, header: Header, answer: RemoteAnswer, now: float) -> list[Step]:
+        """Handle the answer of a member. Late and repeated answers are ignored."""
+        inquiry = next(
+            (inquiry for inquiry in self._inquiries.values() if answer.request in inquiry.open), None
+        )
+        if inquiry is None or inquiry.open[answer.request] != header.sender:
+            return []
+        del inquiry.open[answer.request]
+        content = answer.refused or answer.allocations or answer.released or answer.report
+        if content is None:
+            content = Refused(Reason.INVALID, f"{header.sender.name} runs another release. Upgrade it.")
+        return [*self._add(inquiry, header.sender, content, now), *self._finish(inquiry, now)]
+
+    def cancel(self, request_id: int) -> None:
+        """Stop asking: the client has gone."""
+        self._inquiries.pop(request_id, None)
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        if not self._inquiries:
+            return math.inf
+        return min(
+            min(inquiry.deadline, inquiry.repeat_at, inquiry.seek_at) for inquiry in self._inquiries.values()
+        )
+
+    def wake(self, now: float) -> list[Step]:
+        """Repeat requests without an answer, and answer clients whose time is over."""
+        steps: list[Step] = []
+        for inquiry in list(self._inquiries.values()):
+            if inquiry.seek_at <= now < inquiry.deadline:
+                steps += self._seek(inquiry, now)
+            if inquiry.repeat_at <= now < inquiry.deadline:
+                inquiry.pause_s *= 2
+                inquiry.repeat_at = now + inquiry.pause_s
+                for number, peer in inquiry.open.items():
+                    steps += self._tell(number, peer, inquiry.request)
+            steps += self._finish(inquiry, now)
+        return steps
+
+    def hear(self, header: Header, message: RemoteMessage, now: float) -> list[Step]:
+        """Handle a request or an answer of another member."""
+        if isinstance(message, RemoteRequest):
+            return self._answer(header, message, now)
+        return self._receive(header, message, now)
+
+    # For other members
+
+    def _answer(self, header: Header, message: RemoteRequest, now: float) -> list[Step]:
+        """Answer a request of another member. A repeated release gets the first answer again."""
+        again = self._released.get((header.sender, message.request))
+        if again is not None:
+            return [Tell(header.endpoint, again)]
+        request = message.allocations or message.release or message.report
+        if request is None:
+            refused = Refused(Reason.INVALID, f"{self._local.me.name} has an earlier release. Upgrade it.")
+            return [Tell(header.endpoint, RemoteAnswer(message.request, refused))]
+        steps, content = self._here(request, now)
+        answer = _message(message.request, content)
+        if message.release is not None:
+            self._released[header.sender, message.request] = answer
+            if len(self._released) > RELEASES_MAX:
+                self._released.popitem(last=False)
+        return [*steps, Tell(header.endpoint, answer)]
+
+    # Details
+
+    def _named(self, names: Iterable[str]) -> list[Peer] | Refusal:
+        """The identities of some members."""
+        found: list[Peer] = []
+        for name in dict.fromkeys(names):
+            member = self._members.get(name)
+            if member is None:
+                known = [peer.name for peer in self._members.identities()]
+                detail = (
+                    f"there is no member {name}.{did_you_mean(name, known)} To list them: weaveipam members"
+                )
+                return Refusal(Reason.NOT_FOUND, detail)
+            found.append(member.peer)
+        return found
+
+    def _informed(self, request: MemberRequest | None) -> list[Peer]:
+        """The members that can know the answer: the owners of an address or a range, or all."""
+        me = self._local.me
+        removed = self._local.trust.is_removed
+        if isinstance(request, GetAllocations) and request.place is not None:
+            ring, addresses = request.place
+            runs = list(self._local.rings[ring].within(addresses))
+            donors = {peer for peer in map(self._local.current_holder, runs) if not removed(peer)}
+            return [me, *sorted({*donors, *(run.owner for run in runs)} - {me})]
+        known = {*self._members.identities(), *self._local.rings.sizes()}
+        return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
+
+    def _seek(self, inquiry: _Inquiry, now: float) -> list[Step]:
+        """Have unused names taken from silent owners. After that, ask all owners again."""
+        steps: list[Step] = []
+        owners = self._informed(inquiry.request)
+        if inquiry.awaits_decision and set(owners) != inquiry.owners:
+            inquiry.answers, inquiry.open, inquiry.asked = [], {}, set()
+            steps += self._send(inquiry, owners, now)
+        sought = [self._names.seek(place, now) for place in self._doubtful_names(inquiry)]
+        inquiry.owners, inquiry.awaits_decision, inquiry.seek_at = set(owners), any(sought), now + SEEK_S
+        return steps
+
+    def _doubtful_names(self, inquiry: _Inquiry) -> list[Place]:
+        """
+        For each silent owner, a name that may be unused.
+
+        Of a range of names, it is one from the middle of a longer run. The decision then takes the whole run.
+        """
+        place = _names_in(inquiry.request)
+        assert place is not None, "only requests for names are sought"
+        ring, addresses = place
+        silent, found = set(inquiry.open.values()), {}
+        for run in self._local.rings[ring].within(addresses):
+            holder, middle = self._local.current_holder(run), (run.start + run.stop) // 2
+            is_spare = run.stop - run.start > 1 and self._present(holder) is None
+            if holder in silent and (addresses.size == 1 or is_spare):
+                found[holder] = (ring, Range(middle, middle + 1))
+        return list(found.values())
+
+    def _send(self, inquiry: _Inquiry, targets: Iterable[Peer], now: float) -> list[Step]:
+        steps: list[Step] = []
+        for peer in targets:
+            if peer in inquiry.asked:
+                continue
+            inquiry.asked.add(peer)
+            if peer == self._local.me:
+                done, content = self._here(inquiry.request, now)
+                steps += [*done, *self._add(inquiry, peer, content, now)]
+                continue
+            number = self._rng.getrandbits(63)
+            inquiry.open[number] = peer
+            steps += self._tell(number, peer, inquiry.request)
+        inquiry.pause_s, inquiry.repeat_at = REPEAT_S, now + REPEAT_S
+        return steps
+
+    def _tell(self, number: int, peer: Peer, request: MemberRequest) -> list[Step]:
+        """The message to a member; nothing if it seems to be gone."""
+        member = self._present(peer)
+        if member is None:
+            return []
+        match request:
+            case GetAllocations():
+                message = RemoteRequest(number, allocations=request)
+            case Release():
+                message = RemoteRequest(number, release=request)
+            case GetReport():
+                message = RemoteRequest(number, report=request)
+        return [Tell(member.endpoint, message)]
+
+    def _present(self, peer: Peer) -> Member | None:
+        member = self._members.get(peer.name)
+        return member if member is not None and member.peer == peer and member.present else None
+
+    def _add(self, inquiry: _Inquiry, peer: Peer, content: MemberReply, now: float) -> list[Step]:
+        """Store an answer, and ask the members that it names."""
+        inquiry.answers.append(MemberAnswer(peer, content))
+        if not (inquiry.follows and isinstance(content, Allocations)):
+            return []
+        others = [other for other in content.elsewhere if other not in inquiry.asked]
+        return self._send(inquiry, others, now) if others else []
+
+    def _finish(self, inquiry: _Inquiry, now: float) -> list[Step]:
+        """Answer the client, if all members that seem to run have answered, or its time is over."""
+        is_open = inquiry.awaits_decision and bool(inquiry.open)
+        if now < inquiry.deadline and (is_open or any(map(self._present, inquiry.open.values()))):
+            return []
+        if self._inquiries.pop(inquiry.request_id, None) is None:
+            return []
+        silent = self._all_silent(inquiry.open.values(), now)
+        answers = tuple(sorted(inquiry.answers, key=lambda answer: answer.peer))
+        return [Reply(inquiry.request_id, MemberAnswers(answers, silent))]
+
+    def _all_silent(self, peers: Collection[Peer], now: float) -> tuple[SilentMember, ...]:
+        gone = {peer for peer in peers if self._present(peer) is None}
+        advice = self._local.advise(gone) if gone else ""
+        return tuple(self._silent(peer, advice if peer in gone else "", now) for peer in sorted(peers))
+
+    def _silent(self, peer: Peer, advice: str, now: float) -> SilentMember:
+        member = self._members.get(peer.name)
+        since = member.since if member is not None and member.peer == peer else now
+        state = self._members.state_of(peer)
+        return SilentMember(
+            peer,
+            MemberState.DEAD if state is None else state,
+            max(0.0, now - since),
+            earlier=member is not None and member.peer > peer,
+            closed=self._local.trust.is_closed(peer),
+            advice=advice,
+        )
+
+    def _here(self, request: MemberRequest, now: float) -> tuple[list[Step], MemberReply]:
+        """What to do for a request at this daemon, and its answer."""
+        steps = self._answer_here(HERE, request, now)
+        answer = next(step.answer for step in steps if isinstance(step, Reply) and step.request_id == HERE)
+        others = [step for step in steps if not (isinstance(step, Reply) and step.request_id == HERE)]
+        match answer:
+            case Allocations() | Released() | MemberReport():
+                return others, answer
+            case Refusal(reason, detail):
+                return others, Refused(reason.value, detail)
+            case _:
+                raise AssertionError(f"{answer} answers no request of a member")
+
+
+def _names_in(request: MemberRequest) -> Place | None:
+    """The addresses that a request asks for, if all of them stand for names."""
+    place = request.place if isinstance(request, GetAllocations) else None
+    return place if place is not None and place[0].family is Family.V6 and NAMES.covers(place[1]) else None
+
+
+def _message(number: int, content: MemberReply) -> RemoteAnswer:
+    match content:
+        case Allocations():
+            return RemoteAnswer(number, allocations=content)
+        case Released():
+            return RemoteAnswer(number, released=content)
+        case MemberReport():
+            return RemoteAnswer(number, report=content)
+        case Refused():
+            return RemoteAnswer(number, refused=content)

@@ -1,0 +1,58 @@
+"""Messages by which the owner of a name tells the electors that the name is in use, or has ended."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import TypeAlias
+
+from weaveipam.core.protocol.decisions import NameRecord
+
+
+class NameAction(IntEnum):
+    """The action that an elector takes on the record of a name."""
+
+    STORE = 1
+    END = 2
+    """Delete the stored record, unless it has a higher token."""
+    LOOK = 3
+    """Only say whether a record is stored."""
+    CHECK = 4
+    """From an elector to the owner, which sends `END` if the name is not in use. No reply follows."""
+
+
+@dataclass(frozen=True, slots=True)
+class NameEntry:
+    """One name in a `NameRequest`."""
+
+    request: int
+    """A random number. A repeated entry has the same."""
+    action: NameAction
+    record: NameRecord
+
+
+@dataclass(frozen=True, slots=True)
+class NameRequest:
+    """
+    Asks an elector to store, delete or look up names.
+
+    `NameReply` answers it, or `Decided` if the elector knows other decisions. While a decision about names is
+    being made, it does not answer.
+    """
+
+    number: int
+    """Decisions that the sender knows."""
+    entries: tuple[NameEntry, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class NameReply:
+    """Answers `NameRequest`: the changes are on the sender's stable storage."""
+
+    done: tuple[int, ...]
+    """The numbers of the entries."""
+    in_use: tuple[int, ...] = ()
+    """Those of entries with `LOOK` whose name has a record."""
+
+
+NameMessage: TypeAlias = NameRequest | NameReply

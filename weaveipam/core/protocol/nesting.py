@@ -1,0 +1,220 @@
+"""
+Pools that contain each other: which kind of prefix may be directly in which, and what to do instead.
+
+A prefix is a CIDR with a purpose, its kind. Its parent is the longest other prefix that covers it. CIDRs
+are disjoint or contain each other, and never overlap in part. An address is a /32 or a /128. It has a kind
+and a parent too, but no children.
+
+Source: nokia/k8s-ipam, "ipam use cases" in its README, and pkg/backend/ipam/validator_functions.go. One
+difference: a prefix with children cannot be removed, while k8s-ipam deletes the children and tells their
+owners.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from ring.address import Family, Range, blocks, format_range, subtract
+from weaveipam.core.protocol.wording import listed
+
+
+class Kind(StrEnum):
+    """The purpose of a prefix."""
+
+    AGGREGATE = "aggregate"
+    """A range to divide. It is the top of every hierarchy."""
+    NETWORK = "network"
+    """A subnet that hosts share, and their addresses in it."""
+    POOL = "pool"
+    """Addresses without a subnet, such as for NAT or for subscribers."""
+    LOOPBACK = "loopback"
+    """Addresses of hosts without a subnet."""
+
+
+PARENTS: Mapping[Kind, tuple[Kind, ...]] = {
+    Kind.AGGREGATE: (Kind.AGGREGATE,),
+    Kind.NETWORK: (Kind.AGGREGATE,),
+    Kind.POOL: (Kind.POOL, Kind.AGGREGATE),
+    Kind.LOOPBACK: (Kind.AGGREGATE,),
+}
+"""Kinds that may be directly above a prefix."""
+
+ADDRESS_PARENTS: Mapping[Kind, tuple[Kind, ...]] = {
+    Kind.AGGREGATE: (),
+    Kind.NETWORK: (Kind.NETWORK,),
+    Kind.POOL: (Kind.POOL, Kind.AGGREGATE),
+    Kind.LOOPBACK: (Kind.LOOPBACK, Kind.AGGREGATE),
+}
+"""Kinds that may be directly above an address, if a request names the address."""
+
+ADDRESS_SOURCES: Mapping[Kind, tuple[Kind, ...]] = {
+    Kind.AGGREGATE: (),
+    Kind.NETWORK: (Kind.NETWORK, Kind.AGGREGATE),
+    Kind.POOL: (Kind.POOL,),
+    Kind.LOOPBACK: (Kind.LOOPBACK, Kind.AGGREGATE),
+}
+"""Kinds that an address comes from if a request names none, in this order."""
+
+_A: Mapping[Kind, str] = {
+    Kind.AGGREGATE: "an aggregate",
+    Kind.NETWORK: "a network prefix",
+    Kind.POOL: "a pool prefix",
+    Kind.LOOPBACK: "a loopback prefix",
+}
+
+_TRIED_MAX = 8
+"""Nearest prefixes that are searched for room, so that a refusal stays fast with thousands."""
+
+
+@dataclass(frozen=True, slots=True)
+class Prefix:
+    """
+    One CIDR of a network, or one address.
+
+    Raises:
+        ValueError: The range is no CIDR. The message names the CIDRs that it consists of.
+    """
+
+    name: str
+    """For messages. For an address, the name of its user."""
+    kind: Kind
+    family: Family
+    range: Range
+
+    def __post_init__(self) -> None:
+        assert self.range.stop <= self.family.size, f"{self.range} is beyond all addresses"
+        parts = list(blocks(self.range))
+        if len(parts) > 1:
+            texts = listed([format_range(self.family, part) for part in parts])
+            raise ValueError(f"{format_range(self.family, self.range)} is no CIDR, but is made of {texts}")
+
+    def __str__(self) -> str:
+        return f"{self.cidr} {self.name!r}"
+
+    @property
+    def cidr(self) -> str:
+        """As text. An address has no length."""
+        return format_range(self.family, self.range)
+
+    @property
+    def is_address(self) -> bool:
+        """Whether it is a /32 or a /128."""
+        return self.range.size == 1
+
+    def inside(self, other: Prefix) -> bool:
+        """Whether another prefix contains it, and is larger."""
+        return self.family is other.family and self.range != other.range and other.range.covers(self.range)
+
+
+def clashes(prefixes: Collection[Prefix]) -> list[str]:
+    """
+    Why these prefixes, which are no addresses, cannot be in one network; a sentence for each problem.
+
+    Their order does not matter.
+    """
+    found: list[str] = []
+    above: list[Prefix] = []
+    ordered = sorted(
+        prefixes,
+        key=lambda prefix: (prefix.family, prefix.range.start, -prefix.range.size, prefix.name, prefix.kind),
+    )
+    for prefix in ordered:
+        while above and not (above[-1].family is prefix.family and above[-1].range.covers(prefix.range)):
+            above.pop()
+        if problem := _misplaced(prefix, above[-1] if above else None):
+            found.append(f"{prefix}: {problem}; {_way_out(ordered, prefix)}")
+        above.append(prefix)
+    return found
+
+
+def _misplaced(prefix: Prefix, parent: Prefix | None) -> str:
+    """Why a prefix cannot be directly in another one, or in none; empty if it can."""
+    needed = f"{_A[prefix.kind]} must be directly in {_any_of(PARENTS[prefix.kind])}"
+    if parent is None:
+        return "" if prefix.kind is Kind.AGGREGATE else f"{needed}, but this one is in no prefix"
+    if parent.range == prefix.range:
+        return f"{_kinded(parent)} has the same addresses"
+    return "" if parent.kind in PARENTS[prefix.kind] else f"{needed}, but this one is in {_kinded(parent)}"
+
+
+def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
+    """
+    Why an address that a request names cannot have its kind, and what to do; empty if it can.
+
+    Args:
+        prefixes: All prefixes of the network, without addresses.
+        address: A single address, with the kind that was requested.
+    """
+    allowed = ADDRESS_PARENTS[address.kind]
+    if not allowed:
+        return f"{_A[address.kind]} is never an address; request kind network, pool or loopback"
+    around = [prefix for prefix in prefixes if address.inside(prefix)]
+    parent = min(around, key=lambda prefix: prefix.range.size, default=None)
+    if parent is not None and parent.kind in allowed:
+        return ""
+    near = _nearest([prefix for prefix in prefixes if prefix.kind in allowed], address)
+    return (
+        f"an address of kind {address.kind} must be directly in {_any_of(allowed)}, but {address.cidr} is in"
+        f" {'no prefix' if parent is None else _kinded(parent)};"
+        f" {f'use {near[0]}' if near else f'add one for IPv{address.family} first'}"
+    )
+
+
+def removal_problem(prefixes: Collection[Prefix], gone: Prefix) -> str:
+    """Why a prefix cannot be removed, as it contains some of these; empty if it can."""
+    outermost: list[Prefix] = []
+    for prefix in sorted(prefixes, key=lambda prefix: (prefix.range.start, -prefix.range.size)):
+        if prefix.inside(gone) and not (outermost and outermost[-1].range.covers(prefix.range)):
+            outermost.append(prefix)
+    inside = listed([_kinded(prefix) for prefix in outermost])
+    return f"{gone} contains {inside}; remove these first" if outermost else ""
+
+
+def _way_out(prefixes: Collection[Prefix], new: Prefix) -> str:
+    """The nearest free place for a prefix of this kind and length, or what to add."""
+    hosts = [
+        prefix
+        for prefix in prefixes
+        if prefix.kind in PARENTS[new.kind] and prefix.range.size > new.range.size
+    ]
+    for host in _nearest(hosts, new)[:_TRIED_MAX]:
+        holes = [prefix.range for prefix in prefixes if prefix.inside(host)]
+        free = _free(host.range, holes, new.range)
+        if free is not None:
+            return f"{format_range(new.family, free)} in {host} is free"
+    length = new.family.bits - new.range.size.bit_length() + 1
+    return f"add {_any_of(PARENTS[new.kind])} with room for a /{length} first"
+
+
+def _free(space: Range, holes: Sequence[Range], like: Range) -> Range | None:
+    """The free block in `space` that has the size of `like`, and is nearest to it."""
+    starts: list[int] = []
+    for gap in subtract((space,), holes):
+        first, last = -(-gap.start // like.size) * like.size, (gap.stop // like.size - 1) * like.size
+        if first <= last:
+            starts.append(min(max(like.start, first), last))
+    start = min(starts, key=lambda start: abs(start - like.start), default=None)
+    return None if start is None else Range(start, start + like.size)
+
+
+def _nearest(some: Sequence[Prefix], new: Prefix) -> list[Prefix]:
+    """Prefixes of the same family, the nearest first, and of those around the new one the smallest first."""
+    at = new.range
+    return sorted(
+        (prefix for prefix in some if prefix.family is new.family),
+        key=lambda prefix: (
+            max(0, prefix.range.start - at.stop, at.start - prefix.range.stop),
+            prefix.range.size,
+            prefix.range,
+        ),
+    )
+
+
+def _kinded(prefix: Prefix) -> str:
+    return f"{prefix} ({prefix.kind})"
+
+
+def _any_of(kinds: Sequence[Kind]) -> str:
+    return " or ".join(_A[kind] for kind in kinds)

@@ -1,0 +1,382 @@
+"""
+All records that a daemon stores on its disk.
+
+A record replaces the earlier one with the same kind and key.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar, NamedTuple, TypeAlias
+
+from ring.address import Range
+from ring.ring import Peer, Run
+from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, NameRecord, RingRanges, Vote
+from weaveipam.core.protocol.values import (
+    Allocation,
+    Birth,
+    BirthBallot,
+    CoolingRange,
+    Endpoint,
+    Loan,
+    RingId,
+    RingRuns,
+)
+
+
+class RecordKey(NamedTuple):
+    """The name of a record. Stores of every release contain these names, so they never change."""
+
+    kind: str
+    """The name that the record's class had when it was first released."""
+    key: str
+    """Unique within the kind."""
+
+
+class Single:
+    """A kind with a single record."""
+
+    __slots__ = ()
+    kind: ClassVar[str]
+    """As in `RecordKey`."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The kind, with an empty key."""
+        return RecordKey(self.kind, "")
+
+
+@dataclass(frozen=True, slots=True)
+class Identity(Single):
+    """The identity of this daemon. It is the first record in a new data directory."""
+
+    kind = "Identity"
+    peer: Peer
+    machine: str | None = None
+    """A hash of the host's machine id. None: the host has none, or an earlier release wrote the record."""
+
+
+@dataclass(frozen=True, slots=True)
+class Born(Single):
+    """The `Birth` of this daemon's cluster."""
+
+    kind = "Born"
+    birth: Birth
+
+
+@dataclass(frozen=True, slots=True)
+class BirthVote(Single):
+    """The daemon that this one votes for while a cluster is being formed. Meaningless afterwards."""
+
+    kind = "BirthVote"
+    promised: BirthBallot
+    """
+    With round `ROUND_MAX`: the vote is for the proposer.
+
+    Otherwise an earlier release wrote the record.
+    """
+    accepted: BirthBallot | None
+    """Only from an earlier release: this daemon has accepted a birth, which may have been decided."""
+    birth: Birth | None
+    """The birth of the accepted ballot."""
+
+
+@dataclass(frozen=True, slots=True)
+class KnownPeer:
+    """A peer that this daemon has heard from, and its endpoint. Used to rejoin after a restart."""
+
+    peer: Peer
+    endpoint: Endpoint
+
+    @property
+    def record_key(self) -> RecordKey:
+        """One for each identity."""
+        return RecordKey("Acquaintance", str(self.peer))
+
+
+@dataclass(frozen=True, slots=True)
+class Owned:
+    """A run of a ring."""
+
+    ring: RingId
+    run: Run
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The start of the run. Runs of a ring never overlap."""
+        return RecordKey("Owned", f"{self.ring}/{self.run.start:032x}")
+
+
+@dataclass(frozen=True, slots=True)
+class Leased:
+    """An allocation. It is stored before the client gets it."""
+
+    allocation: Allocation
+    boot: str = ""
+    """
+    The host's boot in which a pod last got it.
+
+    Empty: no pod did, or an earlier release wrote the record.
+    """
+    containers: tuple[str, ...] = ()
+    """Keys of the containers that share it. Empty: only its own key uses it."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The network and the key."""
+        return RecordKey("Leased", f"{self.allocation.network}/{self.allocation.key}")
+
+
+@dataclass(frozen=True, slots=True)
+class Cooling:
+    """Released addresses that must cool down before they are allocated again."""
+
+    ring: RingId
+    range: Range
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The first address."""
+        return RecordKey("Resting", f"{self.ring}/{self.range.start:032x}")
+
+
+@dataclass(frozen=True, slots=True)
+class Frozen:
+    """
+    A range that two daemons claimed with the same token. Only earlier releases write this record.
+
+    The range cools down instead, and the ring says who owns it.
+    """
+
+    ring: RingId
+    range: Range
+    mine: Run | None = None
+    theirs: Run | None = None
+    stage: int = 0
+
+    @property
+    def record_key(self) -> RecordKey:
+        """Both ends and the other daemon, as such ranges may overlap."""
+        by = "" if self.theirs is None else f"/{self.theirs.owner}"
+        return RecordKey("Frozen", f"{self.ring}/{self.range.start:032x}-{self.range.stop:033x}{by}")
+
+
+@dataclass(frozen=True, slots=True)
+class Lent:
+    """
+    Addresses of this daemon that a key uses at another one.
+
+    They are not free until that key releases them.
+    """
+
+    loan: Loan
+    holder: Peer
+    """The daemon that last asked to protect them."""
+    request: int = 0
+    """The number of its `SpaceRequest`. 0: an earlier release wrote the record."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """
+        The range, the holder's name and the key.
+
+        Two keys may use one address, and both records must be kept.
+        """
+        ring, addresses = self.loan.ring, self.loan.range
+        place = f"{ring}/{addresses.start:032x}-{addresses.stop:033x}"
+        return RecordKey("Lent", f"{place}/{self.holder.name}/{self.loan.key}")
+
+
+@dataclass(frozen=True, slots=True)
+class PendingGrant:
+    """A grant that the receiver has not acknowledged. The daemon repeats it."""
+
+    grant: int
+    receiver: Peer
+    ring: RingId
+    runs: tuple[Run, ...]
+    also: tuple[RingRuns, ...] = ()
+    """Runs of other rings in the same grant."""
+    leases: tuple[Allocation, ...] = ()
+    """Allocations in these runs. They belong to the receiver from now on."""
+    cooling: tuple[CoolingRange, ...] = ()
+    """Parts of the runs that were released recently."""
+    lent: tuple[Lent, ...] = ()
+    """Parts of the runs that keys at other members use."""
+    acknowledged: bool = False
+    """
+    Whether the receiver has it.
+
+    While this daemon leaves it keeps the record, to know where the allocations went.
+    """
+
+    @property
+    def parts(self) -> tuple[RingRuns, ...]:
+        """All runs of the grant, by ring."""
+        return (RingRuns(self.ring, self.runs), *self.also)
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The grant's number."""
+        return RecordKey("Outgoing", f"{self.grant:016x}")
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigRecord(Single):
+    """The result of all decisions that are known to be complete."""
+
+    kind = "Chartered"
+    config: ClusterConfig
+
+
+@dataclass(frozen=True, slots=True)
+class Admitted(Single):
+    """This daemon has been admitted: it may own addresses."""
+
+    kind = "Admitted"
+    number: int
+    """The number of decisions at that time."""
+
+
+@dataclass(frozen=True, slots=True)
+class RosterEntry:
+    """A member that this daemon, an elector, has admitted."""
+
+    peer: Peer
+
+    @property
+    def record_key(self) -> RecordKey:
+        """One for each identity."""
+        return RecordKey("OnRoster", str(self.peer))
+
+
+@dataclass(frozen=True, slots=True)
+class Promised(Single):
+    """This daemon's promise for the next decision. It is only ever replaced by a higher one."""
+
+    kind = "Promised"
+    ballot: Ballot | None
+    """None: the record only lists fenced members, and belongs to no ballot any more."""
+    fenced: tuple[Peer, ...]
+    """Sorted."""
+    roster_grew: bool
+    """Whether this daemon has admitted a member since."""
+    vacates: tuple[RingRanges, ...] = ()
+    """Addresses that this daemon does not allocate until the decision."""
+    names: bool = False
+    """Whether it stores and uses no new names until the decision."""
+
+
+@dataclass(frozen=True, slots=True)
+class Voted(Single):
+    """
+    The command that this daemon has accepted as the next decision.
+
+    It takes effect once the decision is known to be made.
+    """
+
+    kind = "Voted"
+    vote: Vote
+
+
+@dataclass(frozen=True, slots=True)
+class StoredName:
+    """A name in use, as this daemon, an elector, was told."""
+
+    name: NameRecord
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The address of the name."""
+        return RecordKey("StoredName", f"{self.name.ring}/{self.name.address.start:032x}")
+
+
+@dataclass(frozen=True, slots=True)
+class RollbackMark:
+    """The highest known counter of a member, or of this daemon; see `weaveipam.core.forming.rollback`."""
+
+    peer: Peer
+    mark: int
+    proven: int = 0
+    """The last counter that hides no lost change."""
+    process: int = 0
+    """The process that sent it. 0 for this daemon."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """One for each name."""
+        return RecordKey("Noted", self.peer.name)
+
+
+@dataclass(frozen=True, slots=True)
+class Leaving(Single):
+    """This daemon was told to leave: it transfers all its addresses, and stops."""
+
+    kind = "Leaving"
+    attempt: int
+    """Increases with each attempt, so that a later notice supersedes an earlier one."""
+    stays: bool = False
+    """Whether the leave was cancelled."""
+
+
+@dataclass(frozen=True, slots=True)
+class Left(Single):
+    """
+    This identity has left its cluster. Written together with the next `Identity`.
+
+    It is kept until that one leaves too, as this daemon may be the only one that can tell the others.
+    """
+
+    kind = "Left"
+    peer: Peer
+    used: bool = False
+    """Whether a client has asked the next identity for anything."""
+    stays_out: bool = False
+    """
+    Whether the next identity joins only when it is told to.
+
+    Earlier releases ignore this, and join at once.
+    """
+
+
+@dataclass(frozen=True, slots=True)
+class Departing:
+    """
+    A member that is leaving.
+
+    Nothing is given to it, and its addresses are used only after their grant has arrived.
+    """
+
+    peer: Peer
+    attempt: int
+    """As in its `LeaveNotice`."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """One for each identity."""
+        return RecordKey("Departing", str(self.peer))
+
+
+Record: TypeAlias = (
+    Identity
+    | Born
+    | BirthVote
+    | KnownPeer
+    | Owned
+    | Leased
+    | Cooling
+    | PendingGrant
+    | Frozen
+    | Lent
+    | RollbackMark
+    | ConfigRecord
+    | Admitted
+    | RosterEntry
+    | Promised
+    | Voted
+    | StoredName
+    | Leaving
+    | Left
+    | Departing
+)
+"""Anything of which a disk holds some."""

@@ -1,0 +1,121 @@
+"""
+Requests of clients, and their answers.
+
+The HTTP API, the CNI program and the commands all use these. The names of their fields are those of the HTTP
+API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import TypeAlias
+
+from weaveipam.core.protocol.requests import (
+    allocation,
+    conflicts,
+    membership,
+    network,
+    pools,
+    remote,
+    routing,
+    settings,
+    status,
+)
+
+Query: TypeAlias = (
+    allocation.Lookup
+    | status.GetStatus
+    | status.GetMembers
+    | status.GetRing
+    | status.GetServicePools
+    | pools.GetPools
+    | pools.GetNetworks
+    | allocation.GetAllocations
+    | settings.GetKeyring
+    | membership.GetDecisionProgress
+    | conflicts.GetConflicts
+    | conflicts.GetCheck
+    | membership.GetLeaveProgress
+    | routing.GetRouting
+    | status.GetForming
+    | remote.GetReport
+)
+"""Requests that change nothing."""
+
+
+Request: TypeAlias = (
+    allocation.Allocate
+    | allocation.Release
+    | allocation.Collect
+    | settings.Setting
+    | membership.RemovePeers
+    | membership.ReplaceElectors
+    | pools.Change
+    | conflicts.ResolveConflict
+    | conflicts.ReportVanished
+    | network.ReportNetwork
+    | membership.Leave
+    | membership.Stay
+    | remote.AskMembers
+    | Query
+)
+
+
+class Reason(StrEnum):
+    """Why a request was refused. HTTP's problem documents have it as `type`, so the values never change."""
+
+    EXHAUSTED = "exhausted"
+    IN_USE = "in-use"
+    NOT_OWNER = "not-owner"
+    NO_SUCH_POOL = "no-such-pool"
+    NOT_READY = "not-ready"
+    NOT_FOUND = "not-found"
+    CONFLICT = "conflict"
+    INVALID = "invalid"
+    OVERLOADED = "overloaded"
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """The request was refused, and changed nothing."""
+
+    reason: Reason
+    detail: str
+    """One sentence: what is wrong, and what helps."""
+
+
+Answer: TypeAlias = (
+    Refusal
+    | pools.PoolChanged
+    | pools.NetworkChanged
+    | membership.DecisionProgress
+    | allocation.Allocated
+    | allocation.Released
+    | allocation.Found
+    | status.Status
+    | status.Members
+    | status.RingView
+    | status.ServicePools
+    | pools.Pools
+    | pools.Networks
+    | allocation.Allocations
+    | settings.Keyring
+    | conflicts.Conflicts
+    | conflicts.Resolution
+    | conflicts.Check
+    | membership.LeaveProgress
+    | routing.RoutingView
+    | status.Forming
+    | remote.MemberAnswers
+    | remote.MemberReport
+)
+
+
+Ask: TypeAlias = Callable[[Request], Awaitable[Answer]]
+"""
+Sends one request to a daemon.
+
+If the caller is cancelled the request is too, if that is still possible.
+"""

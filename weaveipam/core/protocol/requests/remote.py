@@ -1,0 +1,138 @@
+"""Requests to other members, for a client that asks any daemon about the whole cluster."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from ring.address import Family
+from ring.ring import Peer
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
+from weaveipam.core.protocol.values import MemberState
+
+
+@dataclass(frozen=True, slots=True)
+class GetReport:
+    """Asks how a member is, and how full its part of the pools is."""
+
+    check: bool = False
+    """Whether to look for problems as well, as `GetCheck` does."""
+    all_pools: bool = False
+    """Whether to count pools as well of which it owns nothing."""
+    inspection: Inspection | None = None
+    """Asks for the state of the network as well. Repeat the request while the answer says `inspecting`."""
+
+
+@dataclass(frozen=True, slots=True)
+class PoolCount:
+    """The addresses of a pool that one member owns, in one family."""
+
+    pool: str
+    family: Family
+    size: int
+    """Addresses of the whole cluster that can be allocated."""
+    owned: int
+    """Addresses of `size` that the member owns."""
+    used: int
+    """Addresses of `owned` that are allocated."""
+    cooling: int
+    """Addresses of `owned` that were released and are cooling down."""
+    free: int
+    """Addresses of `owned` that any request can get."""
+    reserved: int = 0
+    """Addresses of `size` that only requests for exactly this address, or in its name, can get."""
+    refill_below: int = 0
+    """With fewer free addresses, the member asks others for more. 0: it never does."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberReport:
+    """Answers `GetReport`."""
+
+    version: str
+    """The release that the member runs."""
+    state: str
+    """As in `Status`."""
+    why_not_ready: str
+    counts: tuple[PoolCount, ...]
+    """Sorted by pool and family."""
+    keys: tuple[str, ...] = ()
+    """Ids of the keys that it accepts, the one in use first. Empty: packets are not encrypted."""
+    options: tuple[tuple[str, str], ...] = ()
+    """Options that all members should have in common."""
+    problems: tuple[Problem, ...] = ()
+    network: NodeNetwork | None = None
+    """None: it was not asked for, or the member runs an earlier release."""
+    inspecting: bool = False
+    """Whether the inspection is under way. Findings are then those from before it."""
+
+
+MemberRequest: TypeAlias = GetAllocations | Release | GetReport
+"""What one member can ask another one."""
+MemberReply: TypeAlias = "Allocations | Released | MemberReport | Refused"
+"""What a member answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskMembers:
+    """
+    Sends one request to several members, and answers it here if this daemon is among them.
+
+    `MemberAnswers` answers it, once all of them have answered or `wait_s` is over.
+    """
+
+    request: MemberRequest | None
+    """None: ask nothing, and list the members as silent."""
+    names: tuple[str, ...] = ()
+    """
+    The members to ask.
+
+    Empty: those that can know the answer. For an address these are its owner, and the daemon where it is in
+    use if that is another one. For everything else these are all members.
+    """
+    wait_s: float = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Refused:
+    """A member refuses the request, or cannot answer it."""
+
+    reason: str
+    """The value of a `Reason`. A later release may have others."""
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class MemberAnswer:
+    """What one member has answered."""
+
+    peer: Peer
+    answer: MemberReply
+
+
+@dataclass(frozen=True, slots=True)
+class SilentMember:
+    """A member that may know more, and has not answered."""
+
+    peer: Peer
+    state: MemberState
+    since_s: float
+    """Seconds since this daemon sees it in this state. 0: not known, as for an earlier identity."""
+    earlier: bool = False
+    """Whether its daemon has a later identity, and so may run."""
+    closed: bool = False
+    """Whether its removal is decided, and its addresses are not freed yet."""
+    advice: str = ""
+    """Advice about all the silent members of the answer. Empty if this one seems to run."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberAnswers:
+    """Answers `AskMembers`."""
+
+    answers: tuple[MemberAnswer, ...]
+    """Sorted by peer."""
+    silent: tuple[SilentMember, ...]
+    """Sorted by peer. Empty: the answer is complete."""

@@ -1,0 +1,462 @@
+"""Values that messages, requests and records have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import NamedTuple
+
+from ring.address import Family, Range, meeting
+from ring.ring import Peer, Run
+from weaveipam.core.protocol.keys import CLUSTER, kept_key, shared_key
+
+DEFAULT_NETWORK = "default"
+"""The network that always exists."""
+
+NAMES = Range(0x100 << 112, (0x100 << 112) + (1 << 64))
+"""
+100::/64, IPv6's discard prefix (RFC 6666).
+
+A pool of it has addresses that stand for names, not for interfaces.
+
+No interface ever has such an address, and no IPv4 address is as high.
+"""
+
+
+class Endpoint(NamedTuple):
+    """Where a peer listens, for datagrams and streams."""
+
+    host: str
+    """A numeric IPv4 or IPv6 address, or a name that the daemon resolves; at most 253 characters."""
+    port: int
+    """1 to 65535."""
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class RingId(NamedTuple):
+    """The name of a ring. Each network has one for each address family."""
+
+    network: str
+    family: Family
+
+    def __str__(self) -> str:
+        return f"{self.network}/v{int(self.family)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A route that a client gets with an address."""
+
+    destination: str
+    """A CIDR."""
+    gateway: str = ""
+    """An address. Empty: the gateway of the allocated address."""
+
+
+@dataclass(frozen=True, slots=True)
+class Attributes:
+    """What a client gets with an address besides its gateway. The daemon only passes it on."""
+
+    nameservers: tuple[str, ...] = ()
+    """Addresses, in the order in which a resolver uses them."""
+    domain: str = ""
+    search: tuple[str, ...] = ()
+    resolver_options: tuple[str, ...] = ()
+    """As in resolv.conf(5)."""
+    routes: tuple[Route, ...] = ()
+    vlan: int | None = None
+    """1 to 4094 (IEEE 802.1Q)."""
+
+
+NO_ATTRIBUTES = Attributes()
+
+
+class Written(NamedTuple):
+    """The settings that keep addresses of a range out, as the operator wrote them. They may overlap."""
+
+    set_aside: bool | None
+    """None: the default, in a range that does not have the first or last address of its link."""
+    exclude: tuple[Range, ...]
+    """Sorted, disjoint, and inside the range. So is `reserve`."""
+    reserve: tuple[Range, ...]
+    default_gateway: bool
+    """Whether nobody named the gateway. Of several ranges on a link, the one that contains it says so."""
+
+
+@dataclass(frozen=True, slots=True)
+class PoolRange:
+    """A range of a pool, with the settings of its addresses."""
+
+    family: Family
+    range: Range
+    prefix_length: int
+    """Length of the on-link prefix. All bits of the family if it is not known."""
+    gateway: int | None = None
+    """Clients get it with each address. It is never allocated."""
+    excluded: tuple[Range, ...] = ()
+    """Never allocated: reserved network, broadcast, anycast and gateway addresses."""
+    reserved: tuple[Range, ...] = ()
+    """
+    Allocated only to clients that ask for exactly this address; sorted, disjoint, and apart from `excluded`.
+    """
+    attributes: Attributes = NO_ATTRIBUTES
+    beyond_limit: tuple[Range, ...] = ()
+    """The addresses of `excluded` that are excluded only because of the pool's limit."""
+    written: Written | None = field(default=None, compare=False)
+    """
+    The settings from which `excluded` and `reserved` follow. None: these two show all of them.
+
+    It changes no allocation. Earlier releases drop it, so `==` ignores it; see `is_identical`.
+    """
+
+
+def is_default(part: PoolRange) -> bool:
+    """Whether nobody named the gateway of a range. Such a gateway is reserved, and others are excluded."""
+    if part.gateway is None:
+        return False
+    if part.written is not None:
+        return part.written.default_gateway
+    return bool(meeting(part.reserved, Range(part.gateway, part.gateway + 1)))
+
+
+SERVICES_LABEL = "weaveipam.io/services"
+"""
+The label of a pool for Kubernetes Services. Its value says how nodes announce the addresses.
+
+Such a pool is `manual`, so daemons of earlier releases also keep pods from it. Its `pod_selector` selects
+Services.
+"""
+MASQUERADE_LABEL = "weaveipam.io/masquerade"
+"""`true` or `false`: whether packets of a pool's pods to other networks get the address of their node."""
+ANNOUNCERS_LABEL = "weaveipam.io/announcer-selector"
+"""For `text_labels`: a canonical selector for the nodes that announce the addresses of a pool."""
+INTERFACES_LABEL = "weaveipam.io/announcer-interfaces"
+"""For `text_labels`: regular expressions for the whole names of their interfaces, separated by spaces."""
+_DIGITS = 62
+"""In the value of one label."""
+
+
+def is_setting(key: str) -> bool:
+    """Whether a label stores a setting of a pool. Earlier releases keep it like any other label."""
+    is_text = key.rpartition(".")[0] in {ANNOUNCERS_LABEL, INTERFACES_LABEL}
+    return is_text or key in {SERVICES_LABEL, MASQUERADE_LABEL}
+
+
+def text_labels(key: str, text: str) -> dict[str, str]:
+    """
+    Stores any text in the labels `KEY.0`, `KEY.1` and so on, as hexadecimal digits.
+
+    The controller of an earlier release stops serving all Services if a pool has an invalid label value.
+
+    >>> text_labels("k", "a=b")
+    {'k.0': '613d62'}
+    """
+    digits = text.encode().hex()
+    return {f"{key}.{at // _DIGITS}": digits[at : at + _DIGITS] for at in range(0, len(digits), _DIGITS)}
+
+
+class Order(IntEnum):
+    """Which free address of a pool is allocated next."""
+
+    SPREAD = 0
+    """The next free address that the daemon owns. It asks no peer."""
+    SEQUENTIAL = 1
+    """The lowest free address of the whole pool. The daemon asks the owners of lower addresses."""
+
+
+class Preallocation(NamedTuple):
+    """An address of a pool that is reserved for a name."""
+
+    name: str
+    family: Family
+    address: int
+
+
+class NodeBlock(NamedTuple):
+    """The size of the block that each node has of a pool, in one family."""
+
+    family: Family
+    prefix_length: int
+    gateway: bool = True
+    """Whether the first usable address of each block is the gateway of its node, and is not allocated."""
+
+
+class BlockSize(NamedTuple):
+    """The size of the blocks in which members exchange the addresses of a pool, in one family."""
+
+    family: Family
+    prefix_length: int
+
+
+class MemberBlock(NamedTuple):
+    """The block that a member has of a pool with `per_node`."""
+
+    peer: Peer
+    family: Family
+    range: Range
+
+
+NAME_CHARACTERS_MAX = 63
+"""Characters in the name of a pool or network, as in a DNS label."""
+
+
+@dataclass(frozen=True, slots=True)
+class Pool:
+    """
+    A named set of address ranges in one network.
+
+    Its name is unique in the cluster. Its ranges do not overlap with those of other pools of the network,
+    with one exception: pools with a `kind` may contain each other. The addresses of the inner pool then do
+    not belong to the outer one.
+    """
+
+    name: str
+    network: str
+    ranges: tuple[PoolRange, ...]
+    """At least one; sorted by family and start, disjoint."""
+    disabled: bool = False
+    """Whether nothing new is allocated from it. Existing allocations stay."""
+    labels: tuple[tuple[str, str], ...] = ()
+    """Labels by which requests select pools; sorted by name."""
+    order: Order = Order.SPREAD
+    manual: bool = False
+    """Whether it is used only by requests that name or select it."""
+    node_selector: str = ""
+    """
+    A canonical label selector: the pool serves only these nodes, unless a request names it. Empty: all.
+
+    See `protocol.selectors` for this and the next two.
+    """
+    namespace_selector: str = ""
+    """The same for the namespaces of pods."""
+    pod_selector: str = ""
+    """The same for pods."""
+    cooldown_s: int | None = None
+    """Whole seconds of cooldown after a release. None: the daemon's setting."""
+    limit: int | None = None
+    """Addresses of each family that are allocated at most. The others are in `excluded`."""
+    node_limit: int | None = None
+    """Addresses that one daemon allocates at most."""
+    preallocations: tuple[Preallocation, ...] = ()
+    """Sorted. At most one for each name and family, and for each address."""
+    kind: str = ""
+    """
+    Its purpose, a `protocol.nesting.Kind`, if pools may contain each other.
+
+    Empty: it overlaps with no other pool.
+
+    A pool with a kind has one range, which is a CIDR.
+    """
+    per_node: tuple[NodeBlock, ...] = ()
+    """
+    The sizes of the blocks that each node has; sorted, at most one a family.
+
+    A node allocates only from its blocks.
+
+    Empty: a node allocates all addresses that it owns.
+    """
+    block_size: tuple[BlockSize, ...] = ()
+    """
+    The sizes of the blocks in which members exchange addresses while there are free ones; as `per_node`.
+
+    A member can have several. Empty: members exchange any ranges.
+    """
+    pod_cidr: bool = False
+    """Whether the block of each node is its `podCIDR` in Kubernetes. `per_node` is not empty then."""
+    keeps_families: bool = field(default=False, compare=False)
+    """
+    Whether it was created as an IPv6 pool that gives no second address to clients of IPv4 pools.
+
+    Earlier releases drop it, so `==` ignores it; see `state.families`.
+    """
+
+    @property
+    def services(self) -> str:
+        """The value of its `SERVICES_LABEL`. Empty: it is no pool for Services."""
+        return self.label(SERVICES_LABEL)
+
+    @property
+    def masquerade(self) -> bool | None:
+        """The value of its `MASQUERADE_LABEL`. None: each node's configuration decides."""
+        return {"true": True, "false": False}.get(self.label(MASQUERADE_LABEL))
+
+    @property
+    def announcer_selector(self) -> str:
+        """The text of its `ANNOUNCERS_LABEL`. Empty: `node_selector` chooses the announcers."""
+        return self._text(ANNOUNCERS_LABEL)
+
+    @property
+    def announcer_interfaces(self) -> tuple[str, ...]:
+        """The expressions in its `INTERFACES_LABEL`. Empty: all interfaces."""
+        return tuple(self._text(INTERFACES_LABEL).split())
+
+    def label(self, key: str) -> str:
+        """The value of a label; empty if the pool does not have it."""
+        return next((text for name, text in self.labels if name == key), "")
+
+    def _text(self, key: str) -> str:
+        """The reverse of `text_labels`; empty if the labels are damaged."""
+        labels = dict(self.labels)
+        digits = "".join(labels.get(f"{key}.{number}", "") for number in range(len(labels)))
+        try:
+            return bytes.fromhex(digits).decode()
+        except ValueError:
+            return ""
+
+
+def is_identical(pools: Sequence[Pool | None], others: Sequence[Pool | None]) -> bool:
+    """Whether pools are equal, also in settings that have no effect now, such as an excluded gateway."""
+    return len(pools) == len(others) and all(
+        pool is other or (pool == other and _written(pool) == _written(other))
+        for pool, other in zip(pools, others, strict=True)
+    )
+
+
+def _written(pool: Pool | None) -> list[Written | None]:
+    return [] if pool is None else [part.written for part in pool.ranges]
+
+
+@dataclass(frozen=True, slots=True)
+class Birth:
+    """The first state of a cluster. All members store it, and its hash is the cluster id."""
+
+    nonce: bytes
+    """16 random bytes, so that no two clusters are equal."""
+    seeds: tuple[Peer, ...]
+    """The daemons that share the addresses at first, in this order; sorted, not empty."""
+    pools: tuple[Pool, ...]
+    """Sorted by name; may be empty."""
+
+
+class BirthBallot(NamedTuple):
+    """A ballot about a `Birth`, as an earlier release stored it; see `records.BirthVote`."""
+
+    round: int
+    """1 to `ROUND_MAX`."""
+    proposer: Peer
+
+
+ROUND_MAX = 1 << 48
+"""
+Higher than any real round.
+
+An earlier release that reads such a vote does not vote on a birth any more.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Loan:
+    """Addresses that a key uses at one daemon, and another daemon owns."""
+
+    ring: RingId
+    range: Range
+    key: str
+
+
+@dataclass(frozen=True, slots=True)
+class RingRuns:
+    """Runs of one ring."""
+
+    ring: RingId
+    runs: tuple[Run, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class CoolingRange:
+    """Addresses that were released recently."""
+
+    ring: RingId
+    range: Range
+
+
+class MemberState(IntEnum):
+    """The state of a member. Of two equally new rumours the higher state supersedes."""
+
+    ALIVE = 0
+    SUSPECT = 1
+    DEAD = 2
+    LEFT = 3
+
+
+class Assigned(NamedTuple):
+    """An address, or an aligned block, that is allocated to a key."""
+
+    pool: str
+    family: Family
+    range: Range
+    prefix_length: int
+    """Length of the on-link prefix."""
+    gateway: int | None
+    attributes: Attributes = NO_ATTRIBUTES
+    """Those of the pool's range at the time of the allocation."""
+
+
+KEY_BYTES_MAX = 512
+"""Bytes of a key or name, in UTF-8."""
+ADDRESSES_MAX = 16
+"""Addresses of one key. More are a mistake, and each costs a search."""
+LABELS_MAX = 64
+"""Labels of one key."""
+LABEL_BYTES_MAX = 512
+"""Bytes of a label's name, and of its value. Kubernetes allows 317 and 63."""
+TTL_MAX_S = 10 * 366 * 24 * 3600
+"""Longest time to live of an allocation: ten years. More is a mistake."""
+
+
+class Allocation(NamedTuple):
+    """All addresses of one key. They are allocated and released together."""
+
+    key: str
+    network: str
+    addresses: tuple[Assigned, ...]
+    """At least one, in the order of the request's `wants`."""
+    durable: bool
+    """Whether it survives a crash of the host, or only one of the daemon."""
+    labels: tuple[tuple[str, str], ...] = ()
+    """Sorted by name."""
+    ttl_s: int | None = None
+    """Whole seconds, 1 to `TTL_MAX_S`, after which it ends unless the key asks again. None: no limit."""
+    name: str = ""
+    """
+    The sticky name for which the addresses stay reserved after a release.
+
+    The last address then stands for the name.
+    """
+    since: int = 0
+    """
+    When the key got the addresses: seconds since 1970, by the clock of its host.
+
+    Zero: not known, as an earlier release allocated them.
+    """
+
+    @property
+    def ranges(self) -> tuple[tuple[RingId, Range], ...]:
+        """All its addresses, each with its ring."""
+        return tuple((RingId(self.network, address.family), address.range) for address in self.addresses)
+
+    @property
+    def given(self) -> tuple[Assigned, ...]:
+        """The addresses that clients see: without the one that stands for the name."""
+        return self.addresses[:-1] if self.name else self.addresses
+
+    @property
+    def cluster_wide(self) -> bool:
+        """Whether its key is unique in the cluster. Then the name ends with the allocation."""
+        return self.name.startswith(CLUSTER)
+
+    @property
+    def waits(self) -> bool:
+        """Whether no container uses it: it is reserved for a sticky name."""
+        return bool(self.name) and self.key == kept_key(self.name)
+
+    def as_kept(self) -> Allocation:
+        """The allocation that reserves its addresses for its sticky name after a release."""
+        return self._replace(key=kept_key(self.name), durable=True, labels=(), ttl_s=None)
+
+    @property
+    def shared(self) -> bool:
+        """Whether all containers with its sticky name use it together."""
+        return bool(self.name) and self.key == shared_key(self.name)

@@ -1,0 +1,127 @@
+"""
+Keys that are unique in the cluster: each daemon answers with the same allocation.
+
+Such a key is also a name (`state.sticky_names`), so one daemon at a time has it: the one that owns the
+address of the name. While this owner cannot be reached, requests for the key are refused, as it may be in use
+there. Other keys mean something at one daemon only, and never wait for others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from ring.ring import Peer
+from weaveipam.core.forming.rollback import RollbackWitness
+from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.transfer import RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
+from weaveipam.core.requests.resolve import repeated, resolve, satisfies
+from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import Pools
+from weaveipam.core.state.sticky_names import name_address, requested_allocation, sticky_name_of
+from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
+
+
+class ClusterKeys:
+    """Answers members that ask for a name, and passes their answers on to the clients here."""
+
+    def __init__(
+        self,
+        local: LocalState,
+        waiting: WaitingClients,
+        giver: Giver,
+        rollback: RollbackWitness,
+        confirmation: Confirmation,
+    ) -> None:
+        self._local = local
+        self._waiting = waiting
+        self._giver = giver
+        self._rollback = rollback
+        self._confirmation = confirmation
+        self._leasing = Leasing(local)
+
+    def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
+        """
+        Answer a member that asks for the address of a name.
+
+        The member learns the allocation of a key only if a client here would get it too. If another key has
+        one of its addresses by now, the allocation ends, and the member makes a new one.
+        """
+        allocation = requested_allocation(self._local, request)
+        not_ready: list[Step] = [
+            Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.NOT_READY))
+        ]
+        if allocation is None and self._is_allocating(request):
+            return not_ready
+        if allocation is None or not allocation.cluster_wide:
+            return self._giver.give(header, request, now)
+        if not self._local.readiness.serving:
+            return not_ready
+        match self._confirmation.of(allocation):
+            case OwnerAnswer.CONFIRMED:
+                return self._tell(header, request, allocation, now)
+            case OwnerAnswer.LOST:
+                return [*self._leasing.release([allocation], now), *not_ready]
+            case _:
+                self._confirmation.ask(now)
+                return not_ready
+
+    def _is_allocating(self, request: SpaceRequest) -> bool:
+        """
+        Whether a client here has got the name, and waits for its other addresses.
+
+        The name stays here meanwhile. Otherwise two daemons could take it from each other for ever.
+        """
+        (address,) = request.within
+        names = (
+            sticky_name_of(client.request)
+            for client in self._waiting
+            if client.request.network == request.ring.network
+        )
+        wanted = any(name and name_address(name) == address for name in names)
+        return wanted and self._local.has_received(request.ring, address)
+
+    def _tell(self, header: Header, request: SpaceRequest, allocation: Allocation, now: float) -> list[Step]:
+        steps: list[Step] = []
+        if request.durable:
+            allocation, persist = self._leasing.renew(allocation, now, durable=True, ttl_s=None)
+            if persist is not None:
+                self._rollback.note_allocation(now)
+                steps.append(persist)
+        return [*steps, Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.TAKEN, allocation))]
+
+    def answered(self, asking: Iterable[WaitingClient], allocation: Allocation, holder: Peer) -> list[Reply]:
+        """Answer the clients for which a member was asked, and has told the allocation of their key."""
+        replies: list[Reply] = []
+        for client in asking:
+            request = client.request
+            if not request.cluster_wide or (request.network, request.key) != (
+                allocation.network,
+                allocation.key,
+            ):
+                continue
+            self._waiting.drop(client.request_id)
+            replies.append(Reply(client.request_id, _answer(request, allocation, holder, self._local.pools)))
+        return replies
+
+
+def _answer(request: Allocate, allocation: Allocation, holder: Peer, pools: Pools) -> Allocated | Refusal:
+    if request.durable and not allocation.durable:
+        detail = (
+            f"key {allocation.key} is at {holder.name}, which did not make it durable. "
+            "Repeat the request there, or upgrade that daemon."
+        )
+        return Refusal(Reason.NOT_READY, detail)
+    queries = resolve(repeated(request, allocation), pools)
+    if not request.wants or (not isinstance(queries, Refusal) and satisfies(allocation, queries)):
+        return Allocated(allocation, node=holder)
+    detail = (
+        f"key {allocation.key} has other addresses at {holder.name}. Release it there, or use another key."
+    )
+    return Refusal(Reason.CONFLICT, detail)

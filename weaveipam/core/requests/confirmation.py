@@ -1,0 +1,105 @@
+"""
+Whether a key that repeats its request may go on using its addresses.
+
+A daemon that was removed and comes back still has its allocations, but others own the addresses, and may have
+given them to other keys. The daemon repeats an allocation only if it owns the addresses, or their owner
+confirms them.
+
+After a disk went back in time, the owner is an earlier identity of this daemon, and never answers. It gives
+the addresses to nobody else either, and this daemon reclaims them when it is removed. So they are confirmed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import IntEnum, auto
+
+from ring.address import subtract
+from ring.ring import Peer
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.values import Allocation, Assigned, Loan, MemberState, RingId
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.transfer.reclaim import Reclaimer
+
+
+class OwnerAnswer(IntEnum):
+    """What the owners have said about the addresses of an allocation. The highest value counts."""
+
+    CONFIRMED = auto()
+    """The key may go on using them."""
+    AWAITED = auto()
+    """An owner was asked and has not answered yet."""
+    UNREACHABLE = auto()
+    """An owner is unreachable."""
+    LOST = auto()
+    """An address was given to another key, or is in no pool any more."""
+
+
+class Confirmation:
+    """Decides whether a key may go on using addresses that another daemon owns."""
+
+    def __init__(self, local: LocalState, reclaimer: Reclaimer, neighbours: Neighbours) -> None:
+        self._local = local
+        self._reclaimer = reclaimer
+        self._neighbours = neighbours
+
+    def of(self, allocation: Allocation) -> OwnerAnswer:
+        """Whether a key may go on using its addresses. Takes constant time if this daemon owns them."""
+        if not self._local.foreign.includes(allocation):
+            return OwnerAnswer.CONFIRMED
+        if allocation.waits:
+            return OwnerAnswer.LOST  # its name may have others by now, or the same ones elsewhere
+        loans = self._local.foreign.loans_of(allocation, self._local.rings)
+        answers = {self._of_owner(loan, owner) for loan, owner in loans}
+        answers |= {self._of_rest(allocation, address, loans) for address in allocation.addresses}
+        return max(answers)
+
+    def ask(self, now: float) -> None:
+        """Ask the owners at once: a client waits for their answer."""
+        self._reclaimer.ask_soon(now)
+
+    def why_not(self, allocation: Allocation) -> Refusal:
+        """The refusal for a key whose addresses must not change and are not confirmed."""
+        owners = self._local.foreign.loans_of(allocation, self._local.rings)
+        unconfirmed = [(loan, owner) for loan, owner in owners if not self._reclaimer.may_use(loan, owner)]
+        if not unconfirmed:
+            detail = f"the owner of the addresses of key {allocation.key} is not known yet. Try again."
+            return Refusal(Reason.NOT_READY, detail)
+        loan, owner = unconfirmed[0]
+        text = range_in_words(loan.ring.family, loan.range)
+        detail = (
+            f"{owner.name} owns {text} now and has not confirmed that key {allocation.key} still has it. "
+            "Try again, or release the key to get another address."
+        )
+        return Refusal(Reason.NOT_READY, detail)
+
+    def _of_owner(self, loan: Loan, owner: Peer) -> OwnerAnswer:
+        """What the owner of an address has said, or whether it is reachable."""
+        if self._reclaimer.conflicting_key(loan, owner):
+            return OwnerAnswer.LOST
+        if self._reclaimer.may_use(loan, owner):
+            return OwnerAnswer.CONFIRMED
+        state = self._neighbours.state_of(owner)
+        gone = state is not None and state > MemberState.SUSPECT
+        if gone and owner.name == self._local.me.name:
+            # Admission brings all decisions. Before, the addresses may have another owner already.
+            known = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
+            return OwnerAnswer.CONFIRMED if known else OwnerAnswer.AWAITED
+        return OwnerAnswer.UNREACHABLE if gone else OwnerAnswer.AWAITED
+
+    def _of_rest(
+        self, allocation: Allocation, assigned: Assigned, loans: Sequence[tuple[Loan, Peer]]
+    ) -> OwnerAnswer:
+        """The same for the rest of a block: the addresses whose owner is this daemon, or not known."""
+        ring = RingId(allocation.network, assigned.family)
+        rest = subtract([assigned.range], [loan.range for loan, _ in loans if loan.ring == ring])
+        if all(self._local.has_received(ring, addresses) for addresses in rest):
+            return OwnerAnswer.CONFIRMED
+        # If a pool has the address, a grant may be on its way, or news of the owner.
+        return (
+            OwnerAnswer.AWAITED
+            if self._local.pools.range_at(ring, assigned.range.start)
+            else OwnerAnswer.LOST
+        )

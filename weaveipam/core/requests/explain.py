@@ -1,0 +1,259 @@
+"""
+Refusals of allocations in words: the nearest cause with its value, and what to do.
+
+Users see these sentences in the events of their pods.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+
+from ring.address import Range, format_range, meeting
+from ring.ring import Peer
+from ring.space import largest_block
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.requests.resolve import AddressQuery
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import with_advice
+from weaveipam.core.state.sticky_names import is_name_address, sticky_name_of
+from weaveipam.core.transfer.space_query import Search
+from weaveipam.core.transfer.waiting_clients import WaitingClient
+
+
+def why_none(
+    local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
+) -> Refusal:
+    """Why no reachable member has what a request asks for, once every search for it has failed."""
+    if query.exact and not query.ranged:
+        why = _why_not_exact(local, query, waiting, reachable)
+        if why is not None:
+            return why
+    return Refusal(Reason.EXHAUSTED, _why_exhausted(local, query, waiting, reachable))
+
+
+def _why_not_exact(
+    local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
+) -> Refusal | None:
+    """Why a particular address, block or name cannot be allocated. None: it may just not be free."""
+    addresses, shown = query.within[0], _shown(query, waiting)
+    lent = next(iter(local.loans.meeting(query.ring, addresses)), None)
+    if lent is not None:
+        return _in_use(shown, f"by key {lent.loan.key} at {lent.holder.name}")
+    here = local.leases.at(query.ring, addresses.start)
+    if here is not None:
+        return _in_use(shown, f"by key {here.key} at this node")
+    run = local.rings[query.ring].at(addresses.start)
+    if any(search.taken for search in waiting.failed.values()):
+        return _in_use(shown, "here" if run is None else f"at {run.owner.name}")
+    if run is None or run.owner in reachable:
+        return None
+    detail = f"{shown} is owned by {_absent(run.owner, reachable)}"
+    return Refusal(Reason.NOT_OWNER, with_advice(detail, local.advise((run.owner,))))
+
+
+def _in_use(shown: str, where: str) -> Refusal:
+    return Refusal(Reason.IN_USE, f"{shown} is in use {where}. Release it there, or ask for another one.")
+
+
+def _absent(owner: Peer, reachable: Collection[Peer]) -> str:
+    """An owner that does not answer. Its daemon may run with another identity."""
+    if any(peer.name == owner.name for peer in reachable):
+        return f"{owner}, an earlier identity of {owner.name}"
+    return f"{owner.name}, which is unreachable"
+
+
+def _why_exhausted(
+    local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
+) -> str:
+    most = _in_one_block(query.matching(local.pools))
+    if most < query.size:
+        return (
+            f"{_places(query)} {_verb(query, 'has', 'have')} no block of {query.size} addresses: the largest "
+            f"one has {most}. Ask for a smaller block, or add a larger pool."
+        )
+    why = _why_unreachable(local, query, reachable) or _why_withheld(local, query)
+    if query.size == 1:
+        if not why:
+            return _why_full(local, query)
+        return f"{_places(query)} {_verb(query, 'has', 'have')} no free address that can be reached: {why}"
+    free = [
+        addresses
+        for pool_slice in query.slices
+        for addresses in local.pools.spaces[pool_slice].space.free_ranges()
+    ]
+    why = why or _why_not_whole(query, waiting)
+    return (
+        f"{_places(query)} {_verb(query, 'has', 'have')} no free block of {query.size} addresses, and this "
+        f"node's largest has {_in_one_block(free)}: {why}"
+    )
+
+
+def _why_full(local: LocalState, query: AddressQuery) -> str:
+    size = _size(local, query)
+    wider = "widen the range in the network configuration."
+    if not query.within:
+        pool = query.slices[0].pool
+        wider = "add a pool." if query.slices[1:] else f"widen the pool: weaveipam pool change {pool}"
+    verb = _verb(query, "is", "are")
+    return f"{_places(query)} {verb} full ({size} of {size} in use). Release addresses, or {wider}"
+
+
+def _size(local: LocalState, query: AddressQuery) -> int:
+    """How many addresses would do."""
+    return sum(addresses.size for addresses in query.matching(local.pools))
+
+
+def _verb(query: AddressQuery, singular: str, plural: str) -> str:
+    """The form that goes with `_places`."""
+    return plural if len(query.within or query.slices) > 1 else singular
+
+
+def _places(query: AddressQuery) -> str:
+    """Where addresses are sought: the ranges that the request names, or else the pools."""
+    texts = [range_in_words(query.ring.family, addresses) for addresses in query.within] or [
+        pool_slice.pool for pool_slice in query.slices
+    ]
+    kind = "range" if query.within else "pool"
+    return f"{kind}{'s' if texts[1:] else ''} {listed(texts)}"
+
+
+def why_closed(local: LocalState, query: AddressQuery) -> Refusal | None:
+    """Why no pool of a query may serve this node at all. None: one may."""
+    pools = local.pools
+    if any(local.can_allocate(query.size, pool_slice) for pool_slice in query.slices):
+        return None
+    off = [pool_slice.pool for pool_slice in query.slices if not pools.enabled(pool_slice)]
+    if len(off) == len(query.slices):
+        names = f"pools {listed(off)} are" if off[1:] else f"pool {off[0]} is"
+        detail = f"{names} disabled. To enable {off[0]}: weaveipam pool enable {off[0]}"
+        return Refusal(Reason.CONFLICT, detail)
+    return _why_limited(local, [pool_slice.pool for pool_slice in query.slices if pools.enabled(pool_slice)])
+
+
+def why_unused(local: LocalState, kept: Allocation) -> Refusal | None:
+    """Why this node may not use the addresses that are kept for a name. None: it may."""
+    sizes: Counter[str] = Counter()
+    for assigned in kept.given:
+        sizes[assigned.pool] += assigned.range.size
+    full = [pool for pool, size in sizes.items() if not local.has_room(size, pool)]
+    return _why_limited(local, full) if full else None
+
+
+def _why_limited(local: LocalState, pools: Sequence[str]) -> Refusal:
+    limits = [f"{pool} ({local.used_in(pool)} of {local.pools[pool].node_limit})" for pool in pools]
+    detail = (
+        f"this node has reached the node_limit of pool {listed(limits)}. Release addresses here, or raise "
+        f"the limit: weaveipam pool change {pools[0]} --node-limit N"
+    )
+    return Refusal(Reason.EXHAUSTED, detail)
+
+
+def text_of(allocation: Allocation) -> str:
+    """The addresses that a client has, as text."""
+    return ", ".join(format_range(assigned.family, assigned.range) for assigned in allocation.given)
+
+
+def _shown(query: AddressQuery, waiting: WaitingClient) -> str:
+    """The address or block that a request asks for, or the name whose addresses it asks for."""
+    if is_name_address(query.within):
+        return _keeping(waiting.request)
+    return format_range(query.ring.family, query.within[0])
+
+
+def _keeping(request: Allocate) -> str:
+    """The name or key whose addresses a request asks for."""
+    return f"key {request.key}" if request.cluster_wide else f"name {sticky_name_of(request)}"
+
+
+def why_unstored(waiting: WaitingClient, electors: str) -> str:
+    """Why a request for a name has waited in vain for the electors; `electors` says for which."""
+    return f"{_keeping(waiting.request)} {electors}."
+
+
+def why_away(local: LocalState, waiting: WaitingClient, keeper: Peer, *, is_certain: bool) -> str:
+    """Why a request for the addresses of a name has waited in vain for the daemon that keeps them."""
+    has = "has its addresses" if is_certain else "may be in use"
+    why = (
+        f"{_keeping(waiting.request)} {has} at {keeper.name}, which did not answer "
+        f"within {waiting.request.wait_s:g} s"
+    )
+    return with_advice(why, local.advise((keeper,)))
+
+
+def why_no_names(request: Allocate) -> str:
+    """Why the first request for a name in a network has waited in vain."""
+    return (
+        f"{_keeping(request)} is the first of its kind in network {request.network}, which needs a decision. "
+        f"The members did not make it within {request.wait_s:g} s. Try again, or see which of them are away: "
+        "weaveipam members"
+    )
+
+
+def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) -> str:
+    """
+    Why a request got no address before its deadline.
+
+    Args:
+        waiting: The request.
+        search: The search that it waits for, if there is one.
+        why_not_ready: Why this daemon may not ask others for addresses yet. Empty: it may.
+    """
+    if why_not_ready:
+        return f"the daemon is not ready: {why_not_ready}"
+    searches = [*waiting.failed.values(), *([] if search is None else [search])]
+    silent = {peer.name for search in searches for peer in (*search.silent, *search.tries)}
+    by = f": no answer from {listed(sorted(silent))}" if silent else ""
+    return f"no other daemon gave this one addresses within {waiting.request.wait_s:g} s{by}. Try again."
+
+
+def _in_one_block(ranges: Iterable[Range]) -> int:
+    """The size of the largest aligned block in some ranges. 0 if there are no ranges."""
+    return max((largest_block(addresses).size for addresses in ranges), default=0)
+
+
+def _why_not_whole(query: AddressQuery, waiting: WaitingClient) -> str:
+    """How much was free of the block that several owners could nearly put together."""
+    near = [search.near for search in waiting.failed.values() if search.near is not None]
+    if not near:
+        return "others have none either. Release addresses, or ask for a smaller block."
+    block, free = max(near, key=lambda found: found[1])
+    text = format_range(query.ring.family, block)
+    if free == block.size:
+        return f"other nodes were quicker to take addresses of {text}. Try again."
+    return (
+        f"the best one, {text}, has {free} of {block.size} free. "
+        "Release addresses in it, or ask for a smaller block."
+    )
+
+
+def _why_withheld(local: LocalState, query: AddressQuery) -> str:
+    """How many free addresses are withheld because a pool is about to lose them. Empty: none are."""
+    withheld = local.cooldowns.withheld(query.ring)
+    count = sum(both.size for wanted in query.matching(local.pools) for both in meeting(withheld, wanted))
+    if not count:
+        return ""
+    return f"{count} of {_size(local, query)} addresses are being removed from their pool. Add a pool."
+
+
+def _why_unreachable(local: LocalState, query: AddressQuery, reachable: Collection[Peer]) -> str:
+    """How many addresses unreachable daemons own. Empty: they own none."""
+    away: Counter[Peer] = Counter()
+    for addresses in query.matching(local.pools):
+        for run in local.rings[query.ring].within(addresses):
+            holder = local.current_holder(run)
+            if holder not in reachable:
+                away[holder] += run.stop - run.start
+    if not away:
+        return ""
+    owners = sorted(away, key=lambda owner: (-away[owner], owner))
+    total = "1 address belongs" if away.total() == 1 else f"{away.total()} addresses belong"
+    if not owners[1:]:
+        return with_advice(f"{total} to {_absent(owners[0], reachable)}", local.advise(owners))
+    running = {peer.name for peer in reachable}
+    shares = listed([f"{owner if owner.name in running else owner.name} ({away[owner]})" for owner in owners])
+    return with_advice(f"{total} to members that do not answer: {shares}", local.advise(owners))

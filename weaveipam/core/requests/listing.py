@@ -1,0 +1,113 @@
+"""Lists the allocations of this daemon, in pages."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+
+from ring.ring import Peer
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.requests.pool_choice import TO_LIST
+from weaveipam.core.state.local_state import LocalState
+
+PAGE_BYTES = 1 << 20
+"""A page ends after this many bytes of text, even if it has fewer allocations than its limit."""
+
+
+class Listing:
+    """Answers `GetAllocations`."""
+
+    def __init__(self, local: LocalState) -> None:
+        self._local = local
+        self._order: dict[str, list[str]] = {}
+        """
+        All keys by network, sorted when a list began. So each page costs as much as it is long.
+
+        Allocations that were made since then may be missing in its later pages.
+        """
+
+    def answer(self, query: GetAllocations, now: float) -> Allocations | Refusal:
+        """One page, or everything if the request has no limit."""
+        if query.pool is not None and query.pool not in self._local.pools:
+            meant = did_you_mean(
+                query.pool, (pool.name for pool in self._local.pools if not is_for_names(pool))
+            )
+            return Refusal(Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{meant} {TO_LIST}")
+        found = (held for held in self._candidates(query) if _matches(held, query))
+        page, more = (tuple(found), False) if query.limit is None else _cut(found, query.limit)
+        expirations = self._local.leases.expirations
+        left_s = tuple(expirations.left_s(allocation, now) for allocation in page) if expirations else ()
+        return Allocations(page, left_s, more, self._elsewhere(query))
+
+    def _candidates(self, query: GetAllocations) -> Iterable[Allocation]:
+        """The allocations that may match, sorted by network and key."""
+        leases = self._local.leases
+        if query.place is not None:
+            found = leases.within(*query.place)
+        elif query.key is not None:
+            networks = leases.networks() if query.network is None else (query.network,)
+            found = [held for network in networks if (held := leases.get(network, query.key))]
+            found = found or self._of_pod(query.key, query.network)
+        elif query.labels:
+            found = leases.with_labels(query.labels, query.network)
+        else:
+            return self._after(query)
+        return sorted((held for held in found if _place(held) > (query.after or ("", ""))), key=_place)
+
+    def _of_pod(self, name: str, network: str | None) -> list[Allocation]:
+        """The allocations of the pod that a key names as `NAMESPACE/POD`."""
+        namespace, slash, pod = name.partition("/")
+        if not slash or "/" in pod:
+            return []
+        return self._local.leases.with_labels((("pod", pod), ("namespace", namespace)), network)
+
+    def _after(self, query: GetAllocations) -> Iterator[Allocation]:
+        """All allocations behind the last one of the page before."""
+        leases = self._local.leases
+        if query.after is None or not self._order:
+            self._order = leases.keys()
+        first_network, last_key = query.after or ("", "")
+        for network, keys in self._order.items():
+            if network < first_network or query.network not in {None, network}:
+                continue
+            start = bisect_right(keys, last_key) if network == first_network else 0
+            for index in range(start, len(keys)):
+                allocation = leases.get(network, keys[index])
+                if allocation is not None:
+                    yield allocation
+        self._order = {}  # the list has ended
+
+    def _elsewhere(self, query: GetAllocations) -> tuple[Peer, ...]:
+        """The owners of an address or a range, and the members where it is in use, without this one."""
+        if query.place is None:
+            return ()
+        ring, addresses = query.place
+        holders = {loan.holder for loan in self._local.loans.meeting(ring, addresses)}
+        owners = {run.owner for run in self._local.rings[ring].within(addresses)}
+        return tuple(sorted((holders | owners) - {self._local.me}))
+
+
+def _cut(found: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...], bool]:
+    """The allocations of one page, and whether there are more."""
+    page: list[Allocation] = []
+    size = 0
+    for allocation in found:
+        if len(page) >= limit or size >= PAGE_BYTES:
+            return tuple(page), True
+        page.append(allocation)
+        size += len(allocation.key) + sum(len(name) + len(value) for name, value in allocation.labels)
+    return tuple(page), False
+
+
+def _place(allocation: Allocation) -> tuple[str, str]:
+    return allocation.network, allocation.key
+
+
+def _matches(allocation: Allocation, query: GetAllocations) -> bool:
+    if query.pool is not None and all(address.pool != query.pool for address in allocation.addresses):
+        return False
+    return not query.labels or set(query.labels) <= set(allocation.labels)

@@ -1,0 +1,368 @@
+"""
+Tells the electors which names this daemon uses, and finds out whether a name of an absent member is in use.
+
+- A new name waits until a majority of the electors has stored it. Its addresses follow in the background.
+- When a name ends, its record is deleted. The daemon first raises the token of the name's address, so that a
+  late deletion cannot hit the next use.
+- An elector can miss the end of a name. So it slowly goes through its records, and shows each to its owner.
+- If the owner of a requested name does not answer and the electors have no record of the name, the daemon
+  asks for a decision that takes all unused name addresses from that owner.
+
+Nothing of this happens while decisions need all members. `docs/design/safety.md` explains why it is safe.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import AcceptorState
+from weaveipam.core.forming.rollback import RollbackWitness
+from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.effects import Step, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameMessage, NameReply, NameRequest
+from weaveipam.core.protocol.messages.voting import Decided
+from weaveipam.core.protocol.values import NAMES, Birth
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.rules import RULES
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import Place
+from weaveipam.core.state.neighbours import Neighbours, as_identity, display_name, is_present
+from weaveipam.core.state.sticky_names import name_place, name_record
+from weaveipam.core.transfer.waiting_clients import WaitingClients
+
+UNDER_WAY_MAX = 1024
+"""Records that are sent at a time without a waiting client. After a start, all names are sent again."""
+REPEAT_DOUBLINGS_MAX = 4
+CHECKS_MAX = 16
+"""Records that an elector shows to their owners at a time."""
+CHECK_PAUSE = 6
+"""Times `member_check_s`: the pause between two such checks."""
+
+
+@dataclass(slots=True)
+class _UnderWay:
+    entry: NameEntry
+    answered: set[Peer] = field(default_factory=set)
+    is_sent: bool = False
+
+
+class NameClaims:
+    """This daemon's side of the records of names: as their owner, and as an elector."""
+
+    def __init__(
+        self,
+        neighbours: Neighbours,
+        rng: Random,
+        local: LocalState,
+        waiting: WaitingClients,
+        rollback: RollbackWitness,
+    ) -> None:
+        self._neighbours = neighbours
+        self._rng = rng
+        self._local = local
+        self._waiting = waiting
+        self._rollback = rollback
+        self._state = AcceptorState.new(local.me, Birth(b"", (), ()))
+        self._under_way: dict[Place, _UnderWay] = {}
+        self._places: dict[int, Place] = {}
+        """Those of `_under_way`, by the numbers of their entries."""
+        self._stored: dict[Place, tuple[NameRecord, int]] = {}
+        """The records that a majority has stored for this daemon, each with the number of decisions then."""
+        self._wanted: dict[Place, float] = {}
+        """The names for which clients wait, each with the time of its next check."""
+        self._sought: dict[Place, float] = {}
+        """Those of them that clients only look up, each with the time until which they wait."""
+        self._in_use: set[Place] = set()
+        """The wanted names that the electors know to be in use."""
+        self._not_owned: dict[Place, None] = {}
+        """Names in use here whose own address another member owns. They are stored when it arrives."""
+        self._unchecked: list[Place] = []
+        """The records of this elector that it has not shown to their owners in this round."""
+        self._check_at = math.inf
+        self._send_at = math.inf
+        self._repeat_at = math.inf
+        self._tries = 0
+        self._has_progress = False
+        self._absent_owners: frozenset[Peer] | None = None
+
+    # Clients
+
+    def may_use(self, place: Place, now: float) -> bool:
+        """Whether a name whose address this daemon owns may get addresses. If not, it is being stored."""
+        config, is_frozen = self._state.config, self._state.freezes_names
+        record = name_record(self._local, place)
+        is_stored = not config.by_majority or self._stored.get(place) == (record, config.number)
+        if is_stored and not is_frozen:
+            return True
+        self._wanted.setdefault(place, now + 2 * self._local.settings.donor_timeout_s)
+        if not is_stored:
+            self._begin(NameAction.STORE, record)
+        return False
+
+    def want(self, place: Place, now: float) -> None:
+        """Note that a client waits for a name whose address is at another member."""
+        holder = self._holder(place)
+        is_present = holder is not None and self._is_present(holder)
+        self._wanted.setdefault(place, now + is_present * self._local.settings.donor_timeout_s)
+
+    def seek(self, place: Place, now: float) -> bool:
+        """
+        As `want`, for a client that only looks a name up. Call it again while the client waits.
+
+        Returns whether a decision may still take the name from its owner.
+        """
+        electors = self._state.electors
+        has_majority = RULES.is_majority(electors, [peer for peer in electors if self._is_present(peer)])
+        if not (self._state.config.by_majority and has_majority) or place in self._in_use:
+            return False
+        self._sought[place] = now + self._local.settings.donor_timeout_s
+        self.want(place, now)
+        return True
+
+    def is_in_use(self, place: Place) -> bool:
+        """Whether the electors have said that a name for which a client waits is in use."""
+        return place in self._in_use
+
+    def why_waiting(self, place: Place) -> str:
+        """Which electors a request for a name waits for; empty if it waits for none."""
+        under_way = self._under_way.get(place)
+        if under_way is None or place in self._in_use:
+            return ""
+        silent = sorted(self._state.electors - under_way.answered)
+        names = listed([display_name(elector, self._neighbours) for elector in silent])
+        return f"needs a majority of the electors, and {names} did not answer. Start these daemons again"
+
+    def take_progress(self) -> bool:
+        """Whether requests that wait for `may_use` should be tried again."""
+        has_progress, self._has_progress = self._has_progress, False
+        return has_progress
+
+    # Decisions
+
+    def follow(self, state: AcceptorState) -> None:
+        """Take note of the state of this member's acceptor."""
+        before, self._state = self._state, state
+        if before.config.number == state.config.number:
+            return
+        self._has_progress = True
+        if state.config.by_majority and not before.config.by_majority:
+            # Store all names again: no promise lists one that has moved between two promises.
+            self._stored.clear()
+            self._local.leases.mark_names()
+        records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
+        self._under_way, self._places = {}, {}  # only the answers of one set of electors count together
+        for action, record in records if state.config.by_majority else ():
+            self._begin(action, record)
+
+    @property
+    def needs_decision(self) -> bool:
+        """Whether `take_absent_owners` has a result."""
+        return self._absent_owners is not None
+
+    def take_absent_owners(self) -> frozenset[Peer] | None:
+        """
+        The members whose unused name addresses a decision should take; None if clients need no decision.
+
+        An empty result asks for any decision: clients wait for one that another member has begun.
+        """
+        owners, self._absent_owners = self._absent_owners, None
+        return owners
+
+    # Messages
+
+    def receive(self, header: Header, message: NameMessage, now: float) -> list[Step]:
+        """Answer the owner of some names as an elector, or count the answer of an elector."""
+        if isinstance(message, NameReply):
+            self._count(header.sender, message)
+            return []
+        if message.number != self._state.config.number:
+            return [Tell(header.endpoint, Decided(self._state.config.number))]
+        if self._local.trust.is_excluded(header.sender):
+            return []
+        if all(entry.action is NameAction.CHECK for entry in message.entries):
+            self._check(entry.record for entry in message.entries)
+            return []
+        writes, reply = self._answer(message, now)
+        return [*writes, *(() if reply is None else (Tell(header.endpoint, reply),))]
+
+    def _check(self, records: Iterable[NameRecord]) -> None:
+        """End these records of an elector at the next `wake`, if their names are this daemon's and unused."""
+        places = (record.place for record in records if NAMES.covers(record.address))
+        self._local.leases.changed_names.update(dict.fromkeys(places))
+
+    def _answer(self, request: NameRequest, now: float) -> tuple[list[Step], NameReply | None]:
+        if not self._local.readiness.serving or not self._state.stores_names():
+            return [], None
+        writes, reply = self._local.names.answer(request.entries)
+        if writes:
+            self._rollback.note_allocation(now)
+        return [*writes], reply
+
+    def _count(self, elector: Peer, reply: NameReply) -> None:
+        electors = self._state.electors
+        for number in reply.in_use:
+            if (place := self._places.get(number)) is not None:
+                self._in_use.add(place)
+                self._end(place)
+        for number in reply.done:
+            if (place := self._places.get(number)) is not None:
+                under_way = self._under_way[place]
+                under_way.answered.add(elector)
+                if RULES.is_name_stored(electors, under_way.answered):
+                    self._conclude(under_way)
+
+    def _conclude(self, under_way: _UnderWay) -> None:
+        """A majority has answered."""
+        record = under_way.entry.record
+        match under_way.entry.action:
+            case NameAction.STORE:
+                self._stored[record.place] = record, self._state.config.number
+                self._has_progress = self._has_progress or record.place in self._wanted
+            case NameAction.LOOK:
+                self._in_use.discard(record.place)
+                # If the author is not the owner, its grant has not arrived, and it may be the absent one.
+                run = self._local.rings[record.ring].at(record.address.start)
+                self._ask_for_decision(() if run is None else {run.owner, run.author} - {self._local.me})
+            case NameAction.END if any(map(self._is_present, self._state.electors - under_way.answered)):
+                return  # the next electors would get the record from one that still has it
+        self._end(record.place)
+
+    def _ask_for_decision(self, owners: Iterable[Peer]) -> None:
+        self._absent_owners = frozenset((*(self._absent_owners or ()), *owners))
+
+    # Time
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        if self._local.leases.changed_names and len(self._under_way) < UNDER_WAY_MAX:
+            return -math.inf
+        return min(self._send_at, self._repeat_at, self._check_at, *self._wanted.values())
+
+    def wake(self, now: float) -> list[Step]:
+        """Tell the electors what has changed, repeat what they have not answered, and look up names."""
+        changed = self._local.leases.changed_names
+        if any(at <= now for at in self._wanted.values()):
+            self._check_wanted(now)
+        for place in [place for place in self._not_owned if self._local.has_received(*place)]:
+            changed[place] = None
+        steps: list[Step] = [*self._show_records(now)]
+        for place in list(islice(changed, max(0, UNDER_WAY_MAX - len(self._under_way)))):
+            del changed[place]
+            steps += self._reconcile(place, now)
+        return [*steps, *self._send(now)] if min(self._send_at, self._repeat_at) <= now else steps
+
+    def _show_records(self, now: float) -> list[Tell]:
+        """Show some records to their owners, if it is time."""
+        names, is_due = self._local.names, self._check_at <= now
+        if is_due or self._check_at == math.inf:
+            self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if names else math.inf
+        if not is_due:
+            return []
+        if not self._unchecked:
+            self._unchecked = [record.place for record in names.all()]
+            self._rng.shuffle(self._unchecked)  # so the electors share the work, also across restarts
+        by_owner: dict[Peer | None, list[NameEntry]] = {}
+        for record in filter(None, map(names.get, self._unchecked[-CHECKS_MAX:])):
+            entry = NameEntry(0, NameAction.CHECK, replace(record, kept=None))
+            by_owner.setdefault(self._holder(record.place), []).append(entry)
+        del self._unchecked[-CHECKS_MAX:]
+        self._check(entry.record for entry in by_owner.pop(self._local.me, ()))
+        return [
+            Tell(member.endpoint, NameRequest(self._state.config.number, tuple(entries)))
+            for owner, entries in by_owner.items()
+            if owner is not None and (member := as_identity(owner, self._neighbours)) and member.present
+        ]
+
+    def _check_wanted(self, now: float) -> None:
+        self._sought = {place: until for place, until in self._sought.items() if now < until}
+        wanted = {*self._sought, *(name_place(client.request) for client in self._waiting)}
+        for place in [place for place, at in self._wanted.items() if at <= now]:
+            self._wanted[place] = now + self._local.settings.donor_timeout_s
+            if place not in wanted:
+                del self._wanted[place]
+                self._in_use.discard(place)
+                self._local.leases.changed_names[place] = None  # it may be stored, and have got no addresses
+            elif self._state.freezes_names:
+                self._ask_for_decision(())
+            elif self._state.config.by_majority and self._holder(place) not in {None, self._local.me}:
+                self._begin(NameAction.LOOK, name_record(self._local, place))
+
+    def _reconcile(self, place: Place, now: float) -> list[Step]:
+        """Store or delete the record of a name whose allocation has changed."""
+        self._not_owned.pop(place, None)
+        under_way = self._under_way.get(place)
+        action = None if under_way is None else under_way.entry.action
+        is_used = self._local.leases.at(place[0], place[1].start) is not None
+        if not self._state.config.by_majority or not self._local.has_received(*place):
+            self._stored.pop(place, None)
+            if action is NameAction.LOOK and place not in self._wanted:
+                self._end(place)
+            if is_used and self._state.config.by_majority:
+                self._not_owned[place] = None
+            return []
+        record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))
+        if is_used and (stored is None or stored.kept != record.kept or action is not None):
+            self._begin(NameAction.STORE, record)
+        if is_used or place in self._wanted:
+            return []
+        self._stored.pop(place, None)
+        self._begin(NameAction.END, record)
+        return self._local.restate(*place, now)
+
+    def _begin(self, action: NameAction, record: NameRecord) -> None:
+        before = self._under_way.get(record.place)
+        if before is not None and (before.entry.action, before.entry.record) == (action, record):
+            return
+        self._end(record.place)
+        entry = NameEntry(self._rng.getrandbits(63), action, record)
+        self._under_way[record.place], self._places[entry.request] = _UnderWay(entry), record.place
+        self._send_at = -math.inf
+
+    def _end(self, place: Place) -> None:
+        if (under_way := self._under_way.pop(place, None)) is not None:
+            del self._places[under_way.entry.request]
+
+    def _send(self, now: float) -> list[Step]:
+        """Send the new entries, and if it is time also those that lack answers."""
+        repeats = self._repeat_at <= now
+        for under_way in list(self._under_way.values()) if repeats else ():
+            if RULES.is_name_stored(self._state.electors, under_way.answered):
+                self._conclude(under_way)  # an elector may have gone
+        due = [under_way for under_way in self._under_way.values() if repeats or not under_way.is_sent]
+        is_urgent = bool(self._wanted) or not repeats
+        self._tries = 0 if is_urgent else min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
+        again_at = now + self._local.settings.repeat_s * 2**self._tries
+        self._send_at, self._repeat_at = math.inf, again_at if repeats else min(self._repeat_at, again_at)
+        steps: list[Step] = []
+        for elector in self._state.config.electors:
+            entries = tuple(under_way.entry for under_way in due if elector not in under_way.answered)
+            steps += (
+                self._ask(elector, NameRequest(self._state.config.number, entries), now) if entries else []
+            )
+        for under_way in due:
+            under_way.is_sent = True
+        if not self._under_way:
+            self._repeat_at = math.inf
+        return steps
+
+    def _ask(self, elector: Peer, request: NameRequest, now: float) -> list[Step]:
+        if elector != self._local.me:
+            member = as_identity(elector, self._neighbours)
+            return [] if member is None else [Tell(member.endpoint, request)]
+        writes, reply = self._answer(request, now)
+        if reply is not None:
+            self._count(elector, reply)
+        return writes
+
+    def _holder(self, place: Place) -> Peer | None:
+        return self._local.holder_at(place[0], place[1].start)
+
+    def _is_present(self, identity: Peer) -> bool:
+        return identity == self._local.me or is_present(identity, self._neighbours)

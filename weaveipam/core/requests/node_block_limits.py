@@ -1,0 +1,188 @@
+"""Limits requests to this node's blocks, in pools that are divided among nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ring.address import Range, format_range, meeting
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.values import Assigned, Pool, RingId
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.requests.resolve import AddressQuery
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.node_blocks import PodSubnet, block_size, pod_subnet, ranges_of
+from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
+
+
+class NodeBlockLimits:
+    """Limits the queries of clients to the blocks of this node."""
+
+    def __init__(self, local: LocalState, claims: NodeBlockClaims) -> None:
+        self._local = local
+        self._claims = claims
+        self._pools: Pools | None = None
+        """The pools at the last request."""
+        self._divided: frozenset[str] = frozenset()
+        """Of these, the names of those that are divided among nodes."""
+
+    def limit(
+        self, queries: Sequence[AddressQuery], *, sticky: bool
+    ) -> tuple[AddressQuery, ...] | Refusal | None:
+        """
+        The queries, limited to the blocks of this node.
+
+        Args:
+            queries: All queries of a request.
+            sticky: Whether the request has a sticky name, with which it may move to another node.
+
+        Returns:
+            A refusal if nothing is left of a query. None while this node is taking a block.
+        """
+        pools = self._local.pools
+        if self._pools is not pools:
+            self._pools, self._divided = pools, frozenset(pool.name for pool in pools if pool.per_node)
+        if not self._divided:
+            return tuple(queries)
+        if sticky:
+            queries = [query.of(lambda pool_slice: pool_slice.pool not in self._divided) for query in queries]
+        if sticky and not all(query.slices for query in queries):
+            detail = (
+                "addresses of pools with per_node stay at their node and cannot be sticky. Use another pool."
+            )
+            return Refusal(Reason.INVALID, detail)
+        limited: list[AddressQuery] = []
+        for query in queries:
+            left = self._limit(query)
+            if left is None or isinstance(left, Refusal):
+                return left
+            limited.append(left)
+        return tuple(limited)
+
+    def _limit(self, query: AddressQuery) -> AddressQuery | Refusal | None:
+        """As `limit`, for one query."""
+        divided = [pool_slice for pool_slice in query.slices if pool_slice.pool in self._divided]
+        if not divided:
+            return query
+        subnets = {
+            pool_slice: subnet for pool_slice in divided if (subnet := self._subnet(pool_slice)) is not None
+        }
+        # A request for a particular address may get the gateway's, as the gateway itself asks so.
+        usable = [
+            self._claims.blocks[_open_slice(pool_slice)] if query.exact else subnet.usable
+            for pool_slice, subnet in subnets.items()
+        ]
+        others = [pool_slice for pool_slice in query.slices if pool_slice not in divided]
+        for pool_slice in others:
+            usable += self._local.pools.spaces[pool_slice].assignable
+        usable.sort()
+        within = tuple(both for addresses in query.within or usable for both in meeting(usable, addresses))
+        left = query.of(lambda pool_slice: pool_slice in subnets or pool_slice in others)
+        if within and left.slices:
+            return replace(left, within=within)
+        if any(self._claims.is_taking(_open_slice(pool_slice)) for pool_slice in divided):
+            return None
+        return self._why_none(query, divided[0])
+
+    def why_waiting(self) -> str:
+        """What this node has to know before it can have its block of a pool. Empty: nothing."""
+        if self._local.pod_cidrs or not any(pool.pod_cidr for pool in self._local.pools):
+            return ""
+        return (
+            "the podCIDR of this node is not known yet. The daemon reads it from the Node object, if it runs "
+            "with the option kubernetes and Kubernetes assigns podCIDRs."
+        )
+
+    def why_full(self, query: AddressQuery) -> Refusal | None:
+        """Why a query that only this node's block may serve found nothing. None: other addresses may too."""
+        if len(query.slices) != 1 or (block := self._claims.blocks.get(query.slices[0])) is None:
+            return None
+        (pool_slice,) = query.slices
+        pool_space, text = self._local.pools.spaces[pool_slice], format_range(pool_slice.ring.family, block)
+        free = sum(pool_space.space.free_within(addresses) for addresses in query.within)
+        size = sum(addresses.size for addresses in query.within)
+        detail = (
+            f"{text}, this node's block of pool {pool_slice.pool}, has no matching free address ({free} of "
+            f"{size} are free). Release addresses, or let the node use another pool too."
+        )
+        return Refusal(Reason.EXHAUSTED, detail)
+
+    def assigned(self, ring: RingId, addresses: Range) -> Assigned:
+        """As `Pools.assigned`. An address of a block has the block as its subnet, and its gateway."""
+        assigned = self._local.pools.assigned(ring, addresses)
+        subnet = self._subnet(PoolSlice(assigned.pool, ring))
+        if subnet is None:
+            return assigned
+        length = ring.family.bits - block_size(self._local.pools[assigned.pool], ring.family).bit_length() + 1
+        return assigned._replace(prefix_length=length, gateway=subnet.gateway)
+
+    def _subnet(self, pool_slice: PoolSlice) -> PodSubnet | None:
+        """The subnet of the pods of this node in a pool, if the pool is divided and this node has a block."""
+        block = self._claims.blocks.get(_open_slice(pool_slice))
+        for node_block in self._local.pools[pool_slice.pool].per_node:
+            if block is not None and node_block.family is pool_slice.ring.family:
+                return pod_subnet(block, node_block)
+        return None
+
+    def _why_none(self, query: AddressQuery, pool_slice: PoolSlice) -> Refusal:
+        family, block = pool_slice.ring.family, self._claims.blocks.get(_open_slice(pool_slice))
+        if block is not None:
+            wanted = ", ".join(format_range(family, addresses) for addresses in query.within)
+            detail = (
+                f"{wanted} is not in {format_range(family, block)}, this node's block of pool "
+                f"{pool_slice.pool}, or is set aside there. Ask the node that has its block."
+            )
+            return Refusal(Reason.INVALID, detail)
+        if not self._claims.serves(_open_slice(pool_slice)):
+            selector = self._local.pools[pool_slice.pool].node_selector
+            detail = (
+                f"pool {pool_slice.pool} has blocks only for nodes with {selector}. Use another pool here."
+            )
+            return Refusal(Reason.INVALID, detail)
+        pool = self._local.pools[pool_slice.pool]
+        if pool.pod_cidr:
+            return self._why_not_assigned(pool, pool_slice.ring)
+        size = block_size(pool, family)
+        length = family.bits - size.bit_length() + 1
+        detail = (
+            f"pool {pool_slice.pool} has no /{length} left for this node: each one belongs to another node, "
+            "or its owner is unreachable. Remove nodes that are gone for good, or add a range to the pool."
+        )
+        return Refusal(Reason.EXHAUSTED, detail)
+
+    def _why_not_assigned(self, pool: Pool, ring: RingId) -> Refusal:
+        """Why this node does not have its podCIDR as its block."""
+        family, block = ring.family, self._local.pod_cidrs.get(ring.family)
+        if block is None:
+            detail = (
+                f"this node has no podCIDR for IPv{int(family)}, and pool {pool.name} follows the podCIDRs. "
+                "Use another pool, or configure Kubernetes for both families."
+            )
+            return Refusal(Reason.INVALID, detail)
+        text, areas = format_range(family, block), ranges_of(pool, family)
+        if not any(area.covers(block) for area in areas):
+            ranges = ", ".join(format_range(family, area) for area in areas)
+            detail = (
+                f"{text}, the podCIDR of this node, is in no range of pool {pool.name} ({ranges}). "
+                "Add it to the ranges of the pool."
+            )
+            return Refusal(Reason.INVALID, detail)
+        if block.size != (size := block_size(pool, family)):
+            detail = (
+                f"{text}, the podCIDR of this node, is no /{family.bits - size.bit_length() + 1}, as "
+                f"per_node of pool {pool.name} says. Set per_node to the prefix length of your podCIDRs."
+            )
+            return Refusal(Reason.INVALID, detail)
+        owners = {run.owner.name for run in self._local.rings[ring].within(block)}
+        others = listed(sorted(owners.difference((self._local.me.name,)))) or "no daemon yet"
+        detail = (
+            f"{text}, the podCIDR of this node, belongs to {others}. It is unreachable, or has "
+            "pods there. Remove nodes that are gone for good, or move these pods."
+        )
+        return Refusal(Reason.EXHAUSTED, detail)
+
+
+def _open_slice(pool_slice: PoolSlice) -> PoolSlice:
+    """The slice of the same pool that is not reserved. Nodes have blocks of it."""
+    return pool_slice._replace(reserved=False)

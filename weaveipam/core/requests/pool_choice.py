@@ -1,0 +1,207 @@
+"""
+Which pools may serve a request, and in which order they are tried.
+
+A request can name pools. Otherwise the selectors of the pools decide, by the labels of the node, the
+namespace and the pod. A label that the request does not contain is unknown, not absent: a pool that selects
+by it does not serve the request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import NamedTuple
+
+from ring.address import meeting, union
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
+from weaveipam.core.protocol.selectors import Requirement, parse_selector
+from weaveipam.core.protocol.values import Pool
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.state.pools import Pools
+
+NAMESPACE_LABEL = "kubernetes.io/metadata.name"
+"""Kubernetes gives every namespace this label, with its name."""
+POD_NAMESPACE_LABEL = "io.kubernetes.pod.namespace"
+POD_NAME_LABEL = "io.kubernetes.pod.name"
+"""Selectors of Cilium's pools use these labels. Here every pod has them."""
+
+TO_LIST = "To list the pools: weaveipam pools"
+WHYS_SHOWN = 3
+"""Pools whose selectors a refusal explains. The others are counted."""
+
+_parsed = lru_cache(4096)(parse_selector)
+
+
+class Labels(NamedTuple):
+    """What is known of the labels of a node, namespace or pod."""
+
+    of: str
+    """`node`, `namespace` or `pod`."""
+    known: Mapping[str, str]
+    complete: bool
+    """Whether there are no other labels."""
+
+
+def candidates(
+    request: Allocate, want: Want, pools: Pools, node_labels: Mapping[str, str] | None
+) -> tuple[str, ...] | Refusal:
+    """
+    The names of the pools that may serve a want, in the order in which they are tried; or why none may.
+
+    Args:
+        request: The client's request.
+        want: One of the addresses that it asks for.
+        pools: All pools.
+        node_labels: The labels of this node. None: ignore selectors, as the key holds addresses already.
+    """
+    names = pools.names(request.network)
+    for name in want.pools:
+        if name not in names:
+            detail = f"network {request.network} has no pool {name}.{did_you_mean(name, names)}"
+            return Refusal(Reason.NO_SUCH_POOL, f"{detail} {TO_LIST}")
+    is_new_pod = bool(request.subject.name) and node_labels is not None
+    for name in names if is_new_pod else ():
+        if pools[name].services and (name in want.pools or _names_addresses_of(pools[name], want)):
+            return Refusal(Reason.INVALID, f"pool {name} serves Services, and no pods. {TO_LIST}")
+    if want.pools and not want.fallback:
+        return want.pools
+    chosen: tuple[str, ...] | Refusal
+    if want.selector and not want.pools:
+        chosen = _labelled(request.network, want.selector, pools, for_pod=is_new_pod)
+    elif node_labels is None or _names_addresses(want):
+        chosen = names
+    else:
+        chosen = _selecting(request, want, pools, node_labels)
+    if want.pools:
+        others = () if isinstance(chosen, Refusal) else chosen
+        return (*want.pools, *(name for name in others if name not in want.pools))
+    return chosen
+
+
+def why_unserved(
+    request: Allocate, want: Want, pools: Pools, node_labels: Mapping[str, str] | None, name: str
+) -> str:
+    """Why a pool does not serve a request that names no pool, as the end of a sentence. Empty: it does."""
+    if want.pools or want.selector or node_labels is None:
+        return ""
+    return _why_not(pools[name], want, _labels(request.subject, node_labels))
+
+
+def in_no_pool(text: str, network: str) -> str:
+    """The refusal for an address, as text, that is in no pool of a network."""
+    return f"{text} is in no pool of network {network}. {TO_LIST}"
+
+
+def _names_addresses(want: Want) -> bool:
+    """Whether a want is for one particular address, which decides the pool."""
+    return len(want.within) == 1 and want.within[0].size == 1
+
+
+def _names_addresses_of(pool: Pool, want: Want) -> bool:
+    """
+    Whether a want is for ranges inside a pool, as in configurations of whereabouts.
+
+    A range that is larger than the pool does not mean this pool.
+    """
+    wholes = union(part.range for part in pool.ranges if part.family is want.family)
+    shared = {addresses: both for addresses in want.within if (both := meeting(wholes, addresses))}
+    return bool(shared) and all(both == (addresses,) for addresses, both in shared.items())
+
+
+def _labelled(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[str, ...] | Refusal:
+    try:
+        selector = _parsed(text)
+    except ValueError as error:
+        return Refusal(Reason.INVALID, f"selector: {error}")
+    names = (name for name in pools.names(network) if not (for_pod and pools[name].services))
+    found = tuple(name for name in names if selector.matches(dict(pools[name].labels)))
+    if found:
+        return found
+    detail = f"no pool of network {network} has labels {selector}. {TO_LIST} -o json"
+    return Refusal(Reason.NO_SUCH_POOL, detail)
+
+
+def _selecting(
+    request: Allocate, want: Want, pools: Pools, node_labels: Mapping[str, str]
+) -> tuple[str, ...] | Refusal:
+    """The pools whose selectors match the request. Pools without selectors come last."""
+    known = _labels(request.subject, node_labels)
+    reasons: dict[str, str] = {}
+    found: list[tuple[bool, str]] = []
+    for name in pools.names(request.network):
+        pool = pools[name]
+        why = _why_not(pool, want, known)
+        if why:
+            reasons[name] = why
+        else:
+            found.append((not has_selectors(pool), name))
+    if found:
+        return tuple(name for _, name in sorted(found))
+    # Explain pools with selectors first: a manual pool is hardly meant for a request that does not name it.
+    nearest = sorted(reasons, key=lambda name: pools[name].manual)
+    whys = [f"{name} {reasons[name]}" for name in nearest[:WHYS_SHOWN]]
+    more = f" and {len(nearest) - WHYS_SHOWN} other pools do not either" if len(nearest) > WHYS_SHOWN else ""
+    detail = (
+        f"no pool of network {request.network} serves this request: {', '.join(whys)}{more}. "
+        "Name a pool in the request, or create one without selectors."
+    )
+    return Refusal(Reason.NO_SUCH_POOL, detail)
+
+
+def has_selectors(pool: Pool) -> bool:
+    """Whether a pool serves only some nodes, namespaces or pods."""
+    return any(_selectors(pool))
+
+
+def _selectors(pool: Pool) -> tuple[str, str, str]:
+    return pool.node_selector, pool.namespace_selector, pool.pod_selector
+
+
+def _labels(subject: Subject, node_labels: Mapping[str, str]) -> tuple[Labels, ...]:
+    """The labels of node, namespace and pod, in the order of `_selectors`."""
+    namespace = dict(subject.namespace_labels or ())
+    pod = dict(subject.labels or ())
+    if subject.namespace:
+        namespace.setdefault(NAMESPACE_LABEL, subject.namespace)
+        pod.setdefault(POD_NAMESPACE_LABEL, subject.namespace)
+    if subject.name:
+        pod.setdefault(POD_NAME_LABEL, subject.name)
+    return (
+        Labels("node", node_labels, complete=True),
+        Labels("namespace", namespace, complete=subject.namespace_labels is not None),
+        Labels("pod", pod, complete=subject.labels is not None),
+    )
+
+
+def _why_not(pool: Pool, want: Want, known: Iterable[Labels]) -> str:
+    """Why a pool does not serve a want, as the end of a sentence. Empty: it does."""
+    if pool.manual and not _names_addresses_of(pool, want):
+        return "serves only requests that name it"
+    for text, labels in zip(_selectors(pool), known, strict=True):
+        why = _why_not_selected(text, labels) if text else ""
+        if why:
+            return f"serves only {labels.of}s with {text} ({why})"
+    return ""
+
+
+def _why_not_selected(text: str, labels: Labels) -> str:
+    """Why a selector does not match some labels. Empty: it does."""
+    try:
+        selector = _parsed(text)
+    except ValueError:  # a later release's grammar, perhaps
+        return "this daemon cannot read that selector"
+    if not all(
+        requirement.matches(labels.known)
+        for requirement in selector.requirements
+        if _is_known(requirement, labels)
+    ):
+        keys = sorted({requirement.key for requirement in selector.requirements} & labels.known.keys())
+        return f"this one has {', '.join(f'{key}={labels.known[key]}' for key in keys) or 'none'}"
+    unknown = [requirement.key for requirement in selector.requirements if not _is_known(requirement, labels)]
+    return f"the request does not contain its label {', '.join(unknown)}" if unknown else ""
+
+
+def _is_known(requirement: Requirement, labels: Labels) -> bool:
+    """Whether it is known if there is a label that a selector asks for."""
+    return labels.complete or requirement.key in labels.known

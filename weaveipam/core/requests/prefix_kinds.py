@@ -1,0 +1,119 @@
+"""Which pools may serve a request by their kinds: the rules for nested prefixes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ring.address import Family, Range
+from weaveipam.core.protocol.nesting import (
+    ADDRESS_PARENTS,
+    ADDRESS_SOURCES,
+    PARENTS,
+    Kind,
+    Prefix,
+    address_problem,
+)
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Want
+from weaveipam.core.protocol.values import Pool, RingId
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.nesting import prefixes
+from weaveipam.core.state.pools import Pools
+
+PLAIN = ""
+"""The kind of a pool that is no nested prefix."""
+ANY_ADDRESS = (PLAIN, Kind.NETWORK, Kind.POOL, Kind.LOOPBACK)
+"""
+Kinds of pools that serve a request for an address of no particular kind.
+
+Loopbacks serve it only if it names the pool or the address.
+"""
+ANY_BLOCK = (PLAIN, Kind.AGGREGATE, Kind.POOL)
+"""The same for blocks. Pools of the other two kinds have only single addresses."""
+
+
+def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tuple[str, ...] | Refusal:
+    """
+    The pools whose kind allows them to serve a want, the best kinds first, or why none may.
+
+    Args:
+        want: One of the addresses that a request asks for.
+        network: The network of the pools.
+        names: The pools to choose from, in the order in which they would be tried.
+        pools: All pools.
+    """
+    if not want.kind and not pools.has_kinds(network):
+        return tuple(names)
+    if want.kind and want.kind not in list(Kind):
+        return Refusal(Reason.INVALID, f"there is no kind {want.kind}. Use one of {', '.join(Kind)}.")
+    block, exact = _is_block(want, names, pools), _exact(want)
+    allowed = _allowed(want.kind, block=block, exact=exact is not None)
+    if not (block or want.kind or want.pools or want.selector or exact is not None):
+        allowed = tuple(kind for kind in allowed if kind != Kind.LOOPBACK)
+    if exact is not None and not block:
+        found = pools.range_at(RingId(network, exact[0]), exact[1].start)
+        if found is not None and found[0] in names:
+            names = (found[0],)
+    fits = [name for name in names if pools[name].kind in allowed]
+    if fits and want.kind:
+        # What lies in a pool is smaller, so one that would be given whole comes last.
+        return tuple(
+            sorted(fits, key=lambda name: (_is_whole(want, pools[name]), allowed.index(pools[name].kind)))
+        )
+    if fits:
+        return tuple(fits)
+    if exact is not None and not block and want.kind:
+        address = Prefix("", Kind(want.kind), *exact)
+        if problem := address_problem(prefixes(list(pools), network), address):
+            return Refusal(Reason.INVALID, problem)
+    return Refusal(Reason.INVALID, _why(want, block, allowed, names, pools, network))
+
+
+def _is_block(want: Want, names: Sequence[str], pools: Pools) -> bool:
+    family = want.family or (
+        Family.V4 if any(pools.has_family(name, Family.V4) for name in names) else Family.V6
+    )
+    return want.prefix_length is not None and want.prefix_length < family.bits
+
+
+def _is_whole(want: Want, pool: Pool) -> bool:
+    """Whether a block would be as large as the largest range of a pool."""
+    length = want.prefix_length
+    return length is not None and all(
+        addresses.range.size <= 1 << max(0, addresses.family.bits - length) for addresses in pool.ranges
+    )
+
+
+def _exact(want: Want) -> tuple[Family, Range] | None:
+    """The particular address that is asked for, if there is one."""
+    if want.family is None or len(want.within) != 1 or want.within[0].size != 1:
+        return None
+    return want.family, want.within[0]
+
+
+def _allowed(kind: str, *, block: bool, exact: bool) -> tuple[str, ...]:
+    if not kind:
+        return ANY_BLOCK if block else ANY_ADDRESS
+    if block:
+        return PARENTS[Kind(kind)]
+    return (ADDRESS_PARENTS if exact else ADDRESS_SOURCES)[Kind(kind)]
+
+
+def _why(
+    want: Want, block: bool, allowed: Sequence[str], names: Sequence[str], pools: Pools, network: str
+) -> str:
+    """Why no kind of some pools fits, and which pools to use instead."""
+    wanted = ("a block" if block else "an address") + (f" of kind {want.kind}" if want.kind else "")
+    if not allowed:
+        return (
+            f"there is no single address of kind {want.kind}. "
+            "Ask for a block, or use kind network, pool or loopback."
+        )
+    kinds = " or ".join(f"kind {kind}" if kind else "no kind" for kind in allowed)
+    others = [name for name in pools.names(network) if pools[name].kind in allowed]
+    use = f"Use pool {listed(others)}." if others else "Create such a pool, or ask for another kind."
+    return f"{_shown(names, pools)} cannot serve {wanted}: only pools of {kinds} can. {use}"
+
+
+def _shown(names: Sequence[str], pools: Pools) -> str:
+    return listed([f"{name} ({pools[name].kind or 'no kind'})" for name in names])

@@ -1,0 +1,384 @@
+"""
+Turns a request into queries: which pools and ranges each address may come from.
+
+Refuses requests that no state of the pools could satisfy. What is free is looked up later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from ring.address import Family, Range, format_range, meeting
+from weaveipam.core.protocol.keys import CLUSTER, KEPT
+from weaveipam.core.protocol.name_pools import automatic_name
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.values import (
+    ADDRESSES_MAX,
+    KEY_BYTES_MAX,
+    LABEL_BYTES_MAX,
+    LABELS_MAX,
+    NAMES,
+    TTL_MAX_S,
+    Allocation,
+    Assigned,
+    RingId,
+)
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.requests.pool_choice import TO_LIST, candidates, has_selectors, in_no_pool, why_unserved
+from weaveipam.core.requests.prefix_kinds import fitting
+from weaveipam.core.requests.query_cache import cache_key, cached
+from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.state.sticky_names import name_address
+
+
+@dataclass(frozen=True, slots=True)
+class AddressQuery:
+    """Asks for `size` aligned addresses of any of the pool slices, within the ranges if there are any."""
+
+    ring: RingId
+    slices: tuple[PoolSlice, ...]
+    within: tuple[Range, ...]
+    size: int
+    ranged: bool = False
+    """As in `Want`."""
+    later: frozenset[PoolSlice] = frozenset()
+    """Slices that serve only if no member has a free address of the slices before them."""
+
+    def of(self, wanted: Callable[[PoolSlice], bool]) -> AddressQuery:
+        """The same query with only the slices that the function accepts."""
+        slices = tuple([pool_slice for pool_slice in self.slices if wanted(pool_slice)])
+        return self if slices == self.slices else replace(self, slices=slices)
+
+    @property
+    def exact(self) -> bool:
+        """Whether the query asks for particular addresses, and no others will do."""
+        return len(self.within) == 1 and self.within[0].size == self.size
+
+    def matching(self, pools: Pools) -> list[Range]:
+        """All addresses that would do, free or not."""
+        spaces = [pools.spaces[pool_slice] for pool_slice in self.slices]
+        if not self.within:
+            return [addresses for space in spaces for addresses in space.assignable]
+        return [
+            both
+            for space in spaces
+            for addresses in self.within
+            for both in space.assignable_within(addresses)
+        ]
+
+    def suits(self, assigned: Assigned) -> bool:
+        """Whether an allocated address is one that the query asks for."""
+        return (
+            assigned.family is self.ring.family
+            and assigned.range.size == self.size
+            and assigned.pool in {pool_slice.pool for pool_slice in self.slices}
+            and (not self.within or any(within.covers(assigned.range) for within in self.within))
+        )
+
+
+def resolve(
+    request: Allocate, pools: Pools, node_labels: Mapping[str, str] | None = None
+) -> tuple[AddressQuery, ...] | Refusal:
+    """
+    The queries of a request, one for each address, or why it can never be satisfied.
+
+    Args:
+        request: The client's request.
+        pools: All pools.
+        node_labels: As in `candidates`.
+    """
+    wrong = _malformed(request)
+    if wrong:
+        return Refusal(Reason.INVALID, wrong)
+    if not pools.names(request.network):
+        return Refusal(Reason.NO_SUCH_POOL, _no_pools(request.network))
+    if any(
+        addresses.size == 1 for want in request.wants for addresses in want.within
+    ):  # seldom the same twice
+        return _resolved(request, pools, node_labels)
+    return cached(
+        pools, cache_key(request, pools, node_labels), lambda: _resolved(request, pools, node_labels)
+    )
+
+
+def _resolved(
+    request: Allocate, pools: Pools, node_labels: Mapping[str, str] | None
+) -> tuple[AddressQuery, ...] | Refusal:
+    """As `resolve`, without the cache. Takes time linear in the number of pools of the network."""
+    queries: list[AddressQuery] = []
+    for want in request.wants or (Want(),):
+        names = candidates(request, want, pools, node_labels)
+        if not isinstance(names, Refusal):
+            names = fitting(want, request.network, names, pools)
+        if isinstance(names, Refusal):
+            return names
+        choice = _Choice(request, want, names, pools, node_labels)
+        families = choice.families()
+        if not families:
+            family = int(want.family or Family.V4)
+            return Refusal(Reason.INVALID, f"no IPv{family} addresses in {_pools(names)}. {TO_LIST}")
+        for family in families:
+            query = choice.query(family)
+            if isinstance(query, Refusal):
+                return query
+            queries.append(query)
+    if request.other_families:
+        queries += _others(request, {query.ring.family for query in queries}, pools, node_labels)
+        queries.sort(key=lambda query: query.ring.family)
+    return tuple(queries)
+
+
+def _others(
+    request: Allocate, named: Collection[Family], pools: Pools, node_labels: Mapping[str, str] | None
+) -> list[AddressQuery]:
+    """
+    Queries for the families that the request does not name, as far as a pool has them.
+
+    They use the pools that the request names. If it names none, they use those that serve any request.
+    """
+    where = request.other_pools
+    if where is None:
+        where = next((want.pools for want in request.wants if want.pools), ())
+    wants = tuple(Want(family, where) for family in _families_of(where, pools) if family not in named)
+    if where and not wants:
+        return []
+    queries = resolve(replace(request, wants=wants, other_families=False), pools, node_labels)
+    return (
+        [] if isinstance(queries, Refusal) else [query for query in queries if query.ring.family not in named]
+    )
+
+
+def _malformed(request: Allocate) -> str:
+    """What is wrong with a request, whatever pools there are. Empty: nothing."""
+    if not _is_text(request.key, KEY_BYTES_MAX) or not request.key:
+        return f"a key must have 1 to {KEY_BYTES_MAX} bytes of text"
+    if request.key.startswith(KEPT):
+        return f"keys that begin with {KEPT} are reserved for names. Ask for a sticky address with that name."
+    if request.cluster_wide and (request.sticky or request.ttl_s is not None):
+        return "a key that is unique in the cluster can be neither sticky nor have a time to live"
+    if request.sticky and (request.sticky_name or request.name or request.key).startswith(CLUSTER):
+        return f"sticky names that begin with {CLUSTER} are reserved"
+    name_bytes_max = KEY_BYTES_MAX - (len(KEPT) if request.sticky else 0)
+    if not _is_text(request.name, name_bytes_max):
+        return f"a name must have at most {name_bytes_max} bytes of text"
+    if len(request.labels) > LABELS_MAX:
+        return f"the request has {len(request.labels)} labels, and at most {LABELS_MAX} are allowed"
+    if not all(_is_text(text, LABEL_BYTES_MAX) for label in request.labels for text in label):
+        return f"the name and the value of a label must each have at most {LABEL_BYTES_MAX} bytes of text"
+    if len(request.wants) > ADDRESSES_MAX:
+        return f"the request asks for {len(request.wants)} addresses, and at most {ADDRESSES_MAX} are allowed"
+    if request.ttl_s is not None and not 1 <= request.ttl_s <= TTL_MAX_S:
+        return f"a time to live must be 1 to {TTL_MAX_S} whole seconds, not {request.ttl_s}"
+    return ""
+
+
+def _is_text(text: str, bytes_max: int) -> bool:
+    """Whether a text is short enough, and valid: JSON can contain lone surrogates, which cannot be stored."""
+    try:
+        return len(text.encode()) <= bytes_max
+    except UnicodeEncodeError:
+        return False
+
+
+def repeated(request: Allocate, existing: Allocation) -> Allocate:
+    """A repeated request with the family and pool of each address of its key, unless it names others."""
+    if request.other_families:
+        request = _as_given(request, existing)
+    if len(request.wants) != len(existing.given):
+        return request
+    wants: list[Want] = []
+    for want, assigned in zip(request.wants, existing.given, strict=True):
+        again = replace(want, family=want.family or assigned.family)
+        will_do = not want.within or any(within.covers(assigned.range) for within in want.within)
+        may_change = want.fallback or not (want.pools or want.selector)
+        if will_do and may_change and again.family is assigned.family:
+            again = replace(again, pools=(assigned.pool,), fallback=False)
+        wants.append(again)
+    return replace(request, wants=tuple(wants))
+
+
+def _as_given(request: Allocate, existing: Allocation) -> Allocate:
+    """The request with the families that its key has, instead of `other_families`."""
+    left = list(request.wants)
+    wants: list[Want] = []
+    for assigned in existing.given:
+        wanted = next((want for want in left if want.family in {None, assigned.family}), None)
+        if wanted is not None:
+            left.remove(wanted)
+        wants.append(wanted or Want(assigned.family))
+    return replace(request, wants=(*wants, *left), other_families=False)
+
+
+def satisfies(existing: Allocation, queries: Sequence[AddressQuery]) -> bool:
+    """Whether the addresses of a key are what its queries ask for."""
+    return len(existing.given) == len(queries) and all(
+        query.suits(assigned) for assigned, query in zip(existing.given, queries, strict=True)
+    )
+
+
+def _families_of(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
+    """The families that some pools have."""
+    return tuple(family for family in Family if any(pools.has_family(name, family) for name in names))
+
+
+def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
+    """
+    The families of the addresses that a client gets if its request names no family.
+
+    These are the families of all pools with IPv4, if there are any, and of the pools that the cluster was
+    formed with. A cluster that was formed with a pool for each family is dual stack. An IPv6 pool that is
+    created later, for another purpose, changes nothing for existing clients; see `state.families`.
+    """
+    carriers = [name for name in names if pools.has_family(name, Family.V4)]
+    carriers = [*carriers, *(name for name in names if name in pools.serving_all)] if carriers else [*names]
+    return _families_of(carriers, pools)
+
+
+@dataclass(frozen=True, slots=True)
+class _Choice:
+    """One address or block that a request asks for, and the pools that may serve it."""
+
+    request: Allocate
+    want: Want
+    names: tuple[str, ...]
+    """The pools, in the order in which they are tried."""
+    pools: Pools
+    """All pools."""
+    node_labels: Mapping[str, str] | None
+
+    def families(self) -> tuple[Family, ...]:
+        """The families to make a query for. Only a request that asks for nothing particular has several."""
+        if not self.request.wants:
+            return _default_families(self.names, self.pools)
+        families = _families_of(self.names, self.pools)
+        if self.want.family is not None:
+            return (self.want.family,) if self.want.family in families else ()
+        return () if self.want.within else families[:1]
+
+    def query(self, family: Family) -> AddressQuery | Refusal:
+        """The query for addresses of a family."""
+        want, pools, ring = self.want, self.pools, RingId(self.request.network, family)
+        if any(addresses.stop > family.size for addresses in want.within):
+            return Refusal(
+                Reason.INVALID, f"the requested range ends after the last IPv{int(family)} address"
+            )
+        length = family.bits if want.prefix_length is None else want.prefix_length
+        if not 0 <= length <= family.bits:
+            return Refusal(Reason.INVALID, f"a prefix length must be 0 to {family.bits}, not {length}")
+        size = 1 << (family.bits - length)
+        within: Sequence[Range] | Refusal = want.within
+        if want.index is not None:
+            within = self._indexed(want.index, ring)
+        elif not want.within and size == 1:
+            within = self._preallocated(family)
+        if isinstance(within, Refusal):
+            return within
+        slices = [PoolSlice(name, ring) for name in self.names]
+        if len(within) == 1 and within[0].size == size:
+            keeper = pools.preallocated_to(ring, within[0])
+            if keeper not in {None, self.request.name}:
+                text = format_range(family, within[0])
+                detail = f"{text} is kept for {keeper}. Use that name, or ask for another address."
+                return Refusal(Reason.CONFLICT, detail)
+            slices = [pools.slice_for(name, ring, within) for name in self.names]
+        slices = [pool_slice for pool_slice in slices if self._has_any(pool_slice, within)]
+        if not slices:
+            return self._why_none(ring, within)
+        later = self._later(slices)
+        if want.ranged and not want.pools:  # the order of the ranges counts before the names of their pools
+            slices.sort(key=lambda pool_slice: (pool_slice in later, self._first_range(pool_slice)))
+        return AddressQuery(ring, tuple(slices), tuple(within), size, want.ranged, later)
+
+    def _first_range(self, pool_slice: PoolSlice) -> int:
+        """The index of the first requested range of which a pool slice has addresses."""
+        found = map(self.pools.spaces[pool_slice].assignable_within, self.want.within)
+        return next((index for index, addresses in enumerate(found) if addresses), 0)
+
+    def _later(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
+        """The slices that are only a substitute: later ones that the request names, or without selectors."""
+        if self.want.pools:
+            return frozenset(slices[1:])
+        if self.want.selector or self.node_labels is None:
+            return frozenset()
+        plain = [pool_slice for pool_slice in slices if not has_selectors(self.pools[pool_slice.pool])]
+        return frozenset(plain) if len(plain) < len(slices) else frozenset()
+
+    def _has_any(self, pool_slice: PoolSlice, within: Sequence[Range]) -> bool:
+        """Whether a pool slice has addresses that can be allocated, in some ranges if there are any."""
+        space = self.pools.spaces.get(pool_slice)
+        return space is not None and (not within or any(map(space.assignable_within, within)))
+
+    def _indexed(self, index: int, ring: RingId) -> tuple[Range, ...] | Refusal:
+        """The address with an index, in the first of the pools that has the family."""
+        if self.want.within or self.want.prefix_length is not None:
+            detail = "an index stands for one address. Leave out the range and the prefix length."
+            return Refusal(Reason.INVALID, detail)
+        name = next(name for name in self.names if self.pools.has_family(name, ring.family))
+        left = index
+        for addresses in self.pools[name].ranges:
+            if addresses.family is ring.family:
+                if 0 <= left < addresses.range.size:
+                    return (Range(addresses.range.start + left, addresses.range.start + left + 1),)
+                left -= addresses.range.size
+        detail = (
+            f"pool {name} has no address {index}: its IPv{int(ring.family)} addresses are "
+            f"0 to {index - left - 1}"
+        )
+        return Refusal(Reason.INVALID, detail)
+
+    def _preallocated(self, family: Family) -> tuple[Range, ...]:
+        """The address that the first of the pools keeps for the request's name, if one does."""
+        for pool in self.names if self.request.name else ():
+            for preallocation in self.pools[pool].preallocations:
+                if preallocation.name == self.request.name and preallocation.family is family:
+                    return (Range(preallocation.address, preallocation.address + 1),)
+        return ()
+
+    def _why_none(self, ring: RingId, within: Sequence[Range]) -> Refusal:
+        """Why no pool has an address in some ranges. Without ranges: why none has an address of a family."""
+        if not within:
+            detail = (
+                f"every IPv{int(ring.family)} address in {_pools(self.names)} is reserved. Name another pool."
+            )
+            return Refusal(Reason.INVALID, detail)
+        text = format_range(ring.family, within[0])
+        met = [both for addresses in within for both in meeting(self.pools.whole(ring), addresses)]
+        if not met:
+            return Refusal(Reason.NOT_FOUND, in_no_pool(text, ring.network))
+        found = self.pools.range_at(ring, met[0].start)
+        pool = self.names[0] if found is None else found[0]
+        if pool in self.names:
+            return Refusal(Reason.INVALID, f"{text} is set aside in pool {pool}. Ask for another address.")
+        why = why_unserved(self.request, self.want, self.pools, self.node_labels, pool)
+        detail = (
+            f"{text} is in pool {pool}, which {why}. Name the pool in the request."
+            if why
+            else f"{text} is in pool {pool}, not in {_pools(self.names)}. Name that pool."
+        )
+        return Refusal(Reason.INVALID, detail)
+
+
+def _no_pools(network: str) -> str:
+    create = f"weaveipam pool create NAME --range CIDR --network {network}"
+    return f"network {network} has no pools. To create one: {create}"
+
+
+def _pools(names: Sequence[str]) -> str:
+    return f"pool{'s' if names[1:] else ''} {listed(names)}"
+
+
+def name_query(name: str, network: str, pools: Pools) -> AddressQuery | Refusal:
+    """The query for the record of a sticky name, which must be here before the name gets addresses."""
+    ring, addresses = RingId(network, Family.V6), name_address(name)
+    found = pools.range_at(ring, addresses.start)
+    if found is None or not any(pools.spaces_in(ring, addresses)):  # or it is excluded, perhaps by a limit
+        taken = [pools.range_at(ring, part.start) for part in meeting(pools.whole(ring), NAMES)]
+        pool = next((other[0] for other in taken if other is not None), automatic_name(network))
+        detail = (
+            f"network {network} cannot keep this name, because pool {pool} takes the place of its list of "
+            f"names. You do not need a pool for names. To delete it: weaveipam pool delete {pool}"
+        )
+        return Refusal(Reason.NO_SUCH_POOL, detail)
+    return AddressQuery(ring, (pools.slice_for(found[0], ring, (addresses,)),), (addresses,), 1)

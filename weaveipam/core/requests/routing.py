@@ -1,0 +1,143 @@
+"""Answers `weaveipam routes`: which members own the addresses of the pools, and at which hosts they run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import TypeAlias
+
+from ring.address import Family, Range, meeting, union
+from weaveipam.core.protocol.requests.routing import ALL, GetRouting, MemberAddresses, RoutingView
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES, Loan, Pool, RingId
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.requests.pool_choice import TO_LIST
+from weaveipam.core.state.local_state import LocalState
+
+KEPT_MAX = 4
+"""Answers in the cache. The clients of a node seldom ask for different pools."""
+
+_RINGS = tuple(RingId(DEFAULT_NETWORK, family) for family in Family)
+
+_Spaces: TypeAlias = dict[str, list[tuple[Family, Range]]]
+"""Addresses by the name of their member."""
+
+
+class Routing:
+    """Answers `GetRouting`. While nothing changes, the last answer comes from a cache."""
+
+    def __init__(self, name: str, host_of: Callable[[str], str | None]) -> None:
+        self._name = name
+        self._host_of = host_of
+        """The host in the endpoint of the member with a name; None: it is not known."""
+        self._kept: dict[GetRouting, tuple[object, RoutingView]] = {}
+        """The last answers, each with the data that it depends on."""
+
+    def answer(
+        self,
+        query: GetRouting,
+        local: LocalState,
+        borrowed: Sequence[Loan],
+        state: str,
+        moves: int,
+        *,
+        known: bool,
+        older: tuple[str, ...] = (),
+    ) -> RoutingView:
+        """
+        The current owners and hosts.
+
+        Args:
+            query: The pools to answer for.
+            local: The state of this node.
+            borrowed: Addresses of other owners that are in use at this node.
+            state: The state of this daemon, as in `Status`.
+            moves: Changes whenever a member may have got another host.
+            known: Whether this node knows the owners.
+            older: As in `RoutingView`.
+        """
+        rings, loans = map(local.rings.__getitem__, _RINGS), map(local.loans.of, _RINGS)
+        # Quick to compare: unchanged parts are the same objects.
+        basis = (state, moves, known, older, local.pools, *rings, *loans, borrowed)
+        before, view = self._kept.get(query, (None, None))
+        if view is not None and basis == before:
+            return view
+        fresh = self._view(query, local, borrowed, state) if known else _unknown(self._name, state)
+        fresh = replace(fresh, older=older)
+        if view is None and len(self._kept) >= KEPT_MAX:
+            self._kept.clear()
+        view = view if view == fresh else fresh
+        self._kept[query] = basis, view
+        return view
+
+    def _view(
+        self, query: GetRouting, local: LocalState, borrowed: Sequence[Loan], state: str
+    ) -> RoutingView:
+        pools, unrouted = _chosen(query, tuple(local.pools))
+        owned: _Spaces = {self._name: []}
+        lent: _Spaces = {}
+        for ring in _RINGS:
+            whole = union(
+                addresses.range
+                for pool in pools
+                for addresses in pool.ranges
+                if addresses.family is ring.family
+            )
+            _note_owners(local, ring, whole, owned)
+            for lent_out in local.loans.of(ring):
+                for piece in meeting(whole, lent_out.loan.range):
+                    lent.setdefault(lent_out.holder.name, []).append((ring.family, piece))
+            for addresses in union(loan.range for loan in borrowed if loan.ring == ring):
+                lent.setdefault(self._name, []).extend(
+                    (ring.family, piece) for piece in meeting(whole, addresses)
+                )
+        members = tuple(
+            MemberAddresses(name, self._host_of(name), tuple(owned.get(name, ())), tuple(lent.get(name, ())))
+            for name in sorted({**owned, **lent})
+        )
+        return RoutingView(self._name, state, True, pools, unrouted, members)
+
+
+def _unknown(name: str, state: str) -> RoutingView:
+    return RoutingView(name, state, False, (), (), ())
+
+
+def _chosen(query: GetRouting, pools: Sequence[Pool]) -> tuple[tuple[Pool, ...], tuple[tuple[str, str], ...]]:
+    """The pools with routes, and for each other pool in the request the reason why it has none."""
+    whys = {pool.name: _why_unrouted(pool) for pool in pools}
+    named = {*(query.pools or whys)} - {ALL}
+    wanted = named.union(pool.name for pool in pools if ALL in query.pools and _has_gateway(pool))
+    routed = tuple(pool for pool in pools if not whys[pool.name] and pool.name in wanted)
+    for name in named:
+        if name not in whys:
+            whys[name] = f"there is no pool {name}.{did_you_mean(name, whys)} {TO_LIST}"
+    return routed, tuple((name, whys[name]) for name in sorted(named) if query.pools and whys[name])
+
+
+def _has_gateway(pool: Pool) -> bool:
+    return any(addresses.gateway is not None for addresses in pool.ranges)
+
+
+def _why_unrouted(pool: Pool) -> str:
+    """Why a pool has no routes. Empty: it has."""
+    if pool.network != DEFAULT_NETWORK:
+        return (
+            f"pool {pool.name} is in network {pool.network}, and routes lead to the addresses of network "
+            f"{DEFAULT_NETWORK} only, as both may have the same ones"
+        )
+    if all(NAMES.covers(addresses.range) for addresses in pool.ranges):
+        return f"pool {pool.name} has addresses for names, which no interface ever has"
+    return ""
+
+
+def _note_owners(local: LocalState, ring: RingId, whole: Sequence[Range], owned: _Spaces) -> None:
+    """Add what each member owns of some ranges of a ring, neighbouring runs joined."""
+    for addresses in whole:
+        start, stop, name = addresses.start, addresses.start, ""
+        for run in local.rings[ring].within(addresses):
+            if run.start > stop or run.owner.name != name:
+                if start < stop:
+                    owned.setdefault(name, []).append((ring.family, Range(start, stop)))
+                start, name = run.start, run.owner.name
+            stop = run.stop
+        if start < stop:
+            owned.setdefault(name, []).append((ring.family, Range(start, stop)))

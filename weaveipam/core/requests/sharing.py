@@ -1,0 +1,136 @@
+"""
+Addresses that several containers use at once: those of a virtual machine while it moves.
+
+The containers ask with one sticky name, and have its addresses under one key, `shared_key`, at every daemon.
+A daemon stores its own containers with the allocation, and releases it with the last of them.
+
+If a second daemon gets such a request, it asks the owner of the name, which tells it the allocation (`join`).
+It stores this for its container. It answers the client when the owners of the addresses have confirmed them
+for the key, as for any foreign address in use (`transfer.reclaim`). While containers at the owner use the
+addresses, they stay there. Then they are transferred to a daemon that still has containers, so that the old
+host can go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Durability, Persist, Reply, Step
+from weaveipam.core.protocol.keys import kept_key, shared_key
+from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.requests.allocation import Allocate, Collect
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.requests.explain import text_of, why_unused
+from weaveipam.core.state.leases import Leases
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.rings import combine
+from weaveipam.core.state.sticky_names import sticky_name_of
+from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
+
+
+def key_for(request: Allocate) -> str:
+    """The key for the allocation of a request."""
+    name = sticky_name_of(request) if request.shared else ""
+    return shared_key(name) if name else request.key
+
+
+def existing_for(leases: Leases, request: Allocate) -> Allocation | None:
+    """What the key of a request has, alone or with others, or else what is kept for its name."""
+    name = sticky_name_of(request)
+    keys = (request.key, key_for(request), *([kept_key(name)] if name else []))
+    return next((found for key in keys if (found := leases.get(request.network, key))), None)
+
+
+def attach(leases: Leases, allocation: Allocation, request: Allocate) -> Persist | None:
+    """Record that a container uses the addresses of its name. None: that is recorded already."""
+    before = leases.containers.get((allocation.network, allocation.key), ())
+    boot = leases.boots.get((allocation.network, allocation.key), "")
+    if not allocation.shared or (request.key in before and request.boot in {"", boot}):
+        return None
+    leases.remove(allocation)
+    labelled = allocation._replace(labels=request.labels)
+    leases.add(labelled, request.boot or boot, tuple(dict.fromkeys((*before, request.key))))
+    return Persist((_record(leases, labelled),), (), Durability.HOST)
+
+
+def detach(leases: Leases, allocation: Allocation, gone: Collection[str]) -> Persist | None:
+    """Remove containers from a shared allocation. None: no other container uses it."""
+    before = leases.containers.get((allocation.network, allocation.key), ())
+    left = tuple(key for key in before if key not in gone)
+    if not left or left == before:
+        return None
+    leases.share(allocation, left)
+    return Persist((_record(leases, allocation),), (), Durability.HOST)
+
+
+def has_others(leases: Leases, allocation: Allocation, request: Allocate) -> bool:
+    """Whether other containers of this node use an allocation too."""
+    return any(key != request.key for key in leases.containers.get((allocation.network, allocation.key), ()))
+
+
+def collected(leases: Leases, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
+    """The allocations that a collection releases, and the records of those that others still use."""
+    keep = frozenset(request.keep)
+    unused: list[Allocation] = []
+    steps: list[Persist] = []
+    for allocation in leases.starting_with(request.network, request.prefix):
+        users = leases.containers.get((allocation.network, allocation.key), (allocation.key,))
+        gone = [user for user in users if user.startswith(request.prefix) and user not in keep]
+        if len(gone) < len(users):
+            left = detach(leases, allocation, gone)
+            steps += [] if left is None else [left]
+        elif not allocation.waits:
+            unused.append(allocation)
+    return tuple(unused), steps
+
+
+def _record(leases: Leases, allocation: Allocation) -> Leased:
+    place = (allocation.network, allocation.key)
+    return Leased(allocation, leases.boots.get(place, ""), leases.containers.get(place, ()))
+
+
+def join(
+    local: LocalState, waiting: WaitingClients, asking: Iterable[WaitingClient], allocation: Allocation
+) -> list[Step]:
+    """
+    Let containers here use the addresses that their name has at another daemon, as it has told `asking`.
+
+    They get their answer once the owners of the addresses have confirmed them for the key here.
+    """
+    leases = local.leases
+    joining = [
+        client
+        for client in asking
+        if (client.request.network, key_for(client.request)) == (allocation.network, allocation.key)
+    ]
+    in_use = any(leases.within(ring, addresses) for ring, addresses in allocation.ranges)
+    if not allocation.shared or not joining or in_use:
+        return []
+    refusal = why_unused(local, allocation)
+    if refusal is not None:
+        refused = [client for client in joining if waiting.drop(client.request_id)]
+        return [Reply(client.request_id, refusal) for client in refused]
+    local.receive_lease(allocation)
+    stored = [attach(leases, allocation, client.request) for client in joining]
+    return [combine(*stored, local.record_cooldowns())]
+
+
+def users_elsewhere(local: LocalState, allocation: Allocation) -> tuple[Peer, ...]:
+    """The other daemons whose containers use the addresses of a name, sorted."""
+    if not len(local.loans) or not allocation.name:
+        return ()
+    found = {
+        lent.holder
+        for ring, addresses in allocation.ranges
+        for lent in local.loans.meeting(ring, addresses)
+        if lent.loan.key == shared_key(allocation.name)
+    }
+    return tuple(sorted(found))
+
+
+def why_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
+    """The refusal for a name whose addresses are in use by containers elsewhere."""
+    where = ", ".join(user.name for user in users)
+    has = text_of(allocation)
+    return f"name {allocation.name} has {has}, which containers at {where} use. Delete these first."

@@ -1,0 +1,52 @@
+"""
+Replaces some of the addresses that are kept for a name.
+
+A client can ask with a sticky name for something else than before, as its network has another pool now. The
+name keeps the addresses that still fit, and the others are released.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.values import Allocation, Assigned, RingId
+from weaveipam.core.requests.resolve import AddressQuery
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.rings import combine
+
+
+def reusable(kept: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigned | None, ...]:
+    """For each query a kept address that fits it, or None. No address is used twice."""
+    left = list(kept.given)
+    found: list[Assigned | None] = []
+    for query in queries:
+        suitable = next((assigned for assigned in left if query.suits(assigned)), None)
+        if suitable is not None:
+            left.remove(suitable)
+        found.append(suitable)
+    return tuple(found)
+
+
+def exchange(local: LocalState, kept: Allocation, given: Allocation, now: float, boot: str = "") -> Persist:
+    """
+    Replace the kept allocation of a name by a new one, which may have some of its addresses.
+
+    Args:
+        local: The state of this node.
+        kept: The allocation that was kept for the name.
+        given: The new allocation. Its last address is the name's own, as in `kept`.
+        now: Seconds on the monotonic clock. The other addresses of `kept` begin their cooldown.
+        boot: The boot of the host in which a pod asks. Empty: the client is no pod.
+
+    Returns:
+        The records to store before the client gets its answer.
+    """
+    local.leases.remove(kept)
+    local.leases.add(given, boot)
+    for address in kept.addresses:
+        if address not in given.addresses:
+            local.release(RingId(kept.network, address.family), address, now)
+    written = Persist((Leased(given, boot),), (Leased(kept).record_key,), Durability.HOST)
+    return combine(written, local.record_cooldowns())

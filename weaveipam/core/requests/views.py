@@ -1,0 +1,191 @@
+"""Pools, rings, allocations and look-ups, as clients see them. Changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from ring.address import Family, format_address
+from ring.ring import Peer
+from weaveipam.core.protocol.name_pools import is_automatic, is_for_names
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Found, Lookup
+from weaveipam.core.protocol.requests.pools import NetworkView, PoolUse
+from weaveipam.core.protocol.requests.remote import PoolCount
+from weaveipam.core.protocol.requests.status import GetRing, RingView
+from weaveipam.core.protocol.values import MemberBlock, Pool, RingId
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.requests.pool_choice import TO_LIST, in_no_pool
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.node_blocks import block_size, blocks_of, pod_subnet, ranges_of
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.transfer.refill import refill_below
+
+
+def pool_uses(local: LocalState, reachable: Collection[Peer]) -> tuple[PoolUse, ...]:
+    """The use of every pool, sorted by name. Takes time linear in the runs of the rings."""
+    foreign = _foreign(local)
+    return tuple(_pool_use(local, pool, reachable, foreign) for pool in local.pools)
+
+
+def pool_counts(local: LocalState, *, all_pools: bool) -> tuple[PoolCount, ...]:
+    """How many addresses this daemon has of each pool and family, sorted. Automatic pools are left out."""
+    foreign = _foreign(local)
+    counts: dict[tuple[str, Family], PoolCount] = {}
+    for pool_slice, pool_space in local.pools.spaces.items():
+        if not (pool_space.owned or all_pools) or is_automatic(local.pools[pool_slice.pool]):
+            continue
+        place = pool_slice.pool, pool_slice.ring.family
+        before = counts.get(place, PoolCount(*place, 0, 0, 0, 0, 0))
+        counts[place] = PoolCount(
+            *place,
+            size=before.size + pool_space.size,
+            owned=before.owned + pool_space.owned,
+            used=before.used + pool_space.used - foreign.get(pool_slice, 0),
+            cooling=before.cooling + pool_space.space.cooling_count,
+            free=before.free + (0 if pool_slice.reserved else pool_space.space.free_count),
+            reserved=before.reserved + (pool_space.size if pool_slice.reserved else 0),
+            refill_below=max(before.refill_below, refill_below(local, pool_slice)),
+        )
+    return tuple(counts[place] for place in sorted(counts))
+
+
+def networks(names: Iterable[str], uses: Collection[PoolUse]) -> tuple[NetworkView, ...]:
+    """Some networks, with the sums over their pools."""
+    inside: dict[str, list[PoolUse]] = {}
+    for use in uses:
+        inside.setdefault(use.pool.network, []).append(use)
+    return tuple(_network(name, inside.get(name, ())) for name in names)
+
+
+def _network(name: str, uses: Collection[PoolUse]) -> NetworkView:
+    names = tuple(use.pool.name for use in uses if not is_automatic(use.pool))
+    uses = [use for use in uses if not is_for_names(use.pool)]
+    return NetworkView(
+        name,
+        pools=names,
+        rings=tuple(
+            sorted({RingId(name, addresses.family) for use in uses for addresses in use.pool.ranges})
+        ),
+        size=sum(use.size for use in uses),
+        owned=sum(use.owned for use in uses),
+        used=sum(use.used for use in uses),
+    )
+
+
+def ring_view(local: LocalState, query: GetRing) -> RingView | Refusal:
+    """The runs of one ring."""
+    if query.ring not in local.pools.rings():
+        network, family = query.ring
+        detail = f"network {network} has no IPv{int(family)} pools. {TO_LIST}"
+        return Refusal(Reason.NOT_FOUND, detail)
+    return RingView(query.ring, tuple(local.rings[query.ring]))
+
+
+def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> Found | Refusal:
+    """The allocation of a key at this node, or the owner of any address."""
+    if query.key is not None:
+        allocation = local.leases.get(query.network, query.key)
+        if allocation is None:
+            return Refusal(Reason.NOT_FOUND, f"key {query.key} holds no address at this daemon")
+        return Found(
+            allocation, me, allocation.addresses[0].pool, local.leases.expirations.left_s(allocation, now)
+        )
+    if query.address is None:
+        return Refusal(Reason.INVALID, "a look-up names a key or an address")
+    family, address = query.address
+    if not 0 <= address < family.size:
+        return Refusal(Reason.INVALID, f"{address} is no address of IPv{int(family)}")
+    ring = RingId(query.network, family)
+    found = local.pools.range_at(ring, address)
+    if found is None:
+        return Refusal(Reason.NOT_FOUND, _in_no_pool(local, ring, address))
+    run = local.rings[ring].at(address)
+    owner = None if run is None else run.owner
+    allocation = local.leases.at(ring, address)
+    left_s = None if allocation is None else local.leases.expirations.left_s(allocation, now)
+    return Found(allocation, owner, found[0], left_s)
+
+
+def _in_no_pool(local: LocalState, ring: RingId, address: int) -> str:
+    """Says that no pool of a network contains an address, and names the networks where one does."""
+    text = format_address(ring.family, address)
+    others = [
+        other.network
+        for other in local.pools.rings()
+        if other.family is ring.family and local.pools.range_at(other, address) is not None
+    ]
+    if not others:
+        return in_no_pool(text, ring.network)
+    elsewhere = f"but in one of network {listed(others)}. Name that network"
+    return f"{text} is in no pool of network {ring.network}, {elsewhere}"
+
+
+def _pool_use(
+    local: LocalState, pool: Pool, reachable: Collection[Peer], foreign: Mapping[PoolSlice, int]
+) -> PoolUse:
+    slices = local.pools.slices_of(pool.name)
+    spaces = [local.pools.spaces[pool_slice] for pool_slice in slices]
+    free = {pool_slice: local.pools.spaces[pool_slice].space.free_count for pool_slice in slices}
+    owned = sum(space.owned for space in spaces)
+    used = sum(space.used for space in spaces) - sum(foreign.get(pool_slice, 0) for pool_slice in slices)
+    cooling = sum(space.space.cooling_count for space in spaces)
+    return PoolUse(
+        pool,
+        size=sum(space.size for space in spaces),
+        owned=owned,
+        used=used,
+        cooling=cooling,
+        unreachable=sum(_unreachable(local, pool_slice, reachable) for pool_slice in slices),
+        withheld=owned - used - cooling - sum(free.values()),
+        reserved=sum(free[pool_slice] for pool_slice in slices if pool_slice.reserved),
+        parent=local.pools.parent(pool.name),
+        blocks=_blocks(local, pool),
+        spare=sum(
+            _spare(local, pool_slice) for pool_slice in slices if pool.per_node and not pool_slice.reserved
+        ),
+    )
+
+
+def _unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Collection[Peer]) -> int:
+    """The number of addresses of a pool slice that unreachable members own."""
+    return sum(
+        run.stop - run.start
+        for addresses in local.pools.spaces[pool_slice].assignable
+        for run in local.rings[pool_slice.ring].within(addresses)
+        if local.current_holder(run) not in reachable
+    )
+
+
+def _blocks(local: LocalState, pool: Pool) -> tuple[MemberBlock, ...]:
+    """The blocks that members have of a pool."""
+    found = (
+        MemberBlock(peer, node_block.family, block)
+        for node_block in pool.per_node
+        for peer, block in blocks_of(
+            local.rings[RingId(pool.network, node_block.family)],
+            ranges_of(pool, node_block.family),
+            block_size(pool, node_block.family),
+        ).items()
+    )
+    return tuple(sorted(found, key=lambda block: (block.family, block.range)))
+
+
+def _spare(local: LocalState, pool_slice: PoolSlice) -> int:
+    """Free addresses of a pool with per_node that are outside this node's block."""
+    pool, space = local.pools[pool_slice.pool], local.pools.spaces[pool_slice].space
+    subnets = (
+        pod_subnet(block.range, node_block)
+        for node_block in pool.per_node
+        for block in _blocks(local, pool)
+        if block.peer == local.me and node_block.family is block.family is pool_slice.ring.family
+    )
+    return space.free_count - sum(space.free_within(subnet.usable) for subnet in subnets)
+
+
+def _foreign(local: LocalState) -> dict[PoolSlice, int]:
+    """For each pool slice, the number of addresses that are allocated here and owned by others."""
+    found: dict[PoolSlice, int] = {}
+    for loan, _ in local.foreign.loans(local.rings):
+        for pool_slice, both in local.pools.areas_in(loan.ring, loan.range):
+            found[pool_slice] = found.get(pool_slice, 0) + both.size
+    return found

@@ -1,0 +1,126 @@
+"""
+Checks that the rings are sound, that the counts of addresses add up, and that all owners can be reached.
+
+`weaveipam check` shows the result. Conflicts are listed by `transfer/conflicts.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from types import MappingProxyType
+
+from ring.address import Range, format_range, meeting, subtract, union
+from ring.invariants import violations
+from ring.ring import Peer
+from weaveipam.core.protocol.name_pools import size_without_names
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import PoolSlice, PoolSpace
+
+
+def audit(
+    local: LocalState,
+    reachable: Collection[Peer] | None,
+    advice: Mapping[Peer, str] = MappingProxyType({}),
+) -> list[Problem]:
+    """
+    The problems that were found; linear in runs, allocations and free ranges.
+
+    Args:
+        local: The state of this daemon.
+        reachable: The members that answer; None if that is not known yet.
+        advice: What to do about an owner that does not answer, as a sentence.
+    """
+    problems: list[Problem] = []
+    for ring in local.pools.rings():
+        # A domain's touching ranges may be of two pools, and a run may span both.
+        domain = union(local.pools.domain(ring))
+        wrong = violations(local.rings[ring], domain)
+        problems += [Problem("ring-unsound", f"ring {ring}: {violation}; report it") for violation in wrong]
+        problems += [] if reachable is None else _away(local, ring, reachable, advice)
+    leased = local.leases.taken()
+    for pool_slice in local.pools.spaces:
+        problems += _accounts(local, pool_slice, leased.get(pool_slice.ring, ()))
+    return problems + pod_problems(local)
+
+
+def pod_problems(local: LocalState) -> list[Problem]:
+    """Allocations of this node that seem to have no pod, and pods without an allocation."""
+    problems: list[Problem] = []
+    found = [
+        format_range(allocation.given[0].family, allocation.given[0].range)
+        for key in local.vanished.keys
+        if (allocation := local.leases.get(DEFAULT_NETWORK, key)) is not None
+    ]
+    if found:
+        detail = (
+            f"the pods with these addresses seem to be gone: {listed(found)}. If no container uses an "
+            f"address, release it: weaveipam release --node {local.me.name} --address {found[0]}"
+        )
+        problems.append(Problem("pod-gone", detail))
+    if local.vanished.unallocated:
+        pods = [
+            f"{pod} ({address}{', also of ' if holder else ''}{holder})"
+            for pod, address, holder in local.vanished.unallocated
+        ]
+        detail = (
+            f"these pods use addresses that are not allocated to them: {listed(pods)}. Other pods can get "
+            "the same addresses. Delete these pods: they get other addresses when they are created again"
+        )
+        problems.append(Problem("pod-unallocated", detail))
+    return problems
+
+
+def _away(
+    local: LocalState, ring: RingId, reachable: Collection[Peer], advice: Mapping[Peer, str]
+) -> list[Problem]:
+    away: dict[Peer, int] = {}
+    for run in local.rings[ring]:
+        if run.owner not in reachable and (size := size_without_names(Range(run.start, run.stop))):
+            away[run.owner] = away.get(run.owner, 0) + size
+    usual = "it does not answer: start it again, or remove it if it is gone for good"
+    return [
+        Problem(
+            "owner-away",
+            f"ring {ring}: {away[owner]} addresses are owned by {owner}; {advice.get(owner, usual)}",
+        )
+        for owner in sorted(away)
+    ]
+
+
+def _accounts(local: LocalState, pool_slice: PoolSlice, allocated: Sequence[Range]) -> list[Problem]:
+    """Compare the counts of a pool slice with the ring and the allocations."""
+    pool_space, ring = local.pools.spaces[pool_slice], local.rings[pool_slice.ring]
+    runs = [
+        run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me
+    ]
+    mine = subtract((Range(run.start, run.stop) for run in runs), local.awaited(runs))
+    leased = _within(pool_space, allocated)
+    withheld = (local.loans.ranges, local.cooldowns.withheld)
+    kept = (
+        *leased,
+        *(addresses for ranges in withheld for addresses in _within(pool_space, ranges(pool_slice.ring))),
+    )
+    owned, free = _size(mine), _size(subtract(mine, kept))
+    counted = pool_space.space.free_count + pool_space.space.cooling_count
+    if (owned, free) == (pool_space.owned, counted) and pool_space.used == _size(leased):
+        return []
+    detail = (
+        f"pool {pool_slice.pool}, ring {pool_slice.ring}: by the accounts {pool_space.owned} owned, "
+        f"{counted} free or cooling and {pool_space.used} in use; by ring and leases {owned}, {free}, "
+        f"{_size(leased)}; report it"
+    )
+    return [Problem("accounts-wrong", detail)]
+
+
+def _within(pool_space: PoolSpace, ranges: Sequence[Range]) -> list[Range]:
+    """The assignable addresses of a slice that are in sorted, disjoint ranges."""
+    return (
+        [both for addresses in pool_space.assignable for both in meeting(ranges, addresses)] if ranges else []
+    )
+
+
+def _size(ranges: Collection[Range]) -> int:
+    return sum(addresses.size for addresses in ranges)

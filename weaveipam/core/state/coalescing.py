@@ -1,0 +1,69 @@
+"""
+Joins neighbouring runs of one daemon some time after it has gained addresses.
+
+It waits, as more may come, and each join is sent to all daemons.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from ring.address import Range
+from ring.changes import coalesce
+from ring.ring import Peer, Ring, Run
+from weaveipam.core.protocol.values import RingId
+
+
+class Coalescing:
+    """The addresses that a daemon has gained, and when to join them with their neighbours."""
+
+    def __init__(self, me: Peer, pause_s: float, restatable: Callable[[Run], bool]) -> None:
+        """`restatable` tells whether this daemon may state a run anew."""
+        self._me = me
+        self._pause_s = pause_s
+        self._restatable = restatable
+        self._due: dict[tuple[RingId, Range], float] = {}
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when the first one is due."""
+        return min(self._due.values()) if self._due else math.inf
+
+    def expect(self, ring: RingId, gained: Range, now: float) -> None:
+        """Join these gained addresses later."""
+        self._due.setdefault((ring, gained), now + self._pause_s)
+
+    def restore(self, ring: RingId, owners: Ring, addresses: Range, now: float) -> None:
+        """
+        As `expect`, at a start: a run may have been gained just before.
+
+        Does nothing if it has no neighbour to join.
+        """
+        if self._neighbourhood(owners, addresses) != addresses:
+            self.expect(ring, addresses, now)
+
+    def take_due(self, now: float) -> list[tuple[RingId, Range]]:
+        """Remove and return the addresses that are due."""
+        due = [key for key, at in self._due.items() if at <= now]
+        for key in due:
+            del self._due[key]
+        return due
+
+    def joined(self, ring: Ring, addresses: Range) -> Ring:
+        """
+        The change that joins a range with the runs around it.
+
+        Args:
+            ring: The ring of this daemon.
+            addresses: A range that this daemon owns.
+        """
+        return Ring.of(coalesce(ring, self._me, self._neighbourhood(ring, addresses)))
+
+    def _neighbourhood(self, ring: Ring, addresses: Range) -> Range:
+        start, stop = addresses.start, addresses.stop
+        while start > 0 and (run := ring.at(start - 1)) and self._restatable(run):
+            start = run.start
+        while (run := ring.at(stop)) and self._restatable(run):
+            stop = run.stop
+        return Range(start, stop)

@@ -1,0 +1,112 @@
+"""
+The records of cooling addresses.
+
+Each record is exactly one cooling range in memory, however ranges were split. `Space` reports what has
+changed. Addresses that a decision may remove are set aside: they cool in no `Space`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from ring.address import Range, meeting
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Cooling, Record, RecordKey
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.state.pools import Pools
+
+
+class CooldownRecords:
+    """The cooling addresses of a daemon on disk."""
+
+    def __init__(self) -> None:
+        self._stored: dict[tuple[RingId, int], Range] = {}
+        """The ranges on disk by their first address, including writes under way."""
+        self._aside: dict[tuple[RingId, int], Range] = {}
+        """
+        Cooling ranges that are set aside.
+
+        If the decision does not remove them, their cooldown begins anew.
+        """
+        self._withheld: dict[RingId, tuple[Range, ...]] = {}
+        """Addresses that must not be allocated, as a decision may remove them."""
+        self._changed: dict[tuple[RingId, int], None] = {}
+        """Where disk and memory may differ, apart from what `Space.take_cooling_changes` returns."""
+
+    def restore(self, records: Iterable[Cooling]) -> None:
+        """Set what is on disk, before the same ranges start a cooldown in `Pools`."""
+        self._stored = {(record.ring, record.range.start): record.range for record in records}
+        self._changed = dict.fromkeys(self._stored)
+
+    def keys(self) -> tuple[RecordKey, ...]:
+        """The keys of the records on disk, sorted."""
+        return tuple(
+            sorted(Cooling(ring, addresses).record_key for (ring, _), addresses in self._stored.items())
+        )
+
+    def end(self, pools: Pools) -> list[Cooling]:
+        """
+        Forget all cooling ranges, and return them.
+
+        The caller starts their cooldown again in new `Pools`.
+        """
+        cooling = [
+            Cooling(pool_slice.ring, addresses)
+            for pool_slice, pool_space in pools.spaces.items()
+            for addresses in pool_space.space.cooling_ranges()
+        ]
+        cooling += [Cooling(ring, addresses) for (ring, _), addresses in self._aside.items()]
+        self._aside.clear()
+        self._withheld.clear()
+        self._changed = dict.fromkeys(self._stored)
+        return cooling
+
+    def withhold(self, pools: Pools, spans: Iterable[RingRanges]) -> None:
+        """Allocate none of these addresses, and only of these, as a decision may remove them."""
+        self._withheld = {span.ring: span.ranges for span in spans}
+        for ring, ranges in self._withheld.items():
+            for addresses in ranges:
+                self.set_aside(pools, ring, addresses)
+
+    def withheld(self, ring: RingId) -> tuple[Range, ...]:
+        """The addresses of a ring that a decision may remove; sorted, disjoint."""
+        return self._withheld.get(ring, ())
+
+    def set_aside(self, pools: Pools, ring: RingId, addresses: Range) -> None:
+        """
+        Set aside what `withhold` has named of a range.
+
+        Call it when addresses become free or start a cooldown.
+        """
+        for both in meeting(self.withheld(ring), addresses):
+            for pool_space, piece in pools.spaces_in(ring, both):
+                for cooling in pool_space.space.cooling_within(piece):
+                    self._aside[ring, cooling.start] = cooling
+                    self._changed[ring, cooling.start] = None
+            pools.remove_free(ring, both)
+
+    def note(self, pools: Pools) -> Persist | None:
+        """The write that makes the disk agree with the cooling ranges in memory; None if it does."""
+        changed: dict[tuple[RingId, int], Range | None] = dict.fromkeys(self._changed)
+        self._changed.clear()
+        for pool_slice in list(pools.cooling):
+            space = pools.spaces[pool_slice].space
+            for at, addresses in space.take_cooling_changes():
+                changed[pool_slice.ring, at] = addresses
+            if not space.cooling_count:
+                del pools.cooling[pool_slice]
+        if not changed:
+            return None
+        put: list[Record] = []
+        delete: list[RecordKey] = []
+        for place, cooling in changed.items():
+            addresses = cooling or self._aside.get(place)
+            stored = self._stored.get(place)
+            if addresses is not None and addresses != stored:
+                self._stored[place] = addresses
+                put.append(Cooling(place[0], addresses))
+            elif addresses is None and stored is not None:
+                del self._stored[place]
+                delete.append(Cooling(place[0], stored).record_key)
+        return Persist(tuple(put), tuple(delete), Durability.PROCESS) if put or delete else None

@@ -1,0 +1,215 @@
+"""
+The allocations of this daemon, by key and by address.
+
+`LocalState` keeps them in step with the free space.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
+
+from ring.address import Range, union
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.keys import GATEWAY
+from weaveipam.core.protocol.messages.voting import AddressUse
+from weaveipam.core.protocol.values import Allocation, Loan, RingId
+from weaveipam.core.state.expiry import Expirations
+
+_ring = lru_cache(RingId)
+"""Cached, as a start calls it for each address of a million allocations."""
+
+
+class Leases:
+    """The current allocations. Finding one by key takes constant time, and by address logarithmic time."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[str, dict[str, Allocation]] = {}
+        """By network, then by key."""
+        self._by_start: dict[RingId, dict[int, Allocation]] = {}
+        self._block_starts: dict[RingId, list[int]] = {}
+        self._sorted: dict[RingId, list[int]] = {}
+        """The first addresses of all allocations. A change removes the entry of its ring."""
+        self.expirations = Expirations()
+        """When allocations with a `ttl` end."""
+        self.boots: dict[tuple[str, str], str] = {}
+        """By network and key of a pod: the host's boot in which it was last attached."""
+        self.containers: dict[tuple[str, str], tuple[str, ...]] = {}
+        """By network and key of a shared allocation: the keys of its containers."""
+        self._shared: dict[tuple[str, str], str] = {}
+        """By network and key of such a container: the key of the allocation."""
+        self.waiting: Counter[str] = Counter()
+        """By pool: addresses that no client uses, as they wait for a sticky name or are gateways."""
+        self.changed_names: dict[tuple[RingId, Range], None] = {}
+        """The addresses of names whose allocation was added or removed. The reader deletes them."""
+
+    def __len__(self) -> int:
+        return sum(map(len, self._by_key.values()))
+
+    def __iter__(self) -> Iterator[Allocation]:
+        """Sorted by network and key."""
+        return iter(by_key[key] for _, by_key in sorted(self._by_key.items()) for key in sorted(by_key))
+
+    def get(self, network: str, key: str) -> Allocation | None:
+        """The allocation of a key, or the shared one of a container's key."""
+        by_key = self._by_key.get(network, {})
+        return by_key.get(key) or by_key.get(self._shared.get((network, key), ""))
+
+    def networks(self) -> list[str]:
+        """The networks with allocations, sorted."""
+        return sorted(self._by_key)
+
+    def keys(self) -> dict[str, list[str]]:
+        """All keys, sorted, for each network in its order. Takes n log n steps."""
+        return {network: sorted(held) for network, held in sorted(self._by_key.items())}
+
+    def with_labels(self, labels: Iterable[tuple[str, str]], network: str | None) -> list[Allocation]:
+        """The allocations with all of these labels, in one network or in all, in any order. Takes n steps."""
+        held = self._by_key.values() if network is None else (self._by_key.get(network, {}),)
+        found = [allocation for by_key in held for allocation in by_key.values()]
+        for label in labels:
+            found = [allocation for allocation in found if label in allocation.labels]
+        return found
+
+    def taken(self) -> dict[RingId, tuple[Range, ...]]:
+        """All allocated addresses: sorted, disjoint, touching ranges joined."""
+        return {
+            ring: union(
+                address.range
+                for lease in by_start.values()
+                for address in lease.addresses
+                if address.family is ring.family
+            )
+            for ring, by_start in self._by_start.items()
+        }
+
+    def at(self, ring: RingId, address: int) -> Allocation | None:
+        """The allocation that contains an address."""
+        by_start = self._by_start.get(ring, {})
+        single = by_start.get(address)
+        if single is not None:
+            return single
+        starts = self._block_starts.get(ring, [])
+        index = bisect_right(starts, address) - 1
+        if index < 0:
+            return None
+        block = by_start[starts[index]]
+        within = any(
+            assigned.family is ring.family and address in assigned.range for assigned in block.addresses
+        )
+        return block if within else None
+
+    def within(self, ring: RingId, addresses: Range) -> list[Allocation]:
+        """
+        The allocations that overlap a range, by address.
+
+        Cost: logarithmic. The first call after a change sorts the addresses of the ring.
+        """
+        first = self.at(ring, addresses.start)
+        if addresses.size == 1:
+            return [] if first is None else [first]
+        by_start = self._by_start.get(ring, {})
+        starts = self._sorted.get(ring)
+        if starts is None:
+            starts = self._sorted[ring] = sorted(by_start)
+        others = starts[bisect_right(starts, addresses.start) : bisect_left(starts, addresses.stop)]
+        found = {by_start[start].key: by_start[start] for start in others}
+        return [*found.values()] if first is None else [*({first.key: first} | found).values()]
+
+    def held_within(self, ring: RingId, addresses: Range) -> list[Loan]:
+        """The allocated parts of a range with their keys, also of addresses that others own."""
+        return [
+            Loan(ring, both, allocation.key)
+            for allocation in self.within(ring, addresses)
+            for assigned in allocation.addresses
+            if assigned.family is ring.family and (both := assigned.range.meet(addresses))
+        ]
+
+    def uses(self, spans: Iterable[RingRanges], away: Sequence[Allocation] = ()) -> Iterator[AddressUse]:
+        """The allocations within some ranges: those here, and those in `away`, which are being sent."""
+        for span in spans:
+            for addresses in span.ranges:
+                for lease in (*self.within(span.ring, addresses), *away):
+                    for ring, allocated in lease.ranges:
+                        if ring == span.ring and allocated.meet(addresses):
+                            yield AddressUse(lease.key, ring, allocated)
+
+    def starting_with(self, network: str, prefix: str) -> list[Allocation]:
+        """The allocations of a network whose key, or a container's key, has a prefix; sorted by key."""
+        by_key = self._by_key.get(network, {})
+        shared = {
+            key
+            for (at, container), key in self._shared.items()
+            if at == network and container.startswith(prefix)
+        }
+        return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared]
+
+    def mark_names(self) -> None:
+        """Add all names to `changed_names`. Takes n steps."""
+        held = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
+        self.changed_names.update((allocation.ranges[-1], None) for allocation in held if allocation.name)
+
+    def share(self, allocation: Allocation, containers: tuple[str, ...]) -> None:
+        """Set the containers that share an allocation, by their keys."""
+        network, key = allocation.network, allocation.key
+        for container in self.containers.pop((network, key), ()):
+            del self._shared[network, container]
+        if containers:
+            self.containers[network, key] = containers
+            self._shared |= {(network, container): key for container in containers}
+
+    def add(self, allocation: Allocation, boot: str = "", containers: tuple[str, ...] = ()) -> None:
+        """
+        Add an allocation. Neither its key nor its addresses may be in use here.
+
+        Args:
+            allocation: The allocation.
+            boot: The host's boot in which a pod asked for it.
+            containers: As in `share`.
+        """
+        if boot:
+            self.boots[allocation.network, allocation.key] = boot
+        if containers:
+            self.share(allocation, containers)
+        self._by_key.setdefault(allocation.network, {})[allocation.key] = allocation
+        self.expirations.add(allocation)
+        if allocation.name:
+            self.changed_names[allocation.ranges[-1]] = None
+        for assigned in allocation.given if _is_idle(allocation) else ():
+            self.waiting[assigned.pool] += assigned.range.size
+        for address in allocation.addresses:
+            ring = _ring(allocation.network, address.family)
+            by_start = self._by_start.setdefault(ring, {})
+            assert address.range.start not in by_start, "an address is allocated twice"
+            by_start[address.range.start] = allocation
+            self._sorted.pop(ring, None)
+            if address.range.size > 1:
+                insort(self._block_starts.setdefault(ring, []), address.range.start)
+
+    def remove(self, allocation: Allocation) -> None:
+        """Remove an allocation that is here."""
+        del self._by_key[allocation.network][allocation.key]
+        self.boots.pop((allocation.network, allocation.key), None)
+        self.share(allocation, ())
+        self.expirations.remove(allocation)
+        if allocation.name:
+            self.changed_names[allocation.ranges[-1]] = None
+        for assigned in allocation.given if _is_idle(allocation) else ():
+            self.waiting[assigned.pool] -= assigned.range.size
+        for ring, addresses in allocation.ranges:
+            del self._by_start[ring][addresses.start]
+            self._sorted.pop(ring, None)
+            if addresses.size > 1:
+                self._block_starts[ring].remove(addresses.start)
+
+
+def _is_idle(allocation: Allocation) -> bool:
+    return allocation.waits or allocation.key.startswith(GATEWAY)
+
+
+def ranges_held(ring: RingId, allocations: Iterable[Allocation]) -> list[Range]:
+    """The addresses of a ring in some allocations, sorted."""
+    ranges = (each for allocation in allocations for each in allocation.ranges)
+    return sorted(addresses for of_ring, addresses in ranges if of_ring == ring)

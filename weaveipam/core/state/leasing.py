@@ -1,0 +1,207 @@
+"""
+Allocating this daemon's own addresses to keys, and releasing them.
+
+Addresses are taken first, and allocated once all of a request has been found. So a request that fails in part
+allocates nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from ring.address import Range
+from weaveipam.core.protocol.effects import Durability, Persist, Step
+from weaveipam.core.protocol.records import Leased, RecordKey
+from weaveipam.core.protocol.values import Allocation, RingId
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.state.rings import combine
+
+EXPIRED_MAX = 1024
+"""The most allocations that end in one call. Others are served in between."""
+
+
+class Taken(NamedTuple):
+    """Addresses that are about to be allocated."""
+
+    pool_slice: PoolSlice
+    range: Range
+    cooling_until: float
+    """
+    Seconds on the monotonic clock: when their cooldown would have ended; minus infinity if they were free.
+    """
+
+
+class Leasing:
+    """Allocates the addresses of one daemon."""
+
+    def __init__(self, local: LocalState) -> None:
+        self._local = local
+
+    def take(
+        self, pool_slice: PoolSlice, size: int, within: Sequence[Range], *, cooling: bool
+    ) -> Taken | None:
+        """
+        Take a block of free addresses; with `cooling`, a cooling one if none is free.
+
+        None if there is no block.
+        """
+        pool_space = self._local.pools.spaces[pool_slice]
+        addresses, until = pool_space.space.allocate_block(size, within), -math.inf
+        early = pool_space.space.allocate_cooling(size, within) if addresses is None and cooling else None
+        if early is not None:
+            until, addresses = early
+        if addresses is None:
+            return None
+        pool_space.used += addresses.size
+        return Taken(pool_slice, addresses, until)
+
+    def restore_position(self, pool_slice: PoolSlice, within: Sequence[Range], key: str) -> None:
+        """
+        Go on in a set of ranges after the newest address that the network of a key has there.
+
+        A restart and a change of pools lose the position. Without it, a bridge could get pods of two subnets.
+        Keys of one network differ only in their last two parts: container and interface.
+        """
+        space = self._local.pools.spaces[pool_slice].space
+        if space.has_position(within):
+            return
+        used = [
+            (allocation.since, index, address.range.start)
+            for allocation in self._local.leases.starting_with(
+                pool_slice.ring.network, f"{key.rsplit('/', 2)[0]}/"
+            )
+            for address in allocation.given
+            if address.family is pool_slice.ring.family
+            for index, addresses in enumerate(within)
+            if address.range.start in addresses
+        ]
+        # After the last address comes the first one.
+        space.set_position(within, max(used)[2] if used else within[-1].stop - 1)
+
+    def put_back(self, taken: Taken) -> None:
+        """Undo `take`. The addresses are free again, or go on cooling."""
+        pool_space = self._local.pools.spaces[taken.pool_slice]
+        pool_space.used -= taken.range.size
+        if taken.cooling_until == -math.inf:
+            pool_space.space.add(taken.range)
+        else:
+            pool_space.space.resume_cooldown(taken.range, taken.cooling_until)
+
+    def lease(self, allocation: Allocation, boot: str = "") -> Persist:
+        """
+        Allocate what was taken.
+
+        `boot` is the host's boot in which a pod asks. Write the result before you answer.
+        """
+        local = self._local
+        local.leases.add(allocation, boot)
+        given = Persist((Leased(allocation, boot),), (), _durability(allocation))
+        return combine(given, local.record_cooldowns())
+
+    def move_to_key(self, old: Allocation, allocation: Allocation, boot: str = "") -> Persist:
+        """Give all addresses of one allocation to another key. Write the result before you answer."""
+        leases = self._local.leases
+        leases.remove(old)
+        leases.add(allocation, boot)
+        return Persist((Leased(allocation, boot),), (Leased(old).record_key,), _durability(old, allocation))
+
+    def renew(
+        self, old: Allocation, now: float, *, durable: bool, ttl_s: int | None, boot: str = ""
+    ) -> tuple[Allocation, Persist | None]:
+        """
+        Renew an allocation whose key has asked again: its `ttl` begins anew.
+
+        Args:
+            old: The allocation.
+            now: Seconds on the monotonic clock.
+            durable: Whether it must survive a power loss from now on.
+            ttl_s: Its lifetime from now on; None: as before.
+            boot: The host's boot in which a pod asks; empty if no pod does.
+
+        Returns:
+            The allocation, and the write that must come before the answer if anything has changed.
+        """
+        leases = self._local.leases
+        renewed = old._replace(durable=durable or old.durable, ttl_s=old.ttl_s if ttl_s is None else ttl_s)
+        noted = leases.boots.get((old.network, old.key), "")
+        boot = boot or noted
+        if renewed == old and boot == noted:
+            leases.expirations.renew(old, now)
+            return old, None
+        leases.remove(old)
+        leases.add(renewed, boot)
+        leases.expirations.begin(now)
+        return renewed, Persist((Leased(renewed, boot),), (), _durability(renewed))
+
+    def of_earlier_boots(
+        self, network: str, prefix: str, boot: str
+    ) -> tuple[tuple[Allocation, ...], list[Persist]]:
+        """
+        The allocations of pods of earlier boots of the host. These pods are gone, so release them.
+
+        Durable allocations, those that wait for a sticky name, and imported ones (which have no labels) are
+        not of pods. An earlier release did not store the boot: such allocations count as of this boot, and
+        that is stored.
+
+        Returns:
+            These allocations, and the write for others whose boot is stored now.
+        """
+        leases = self._local.leases
+        pods = [
+            allocation
+            for allocation in leases.starting_with(network, prefix)
+            if not (allocation.durable or allocation.waits)
+        ]
+        unnoted = [pod for pod in pods if pod.labels and (network, pod.key) not in leases.boots]
+        leases.boots |= {(network, allocation.key): boot for allocation in unnoted}
+        earlier = tuple(pod for pod in pods if leases.boots.get((network, pod.key), boot) != boot)
+        noted = tuple(Leased(allocation, boot) for allocation in unnoted)
+        return earlier, [Persist(noted, (), _durability(*unnoted))] if noted else []
+
+    def take_expired(self, now: float) -> tuple[Allocation, ...]:
+        """At most `EXPIRED_MAX` allocations whose `ttl` has passed. Release them."""
+        leases = self._local.leases
+        leases.expirations.begin(now)
+        expired = (
+            leases.get(network, key) for network, key in leases.expirations.take_expired(now, EXPIRED_MAX)
+        )
+        return tuple(allocation for allocation in expired if allocation is not None)
+
+    def release(self, allocations: Iterable[Allocation], now: float) -> list[Step]:
+        """
+        Release allocations. Their addresses start a cooldown.
+
+        Those of a sticky name stay reserved for it, unless another daemon owns some of them by now.
+        """
+        local = self._local
+        steps: list[Step] = []
+        over: list[Allocation] = []
+        for allocation in allocations:
+            keeps = allocation.name and not (allocation.waits or allocation.cluster_wide)
+            if keeps and not local.foreign.includes(allocation):
+                steps.append(self.move_to_key(allocation, allocation.as_kept()))
+            else:
+                over.append(allocation)
+        ended: list[RecordKey] = []
+        for allocation in over:
+            local.foreign.remove(allocation)
+            local.leases.remove(allocation)
+            ended.append(Leased(allocation).record_key)
+            for address in allocation.addresses:
+                local.release(RingId(allocation.network, address.family), address, now)
+        if not ended:
+            return steps
+        taken = Persist((), tuple(ended), _durability(*over))
+        return [*steps, combine(taken, local.record_cooldowns())]
+
+
+def _durability(*allocations: Allocation) -> Durability:
+    """Durable allocations and those of sticky names survive a power loss."""
+    return (
+        Durability.HOST
+        if any(allocation.durable or allocation.name for allocation in allocations)
+        else Durability.PROCESS
+    )

@@ -1,0 +1,484 @@
+"""
+The state of one daemon: rings, free space and allocations, and the records that store them.
+
+All changes of these three pass here, so that they agree at every return. The free, cooling and allocated
+addresses of a pool slice are together exactly the assignable addresses that this daemon owns, with two
+exceptions:
+*foreign* addresses are allocated here and owned by another daemon, and *lent* addresses are the reverse.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from ring.address import Range, meeting, subtract, union
+from ring.changes import divide, grant
+from ring.ring import Peer, Ring, Run
+from weaveipam.core.protocol.codec import digest_key
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.effects import Durability, Persist, Publish, Step
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.voting import AddressUse
+from weaveipam.core.protocol.records import (
+    Cooling,
+    Departing,
+    Frozen,
+    Leased,
+    Lent,
+    Owned,
+    Record,
+    RecordKey,
+    StoredName,
+)
+from weaveipam.core.protocol.requests.conflicts import ReportVanished
+from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Birth, Pool, RingId, RingRuns
+from weaveipam.core.state.coalescing import Coalescing
+from weaveipam.core.state.cooldown import CooldownRecords
+from weaveipam.core.state.cordons import Cordons
+from weaveipam.core.state.extent import merge_spans
+from weaveipam.core.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
+from weaveipam.core.state.grants import Grants
+from weaveipam.core.state.inspections import Inspections
+from weaveipam.core.state.leases import Leases, ranges_held
+from weaveipam.core.state.name_store import NameStore
+from weaveipam.core.state.neighbours import Advise, no_advice
+from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.state.readiness import Readiness
+from weaveipam.core.state.rings import RingChange, Rings, combine
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.state.trust import TrustFilter
+
+
+class LocalState:
+    """What one daemon owns, and what it has allocated."""
+
+    def __init__(self, me: Peer, settings: AllocationSettings) -> None:
+        self.me = me
+        self.settings = settings
+        self.readiness = Readiness()
+        self.pools = Pools((), settings.cooldown_s)
+        self.rings = Rings(me, b"")
+        self.leases = Leases()
+        self.grants = Grants(settings)
+        """Addresses that were sent to others, which have not confirmed them yet."""
+        self.loans = LentAddresses()
+        """Addresses that this daemon owns and that are in use at others. They are not free."""
+        self.foreign = ForeignAllocations(me)
+        self.names = NameStore()
+        """The names in use in the cluster, if this daemon is an elector."""
+        self.departing: dict[Peer, int] = {}
+        """Members that are leaving, and the number of the attempt; stored."""
+        self.cordons = Cordons(settings)
+        self.inspections = Inspections()
+        self.vanished = ReportVanished(())
+        """The last comparison with the pods of this node. Its keys may have been released since."""
+        self.node_labels: Mapping[str, str] = {}
+        """The labels of this node, by which pools select it. A change is another object."""
+        self.set_object_labels(settings.object_labels)
+        self.pod_cidrs = dict(settings.pod_cidrs)
+        """The `podCIDRs` of this node, by family. Empty: not known yet."""
+        self.cooldowns = CooldownRecords()
+        self.trust = TrustFilter()
+        self.advise: Advise = no_advice
+        """For messages about members that do not answer. The node sets it."""
+        self._coalescing = Coalescing(me, settings.coalesce_s, self._restatable)
+
+    def set_object_labels(self, labels: Iterable[tuple[str, str]]) -> None:
+        """Change the labels that this node has in Kubernetes."""
+        self.node_labels = dict((*self.settings.node_labels, *labels))
+
+    # Start
+
+    def join_cluster(self, birth: Birth) -> list[Step]:
+        """Begin with the pools of a cluster, and the first division of their addresses."""
+        self.pools = self._pools_of(birth.pools, birth)
+        self.rings = Rings(self.me, digest_key(birth))
+        split = self._split(birth)
+        self._fill_spaces()
+        return split
+
+    def restore(
+        self, birth: Birth, pools: Iterable[Pool], records: Sequence[Record], now: float
+    ) -> list[Step]:
+        """
+        Load the state from the records of a store.
+
+        Where the rings have gaps, the first division is repeated: the daemon may have crashed before it was
+        stored.
+        """
+        leased = [record for record in records if isinstance(record, Leased)]
+        records = [record for record in records if not isinstance(record, Leased)]
+        self.pools = self._pools_of(pools, birth)
+        self.rings = Rings(self.me, digest_key(birth))
+        self.rings.restore(record for record in records if isinstance(record, Owned))
+        self.names = NameStore(record.name for record in records if isinstance(record, StoredName))
+        self.departing = {record.peer: record.attempt for record in records if isinstance(record, Departing)}
+        for ring, run in self.rings.owned():
+            self._coalescing.restore(ring, self.rings[ring], Range(run.start, run.stop), now)
+        split = self._split(birth)
+        for record in leased:
+            self.leases.add(record.allocation, record.boot, record.containers)
+        for lent in (record for record in records if isinstance(record, Lent)):
+            self.loans.keep(lent, now + self.settings.unrenewed_loan_s)
+        self._fill_spaces()
+        self.cooldowns.restore(record for record in records if isinstance(record, Cooling))
+        frozen = [record for record in records if isinstance(record, Frozen)]  # of an earlier release
+        for cooling in (record for record in records if isinstance(record, Cooling | Frozen)):
+            self.start_cooldown(cooling.ring, cooling.range, now)
+        ended = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
+        return [*split, ended] if frozen else split
+
+    def _pools_of(self, pools: Iterable[Pool], birth: Birth) -> Pools:
+        return Pools(pools, self.settings.cooldown_s, birth.pools)
+
+    def identity_keys(self) -> tuple[RecordKey, ...]:
+        """The records that a new identity must delete: cooldowns, loans and names. Allocations stay."""
+        return (*self.cooldowns.keys(), *self.loans.keys(), *self.names.keys())
+
+    def _split(self, birth: Birth) -> list[Step]:
+        steps: list[Step] = []
+        for ring in self.pools.rings():
+            domain = self.pools.domain(ring)
+            gaps = subtract(domain, (Range(run.start, run.stop) for run in self.rings[ring]))
+            shares = Ring.of(run for addresses in domain for run in divide(addresses, birth.seeds))
+            change = self.rings.merge(ring, Ring.of(run for gap in gaps for run in shares.within(gap)))
+            steps += [change.persist] if change.persist is not None else []
+        return steps
+
+    def _fill_spaces(self) -> None:
+        """Fill the free space of new pools with what this daemon owns and nobody uses."""
+        for ring, run in self.rings.owned():
+            if not self._is_awaited(run):
+                self.pools.gain(ring, Range(run.start, run.stop))
+        taken = [(ring, addresses) for ring, ranges in self.leases.taken().items() for addresses in ranges]
+        for ring, addresses in taken:  # joined, as there may be a million leases
+            self.pools.mark_used(ring, addresses)
+        if not all(self.has_received(ring, addresses) for ring, addresses in taken):
+            for allocation in self.leases:
+                self._note_foreign(allocation)
+        for ring in self.pools.rings():
+            for addresses in self.loans.ranges(ring):
+                self.pools.remove_free(ring, addresses)
+
+    def _note_foreign(self, allocation: Allocation) -> None:
+        if not is_owned_here(allocation, self.has_received):
+            self.foreign.add(allocation)
+
+    def can_allocate(self, size: int, pool_slice: PoolSlice) -> bool:
+        """Whether this daemon may allocate `size` more addresses of a pool slice."""
+        if pool_slice.pool not in self.pools.bounded:  # a request may be about thousands of parts
+            return True
+        return self.pools.enabled(pool_slice) and self.has_room(size, pool_slice.pool)
+
+    def has_room(self, size: int, pool: str) -> bool:
+        """Whether the `node_limit` of a pool lets this daemon allocate `size` more addresses."""
+        limit = self.pools[pool].node_limit
+        return limit is None or self.used_in(pool) + size <= limit
+
+    def used_in(self, pool: str) -> int:
+        """How many addresses of a pool clients use here; those that wait for a sticky name do not count."""
+        spaces = (self.pools.spaces[pool_slice] for pool_slice in self.pools.slices_of(pool))
+        return sum(pool_space.used for pool_space in spaces) - self.leases.waiting[pool]
+
+    # Cooldowns
+
+    @property
+    def cooldown_ends_at(self) -> float:
+        """Seconds on the monotonic clock: when to call `end_cooldowns` next."""
+        if not self.pools.cooling:
+            return math.inf
+        spaces = [self.pools.spaces[pool_slice].space for pool_slice in self.pools.cooling]
+        return min([space.cooldown_ends_at for space in spaces])
+
+    def end_cooldowns(self, now: float) -> list[Step]:
+        """Free the addresses whose cooldown is over."""
+        spaces = [self.pools.spaces[pool_slice].space for pool_slice in self.pools.cooling]
+        due = [space for space in spaces if space.cooldown_ends_at <= now]
+        for space in due:
+            space.end_cooldowns(now)
+        stored = self.record_cooldowns() if due else None
+        return [] if stored is None else [stored]
+
+    def record_cooldowns(self) -> Persist | None:
+        """The write that makes the disk agree with the addresses that are cooling now; None if it does."""
+        return self.cooldowns.note(self.pools)
+
+    def start_cooldown(self, ring: RingId, addresses: Range, now: float, *, withheld: bool = False) -> None:
+        """
+        Start a full cooldown of the free and cooling addresses of a range. Call `record_cooldowns` next.
+
+        Args:
+            ring: The ring of the range.
+            addresses: The range.
+            now: Seconds on the monotonic clock.
+            withheld: Include addresses that this daemon owns, but that are neither free nor allocated.
+        """
+        leased = (loan.range for loan in self.leases.held_within(ring, addresses))
+        for part in subtract(self.exclusive(ring, addresses), leased) if withheld else (addresses,):
+            for pool_space, piece in self.pools.spaces_in(ring, part):
+                removed = pool_space.space.remove(piece)
+                for cooling in (piece,) if withheld else removed:
+                    pool_space.space.release(cooling, now)
+        self.cooldowns.set_aside(self.pools, ring, addresses)
+
+    def release(self, ring: RingId, assigned: Assigned, now: float) -> None:
+        """
+        Start the cooldown of a released address, if this daemon owns it.
+
+        Call `record_cooldowns` afterwards.
+        """
+        self.pools.unmark_used(ring, assigned.range)
+        for owned in self.exclusive(ring, assigned.range):
+            for pool_space, addresses in self.pools.spaces_in(ring, owned):
+                pool_space.space.release(addresses, now)
+            self.cooldowns.set_aside(self.pools, ring, owned)
+
+    def exclusive(self, ring: RingId, addresses: Range) -> tuple[Range, ...]:
+        """The addresses of a range that this daemon owns and that are not lent."""
+        return subtract(self._received(ring, addresses), meeting(self.loans.ranges(ring), addresses))
+
+    def lend(self, lent: Iterable[Lent], until: float) -> list[Step]:
+        """
+        Neither allocate nor transfer addresses that other daemons use, if this daemon owns them.
+
+        Args:
+            lent: The addresses and their users.
+            until: Seconds on the monotonic clock. It never shortens a loan.
+
+        Returns:
+            The write that stores new loans; nothing if there are none.
+        """
+        added: list[Lent] = []
+        for record in lent:
+            if self.rings.owns(record.loan.ring, record.loan.range) and self.loans.keep(record, until):
+                self.pools.remove_free(record.loan.ring, record.loan.range)
+                added.append(record)
+        return [combine(Persist(tuple(added), (), Durability.HOST), self.record_cooldowns())] if added else []
+
+    def end_loans(self, now: float) -> list[Step]:
+        """Start the cooldown of lent addresses that were released, or not requested again in time."""
+        over = self.loans.end(now)
+        if not over:
+            return []
+        for lent in over:
+            self.start_cooldown(lent.loan.ring, lent.loan.range, now, withheld=True)
+        ended = Persist((), tuple(lent.record_key for lent in over), Durability.PROCESS)
+        return [combine(ended, self.record_cooldowns())]
+
+    def _with_cooldowns(self, change: RingChange) -> RingChange:
+        """A change whose write also stores which addresses are cooling since."""
+        stored = self.record_cooldowns()
+        return change if stored is None else replace(change, persist=combine(change.persist, stored))
+
+    # Decisions
+
+    def set_pools(self, pools: Iterable[Pool], vacated: Sequence[RingRanges], now: float) -> Persist:
+        """
+        Replace all pools, as a decision says. The write must be committed together with the decision.
+
+        Args:
+            pools: The new pools.
+            vacated: Addresses that must not be allocated, as a later decision is about to remove them.
+            now: Seconds on the monotonic clock. Cooldowns begin anew.
+        """
+        rings = {*self.pools.rings()}
+        cooling = self.cooldowns.end(self.pools)
+        self.pools = Pools(pools, self.settings.cooldown_s, self.pools.initial)
+        put: list[Record] = []
+        delete: list[RecordKey] = []
+        for ring in sorted(rings.union(self.pools.rings())):
+            added, removed = self.rings.confine(ring, self.pools.whole(ring))
+            put += added
+            delete += removed
+        self._fill_spaces()
+        for record in cooling:
+            self.start_cooldown(record.ring, record.range, now)
+        self.withhold(vacated)
+        return combine(Persist(tuple(put), tuple(delete), Durability.PROCESS), self.record_cooldowns())
+
+    def withhold(self, spans: Iterable[RingRanges]) -> None:
+        """Allocate none of these addresses until the next `set_pools`: a decision may remove them."""
+        self.cooldowns.withhold(self.pools, spans)
+
+    def uses(self, spans: Sequence[RingRanges]) -> Iterator[AddressUse]:
+        """The allocations within some ranges: here, in unconfirmed grants, and of lent addresses."""
+        yield from self.leases.uses(spans, self.grants.leases())
+        for span in spans:
+            loans = (lent.loan for lent in self.loans.of(span.ring))
+            for loan in loans:
+                yield from (
+                    AddressUse(loan.key, span.ring, both) for both in meeting(span.ranges, loan.range)
+                )
+
+    def received(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
+        """The addresses of some ranges that this daemon owns, and whose grants have arrived."""
+        return merge_spans(
+            RingRanges(span.ring, tuple(self._received(span.ring, addresses)))
+            for span in spans
+            for addresses in span.ranges
+        )
+
+    def foreign_uses(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
+        """What is allocated of some ranges, here or in unconfirmed grants, that other daemons may own."""
+        holders = (*self.foreign.all(), *self.grants.leases())
+        return merge_spans(
+            RingRanges(
+                span.ring, tuple(both for addresses in span.ranges for both in meeting(in_use, addresses))
+            )
+            for span in spans
+            if (in_use := union(ranges_held(span.ring, holders)))
+        )
+
+    def apply_decision(self, decided: RingRuns, now: float) -> RingChange:
+        """
+        Merge the owners that a decision sets. Addresses of removed members start a cooldown.
+
+        A decision also sets owners of addresses that it removes from a pool. Those are ignored.
+        """
+        before = self.rings[decided.ring]
+        runs = (part for run in decided.runs for part in self.pools.clip(decided.ring, run))
+        change = self.merge(decided.ring, Ring.of(runs))
+        mine = (Range(run.start, run.stop) for run in change.won if run.owner == run.author == self.me)
+        for awaited in self.awaited(run for addresses in mine for run in before.within(addresses)):
+            self.receive_awaited(decided.ring, awaited, now)  # its grant is void
+        for gained in change.gained:
+            for run in () if gained.start in NAMES else before.within(gained):
+                self.start_cooldown(decided.ring, Range(run.start, run.stop), now)
+        return self._with_cooldowns(change)
+
+    # Changes of ownership
+
+    @property
+    def coalesce_at(self) -> float:
+        """Seconds on the monotonic clock: when to call `coalesce` next."""
+        return self._coalescing.wake_at
+
+    def trusted(self, ownership: Ownership) -> Ring | None:
+        """As `TrustFilter.trusted`."""
+        return self.trust.trusted(ownership, self.rings, self.pools)
+
+    def merge(self, ring: RingId, theirs: Ring) -> RingChange:
+        """Merge what others say of a ring. Perform the change's `persist`, then call `announce`."""
+        before = self.rings[ring]
+        change = self.rings.merge(ring, theirs)
+        for lost in change.lost:
+            for owned in subtract([lost], self.awaited(before.within(lost))):
+                self.pools.lose(ring, owned)
+            for allocation in self.leases.within(ring, lost):
+                self.foreign.add(allocation)
+        self.foreign.changed = self.foreign.changed or bool(self.foreign and change.won)
+        for gained in subtract(change.gained, self.awaited(change.won)):
+            self._gain(ring, gained)
+        if change.gained:
+            self.foreign.drop_owned(self.has_received)
+        return self._with_cooldowns(change)
+
+    def _gain(self, ring: RingId, gained: Range) -> None:
+        self.pools.gain(ring, gained)
+        in_use = self.foreign.within(ring, gained)  # what comes back in use is not free
+        for kept in (
+            *in_use,
+            *meeting(self.loans.ranges(ring), gained),
+            *meeting(self.cooldowns.withheld(ring), gained),
+        ):
+            self.pools.remove_free(ring, kept)
+
+    def give_away(self, ring: RingId, addresses: Range, receiver: Peer) -> RingChange:
+        """
+        Transfer addresses to another daemon.
+
+        They are free, or `Space.donate` has removed them from the free ones.
+        """
+        delta = grant(self.rings[ring], addresses, self.me, receiver)
+        self.pools.lose(ring, addresses)
+        return self._with_cooldowns(self.rings.merge(ring, delta))
+
+    def restate(self, ring: RingId, addresses: Range, now: float) -> list[Step]:
+        """Raise the token of addresses that this daemon owns."""
+        change = self.rings.merge(ring, grant(self.rings[ring], addresses, self.me, self.me))
+        assert change.persist is not None, "a higher epoch always changes the ring"
+        self._coalescing.expect(ring, addresses, now)
+        return [change.persist, Publish(Ownership(ring, change.won))]
+
+    def has_received(self, ring: RingId, addresses: Range) -> bool:
+        """Whether this daemon owns a whole range, and every grant of it has arrived."""
+        return sum(owned.size for owned in self._received(ring, addresses)) == addresses.size
+
+    def _received(self, ring: RingId, addresses: Range) -> Iterator[Range]:
+        for run in self.rings[ring].within(addresses):
+            if run.owner == self.me and not self._is_awaited(run):
+                yield Range(run.start, run.stop)
+
+    def awaited(self, runs: Iterable[Run]) -> list[Range]:
+        """
+        The ranges of some runs that this daemon owns by gossip, while the grant is still under way.
+
+        A leaving daemon, or the owner of a sticky name, also grants allocations. So the addresses are not
+        used before.
+        """
+        return [Range(run.start, run.stop) for run in runs if self._is_awaited(run)]
+
+    def current_holder(self, run: Run) -> Peer:
+        """The daemon that has the allocations of a run: the owner, or the donor until its grant arrives."""
+        return run.author if self._is_awaited(run) else run.owner
+
+    def holder_at(self, ring: RingId, address: int) -> Peer | None:
+        """As `current_holder`, of one address; None if it has no owner."""
+        run = self.rings[ring].at(address)
+        return None if run is None else self.current_holder(run)
+
+    def _is_awaited(self, run: Run) -> bool:
+        """As `awaited`, of one run."""
+        if run.author == self.me or run.owner != self.me:
+            return False
+        return run.author in self.departing or run.start in NAMES
+
+    def receive_awaited(self, ring: RingId, addresses: Range, now: float) -> None:
+        """Start to use addresses that were awaited: their grant has arrived."""
+        self._gain(ring, addresses)
+        self.foreign.drop_owned(self.has_received)
+        self._coalescing.expect(ring, addresses, now)
+
+    def receive_lease(self, allocation: Allocation) -> None:
+        """Store an allocation that another daemon made, of addresses that are free here."""
+        self.leases.add(allocation)
+        for ring, addresses in allocation.ranges:
+            self.pools.mark_used(ring, addresses)
+        self._note_foreign(allocation)
+
+    def drop_lease(self, allocation: Allocation) -> tuple[RecordKey, ...]:
+        """Delete an allocation that goes to another daemon, and return the records to delete."""
+        self.leases.remove(allocation)
+        for ring, addresses in allocation.ranges:
+            self.pools.unmark_used(ring, addresses)
+        return (Leased(allocation).record_key,)
+
+    def announce(self, change: RingChange, now: float) -> list[Step]:
+        """Publish a change that is on disk, report lost addresses, and coalesce gained ones later."""
+        steps: list[Step] = [Publish(Ownership(change.ring, change.won))] if change.won else []
+        lost = (part for part in change.lost if part.start not in NAMES)  # decisions take unused ones
+        steps += [report_lost(change.ring, part, self.rings, self.leases) for part in lost]
+        for gained in change.gained:
+            self._coalescing.expect(change.ring, gained, now)
+        return steps
+
+    def coalesce(self, now: float) -> list[Step]:
+        """Join neighbouring runs of this daemon where it has gained some."""
+        steps: list[Step] = []
+        for ring, addresses in self._coalescing.take_due(now):
+            if self.awaited(self.rings[ring].within(addresses)):
+                continue  # `receive_awaited` makes it due again
+            joined = self._coalescing.joined(self.rings[ring], addresses)
+            change = self.merge(ring, joined)
+            assert not change.gained, "coalescing moves no address"
+            if change.persist is not None:
+                steps.append(change.persist)
+            if change.won:
+                steps.append(Publish(Ownership(ring, change.won)))
+        return steps
+
+    def _restatable(self, run: Run) -> bool:
+        """Whether this daemon may state a run anew: it owns the run, and every grant has arrived."""
+        return run.owner == self.me and not self._is_awaited(run)

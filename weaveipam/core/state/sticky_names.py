@@ -1,0 +1,148 @@
+"""
+Sticky names keep their addresses on whichever node they are requested.
+
+A name is also an address: its hash, in `NAMES`. So a ring maps each name to an owner, and names move between
+daemons as addresses do. The electors store which names are in use, and with which addresses (`name_store`).
+Each network that uses names has a pool of such addresses (`protocol.name_pools`).
+
+An allocation for a name includes the name's own address. After its release it stays allocated to a key of the
+name (`kept_key`), until the name is requested again.
+If that happens on another node, the daemon there requests the name's address. The owner grants it with all
+other addresses of the name, or answers that the name is in use.
+
+Until that grant arrives, the name's address is *awaited* (see `LocalState.awaited`). Otherwise a daemon that
+learned the new owner by gossip would take the name for a new one.
+The other addresses of the name cool meanwhile (`arriving_names`). They are allocated to other keys only if
+nothing is free, and the name then gets new ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from hashlib import blake2b
+
+from ring.address import Family, Range, meeting
+from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.keys import cluster_name, shared_key
+from weaveipam.core.protocol.messages.transfer import SpaceRequest
+from weaveipam.core.protocol.name_pools import automatic_name
+from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import NAMES, Allocation, RingId
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import Place
+from weaveipam.core.state.pools import Pools
+from weaveipam.core.state.rings import RingChange, combine
+
+
+def sticky_name_of(request: Allocate) -> str:
+    """The sticky name of a request; empty if it has none."""
+    if request.cluster_wide:
+        return cluster_name(request.key)
+    return (request.sticky_name or request.name or request.key) if request.sticky else ""
+
+
+def lacks_name_pool(request: Allocate, pools: Pools) -> bool:
+    """Whether a request needs a name, and the automatic pool of its network has to be created first."""
+    if not (request.sticky or request.cluster_wide) or request.dry_run:
+        return False
+    has_some = meeting(pools.whole(RingId(request.network, Family.V6)), NAMES)
+    return not has_some and automatic_name(request.network) not in pools
+
+
+def name_address(name: str) -> Range:
+    """
+    The address of a name.
+
+    Among a million names, two have the same address with a chance of one in 37 million. The first address of
+    `NAMES` is excluded from pools, so no name has it.
+    """
+    digest = int.from_bytes(blake2b(name.encode(), digest_size=8).digest())
+    start = NAMES.start + max(1, digest)
+    return Range(start, start + 1)
+
+
+def name_place(request: Allocate) -> Place | None:
+    """The ring and address of the name of a request; None if it has no name."""
+    name = sticky_name_of(request)
+    return (RingId(request.network, Family.V6), name_address(name)) if name else None
+
+
+def name_record(local: LocalState, place: Place, allocation: Allocation | None = None) -> NameRecord:
+    """The record of a name whose owner is known, with an allocation or with that which the name has here."""
+    ring, address = place
+    run, allocation = local.rings[ring].at(address.start), allocation or local.leases.at(ring, address.start)
+    assert run is not None, "the address of the name has an owner"
+    is_sticky = allocation is not None and not allocation.cluster_wide
+    return NameRecord(ring, address, run.token, allocation.as_kept() if allocation and is_sticky else None)
+
+
+def own_names(local: LocalState) -> Iterator[NameRecord]:
+    """The records of the names that this daemon owns and uses, or has sent in a grant under way."""
+    here = (lease for ring in local.pools.rings() for lease in local.leases.within(ring, NAMES))
+    owned = (lease for lease in here if lease.name and local.has_received(*lease.ranges[-1]))
+    for lease in (*owned, *(lease for lease in local.grants.leases() if lease.name)):
+        ring, address = place = lease.ranges[-1]
+        if local.rings[ring].at(address.start) is not None:
+            yield name_record(local, place, lease)
+
+
+def keep_names(
+    local: LocalState, kept: Iterable[Allocation], changes: Sequence[RingChange]
+) -> Persist | None:
+    """Keep the addresses of sticky names of removed members, if a decision has just brought them here."""
+    stored: list[Leased] = []
+    for allocation in kept:
+        ring, address = allocation.ranges[-1]
+        is_new = any(change.ring == ring and meeting(change.gained, address) for change in changes)
+        if is_new and all(local.pools.is_unused(*addresses) for addresses in allocation.ranges):
+            local.receive_lease(allocation)
+            stored.append(Leased(allocation))
+    return combine(Persist(tuple(stored), (), Durability.HOST), local.record_cooldowns()) if stored else None
+
+
+def is_name_address(within: Sequence[Range]) -> bool:
+    """Whether a request is for the address of a name."""
+    return len(within) == 1 and NAMES.covers(within[0])
+
+
+def requested_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
+    """The allocation of the name that a member asks for. None: it has none here, or no name is asked for."""
+    return local.leases.at(request.ring, request.within[0].start) if is_name_address(request.within) else None
+
+
+def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
+    """
+    The allocation of a requested name, if nobody uses it and this daemon can transfer it.
+
+    Addresses that a decision may remove from their pool stay here. The requesting daemon would refuse them.
+    """
+    lease = requested_allocation(local, request)
+    if lease is None or not lease.waits or not can_move(local, lease):
+        return None
+    return None if any(local.loans.meeting(ring, addresses) for ring, addresses in lease.ranges) else lease
+
+
+def can_move(local: LocalState, lease: Allocation) -> bool:
+    """Whether this daemon owns all addresses of a name and can transfer them, in use or not."""
+    return all(
+        local.has_received(ring, addresses) and not meeting(local.cooldowns.withheld(ring), addresses)
+        for ring, addresses in lease.ranges
+    )
+
+
+def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
+    """
+    The allocation of a requested name, if the asking daemon can use it while it stays here.
+
+    These are the allocations that containers share, under their common key.
+    """
+    lease = requested_allocation(local, request)
+    if lease is None or not lease.name:
+        return None
+    key = shared_key(lease.name)
+    lent = [
+        lent.loan.key for ring, addresses in lease.ranges for lent in local.loans.meeting(ring, addresses)
+    ]
+    return lease._replace(key=key, durable=False) if lease.shared or (lease.waits and key in lent) else None

@@ -1,0 +1,164 @@
+"""
+Collects a block that no single owner has free as a whole.
+
+The daemon asks the owners of some candidate blocks which of their pieces are free. Then it requests the
+pieces of the best candidate one by one. Nothing is reserved meanwhile. If an owner has used its piece, the
+daemon keeps the others as free addresses, and defragmenting joins them later.
+
+If two daemons collect the same block, the one whose name comes first gets it, because it gives no piece of it
+to the other (`PoolSpace.collecting`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from enum import Enum, auto
+
+from ring.address import Range, format_range
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Level, Report, Step
+from weaveipam.core.protocol.messages.transfer import (
+    PIECES_MAX,
+    Grant,
+    PieceFindings,
+    PieceSurvey,
+    RefusalReason,
+)
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.transfer.block_candidates import Candidate, Piece, candidates
+from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests, Requester
+from weaveipam.core.transfer.space_query import Search
+
+WAVE_PIECES = 128
+"""Pieces to ask about at a time. All pieces of a candidate are asked about together."""
+
+
+class Outcome(Enum):
+    """How an assembly ended."""
+
+    FOUND = auto()
+    NOTHING = auto()
+    MOVED = auto()
+    """The ring changed, or an owner gave no piece. Another attempt may succeed."""
+
+
+class Assembly:
+    """The assembly of one block. It runs until `outcome` is set."""
+
+    def __init__(
+        self,
+        requester: Requester,
+        search: Search,
+        requests: PeerRequests,
+        local: LocalState,
+        there: Container[Peer],
+    ) -> None:
+        """
+        Find the candidates. `go_on` begins.
+
+        Args:
+            requester: Gets the owners' answers, and passes them to `answered`.
+            search: The search that found no owner with a free block.
+            requests: Sends the requests.
+            local: The state of this daemon.
+            there: The reachable members.
+        """
+        self._requester = requester
+        self._search = search
+        self._requests = requests
+        self._rings = local.rings
+        pool_slice = search.query.pool_slice
+        self._pool_space = local.pools.spaces[pool_slice]
+        self._moves = self._rings.merge_counts.get(pool_slice.ring, 0)
+        area, space = self._pool_space.assignable, self._pool_space.space
+        self._queue = candidates(search.query, self._rings[pool_slice.ring], area, space, local.me, there)
+        self._wave: list[Candidate] = []
+        """The candidates that owners are asked about now."""
+        self._free: set[Piece] = set()
+        """Pieces that are free, as their owners said."""
+        self._target: Candidate | None = None
+        self.outcome: Outcome | None = None
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether this daemon owns the whole block. A client may have been given it already."""
+        ring, target = self._search.query.pool_slice.ring, self._target
+        return target is not None and self._rings.owns(ring, target.block)
+
+    def end(self) -> None:
+        """Let this daemon give addresses of the block to others again."""
+        self._pool_space.collecting = None
+
+    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+        """Handle an owner's answer about its pieces, or to the request for one."""
+        owner = request.peer
+        if isinstance(answer, PieceFindings):
+            self._free.update(Piece(addresses, owner) for addresses in answer.free)
+        elif not isinstance(answer, Grant):
+            if answer is None or answer.reason is RefusalReason.NOT_READY:
+                self._search.silent.append(owner)
+            if self._target is not None:
+                why = "did not answer" if answer is None else "refused"
+                return self._fail(self._target, f"{owner} {why}")
+        return self.go_on(now)
+
+    def go_on(self, now: float) -> list[Step]:
+        """The next requests. Empty while an answer is awaited, or at the end."""
+        while not self._requests.awaits(self._requester, self._search.query):
+            if self._target is None:
+                self._judge()
+            if self._target is not None:
+                return self._collect(self._target, now)
+            if not self._queue:
+                moved = self._moves != self._rings.merge_counts.get(self._search.query.pool_slice.ring, 0)
+                self.outcome = Outcome.MOVED if moved else Outcome.NOTHING
+                return []
+            if requests := self._survey(now):
+                return requests
+        return []
+
+    def _judge(self) -> None:
+        """Choose the best candidate that is free as a whole, and note the one that came nearest."""
+        for candidate in self._wave:
+            free = [piece.addresses.size for piece in candidate.pieces if piece in self._free]
+            count = sum(free) + sum(own.size for own in candidate.own)
+            if self._search.near is None or count > self._search.near[1]:
+                self._search.near = candidate.block, count
+            if self._target is None and len(free) == len(candidate.pieces):
+                self._target = candidate
+        self._wave = []
+
+    def _survey(self, now: float) -> list[Step]:
+        """Ask the owners which pieces of the next candidates are free."""
+        query = self._search.query
+        pieces: dict[Peer, list[Range]] = {}
+        count = 0
+        while self._queue and (not count or count + len(self._queue[0].pieces) <= WAVE_PIECES):
+            candidate = self._queue.pop(0)
+            self._wave.append(candidate)
+            count += len(candidate.pieces)
+            for piece in candidate.pieces:
+                pieces.setdefault(piece.owner, []).append(piece.addresses)
+        steps: list[Step] = []
+        for owner, ranges in pieces.items():
+            for first in range(0, len(ranges), PIECES_MAX):
+                some = tuple(ranges[first : first + PIECES_MAX])
+                survey = PieceSurvey(0, query.pool_slice.pool, query.pool_slice.ring, some)
+                steps += self._requests.ask(self._requester, query, owner, survey, now)
+        return steps
+
+    def _collect(self, target: Candidate, now: float) -> list[Step]:
+        """Ask for the next piece, or finish if this daemon owns the whole block."""
+        self._pool_space.collecting = target.block
+        requests = self._requests.collect(self._requester, self._search.query, target.block, now)
+        if requests is None:
+            self.outcome = Outcome.FOUND
+            text = format_range(self._search.query.pool_slice.ring.family, target.block)
+            givers = ",".join(sorted({str(piece.owner) for piece in target.pieces}))
+            return [Report(Level.INFO, "block-assembled", (("range", text), ("peers", givers)))]
+        return requests or self._fail(target, "an owner is gone")
+
+    def _fail(self, target: Candidate, why: str) -> list[Step]:
+        self.outcome = Outcome.MOVED
+        text = format_range(self._search.query.pool_slice.ring.family, target.block)
+        return [Report(Level.INFO, "block-given-up", (("range", text), ("why", why)))]

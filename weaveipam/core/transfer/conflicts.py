@@ -1,0 +1,87 @@
+"""Reports addresses that are in use at one daemon and owned by another, or in use twice."""
+
+from __future__ import annotations
+
+from itertools import groupby
+
+from ring.address import format_range
+from weaveipam.core.protocol.keys import SHARED, is_shared
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.conflicts import (
+    Conflicts,
+    Foreign,
+    Holder,
+    LentOut,
+    Problem,
+    Resolution,
+    ResolveConflict,
+    UsedTwice,
+)
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.transfer.reclaim import Reclaimer, describe_conflict
+
+
+def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
+    """All conflicts that this daemon knows of."""
+    foreign: list[Foreign] = []
+    lent: list[LentOut] = []
+    twice: list[UsedTwice] = []
+    for loan, owner in local.foreign.loans(local.rings):
+        kept = reclaimer.is_reserved(loan, owner)
+        foreign.append(Foreign(loan.ring, loan.range, loan.key, owner, kept))
+        other = reclaimer.conflicting_key(loan, owner)
+        if other:
+            holders = Holder(loan.key, local.me), Holder(other, owner)
+            twice.append(UsedTwice(loan.ring, loan.range, *holders))
+    for ring in local.pools.rings():
+        for loan, holder in ((lent.loan, lent.holder) for lent in local.loans.of(ring)):
+            if not local.rings.owns(ring, loan.range):
+                continue
+            lent.append(LentOut(ring, loan.range, Holder(loan.key, holder)))
+            for allocation in local.leases.within(ring, loan.range):
+                if not is_shared(allocation.key, loan.key):
+                    holders = Holder(loan.key, holder), Holder(allocation.key, local.me)
+                    twice.append(UsedTwice(ring, loan.range, *holders))
+    foreign.sort(key=lambda found: (found.ring, found.range, found.key))
+    return Conflicts(tuple(foreign), tuple(lent), tuple(twice))
+
+
+def conflict_problems(found: Conflicts) -> list[Problem]:
+    """A sentence for each conflict that an operator should look at."""
+    problems = [Problem("in-use-twice", describe_conflict(twice)) for twice in found.twice]
+    reported = {(twice.ring, twice.range) for twice in found.twice}
+    foreign = [
+        foreign
+        for foreign in found.foreign
+        if (foreign.ring, foreign.range) not in reported and not _is_moving(foreign)
+    ]
+    by_owner = sorted(foreign, key=lambda found: (found.adopted, found.owner, found.ring, found.range))
+    for (adopted, owner), group in groupby(by_owner, key=lambda found: (found.adopted, found.owner)):
+        conflicts = list(group)
+        count = sum(foreign.range.size for foreign in conflicts)
+        named = listed([range_in_words(foreign.ring.family, foreign.range) for foreign in conflicts])
+        reserved = "has reserved them" if adopted else "has not confirmed that it reserves them"
+        sentence = (
+            f"{count} addresses in use here belong to {owner}, which {reserved} for their users: {named}"
+        )
+        problems.append(Problem("foreign" if adopted else "foreign-unadopted", sentence))
+    return problems
+
+
+def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refusal:
+    """Answer a request to choose the owner of a range. Each range has one owner already."""
+    ring = RingId(request.network, request.family)
+    text = format_range(ring.family, request.range)
+    owners = sorted({run.owner.name for run in local.rings[ring].within(request.range)})
+    if owners == [request.owner]:
+        return Resolution(f"nothing of {text} is contested here; it is {request.owner}'s")
+    whose = f"it is {' and '.join(owners)}'s" if owners else "it is in no pool"
+    return Refusal(Reason.NOT_FOUND, f"nothing of {text} is contested: {whose}; see weaveipam conflicts")
+
+
+def _is_moving(foreign: Foreign) -> bool:
+    """Whether a virtual machine migrates between the two hosts. Then an operator need not do anything."""
+    return foreign.adopted and foreign.key.startswith(SHARED)

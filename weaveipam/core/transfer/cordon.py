@@ -1,0 +1,157 @@
+"""
+A daemon whose host is cordoned gives away what it does not use, so that the host can go at any moment.
+
+1. It asks the owners of neighbouring ranges and a few other members whether they stay (`CordonNotice`).
+2. A moment later it grants its spare ranges and idle sticky names to those that do. `cordon_plan` has them.
+3. It repeats this whenever a pod has released an address.
+
+So nothing goes to a member that is off or cordoned too. If all are cordoned, each keeps what it has.
+
+This is no leave. The daemon still serves clients, and asks for addresses if one needs them. Nothing is stored
+and nobody promises anything: the gifts are plain grants.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import cycle
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Publish, Report, Step, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.transfer import CordonNotice, CordonNoticeAck
+from weaveipam.core.state.grants import UNSOLICITED
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbour, Neighbours
+from weaveipam.core.transfer.cordon_plan import bundles, idle_names, ring_neighbours, spare_ranges
+from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.leave import Leaver
+
+ASKED = 4
+"""Members that are asked besides the owners of neighbouring ranges. It doubles while none of them stays."""
+ASKED_MAX = 32
+"""Members of each of these two kinds that are asked at a time."""
+DOUBLINGS_MAX = 5
+"""How often the pause before the next question doubles while no member stays."""
+NAMES_MAX = 64
+"""Sticky names that are given at a time."""
+POSTPONED_MAX = 20
+"""After so many pauses, addresses are given even if clients never stop waiting."""
+
+
+class Cordon:
+    """Gives this daemon's spare addresses away while it is cordoned, and answers members that are."""
+
+    def __init__(
+        self, neighbours: Neighbours, rng: Random, local: LocalState, giver: Giver, leaver: Leaver
+    ) -> None:
+        self._neighbours = neighbours
+        self._rng = rng
+        self._local = local
+        self._giver = giver
+        self._leaver = leaver
+        self.wake_at = math.inf
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        self._staying: set[Peer] = set()
+        """The members that have said since the last pause that they take addresses."""
+        self._told: set[Peer] = set()
+        """The members that were told of the cordon."""
+        self._ask_at = 0.0
+        self._failures = 0
+        """Questions since the last gift."""
+        self._postponed = 0
+        self._starts = -1
+        """`Timer.starts` when there was last nothing to give."""
+
+    def change(self, now: float, *, cordoned: bool) -> list[Step]:
+        """Begin or end the cordon. Addresses that were given away do not come back by themselves."""
+        if cordoned == self._local.cordons.here:
+            return []
+        self._local.cordons.here = cordoned
+        told, self._told, self._staying = self._told, set(), set()
+        self._ask_at, self._failures, self._postponed = now, 0, 0
+        if cordoned:
+            self.wake_at = now + self._local.settings.donor_timeout_s
+            detail = "this node may go soon, so the daemon gives its free addresses to nodes that stay"
+            return [Report.info("cordoned", detail=detail)]
+        self.wake_at = math.inf
+        self._giver.defragment_timer.start(now)
+        members = (member for member in self._neighbours.alive() if member.peer in told)
+        notices = (Tell(member.endpoint, CordonNotice(cordoned=False)) for member in members)
+        return [Report.info("uncordoned"), *notices]
+
+    def hear(self, header: Header, message: CordonNotice | CordonNoticeAck, now: float) -> list[Step]:
+        """Handle the notice of a member, or its answer to that of this daemon."""
+        if isinstance(message, CordonNoticeAck):
+            if message.takes and self._local.cordons.here:
+                self._staying.add(header.sender)
+            return []
+        self._local.cordons.note(header.sender, now, cordoned=message.cordoned)
+        takes = self._local.readiness.serving and self._leaver.wants_ranges
+        return [Tell(header.endpoint, CordonNoticeAck(takes))] if message.cordoned else []
+
+    def wake(self, now: float, *, busy: bool) -> list[Step]:
+        """
+        Give to the members that have answered, or ask some.
+
+        Args:
+            now: Seconds on the monotonic clock.
+            busy: Whether clients here wait. They may need the addresses that have just arrived.
+        """
+        if now < self.wake_at:
+            return []
+        self.wake_at = now + self._local.settings.donor_timeout_s
+        staying, self._staying = sorted(self._staying), set()
+        if self._leaver.leaving or not self._local.readiness.admitted:
+            return []
+        self._postponed = self._postponed + 1 if busy else 0
+        if busy and self._postponed <= POSTPONED_MAX:
+            return []
+        return [*self._give(staying, now), *self._ask(now)]
+
+    def _give(self, staying: list[Peer], now: float) -> list[Step]:
+        giver = self._giver
+        receivers = [
+            peer for peer in staying if giver.can_receive(peer) and not giver.grants.has_grant_to(peer)
+        ]
+        if not receivers:
+            return []
+        steps: list[Step] = []
+        for lease, receiver in zip(idle_names(self._local)[:NAMES_MAX], cycle(receivers)):
+            steps += giver.move_name(lease, receiver, now, UNSOLICITED)
+        for bundle in bundles(self._local, receivers):
+            steps += giver.transfer(bundle, now, event="space-spared")
+        if steps:
+            self._ask_at, self._failures, self._postponed = now, 0, 0
+        # The receivers publish the new owners. So they have the grants, with the cooldowns, before the news.
+        return [step for step in steps if not isinstance(step, Publish)]
+
+    def _ask(self, now: float) -> list[Step]:
+        """Ask for receivers if there is something to give. Otherwise remind the ring's neighbours seldom."""
+        starts = self._giver.defragment_timer.starts
+        is_due = now >= self._ask_at
+        if not is_due and (self._failures or starts == self._starts):
+            return []
+        if idle_names(self._local) or spare_ranges(self._local):
+            others = min(ASKED << self._failures, ASKED_MAX)
+            self._ask_at = now + self._local.settings.donor_timeout_s * 2**self._failures
+            self._failures = min(self._failures + 1, DOUBLINGS_MAX)
+            return self._tell(others)
+        self._starts, self._failures = starts, 0
+        if not is_due:
+            return []
+        self._ask_at = now + self._local.cordons.repeat_s
+        return self._tell(0)
+
+    def _tell(self, others: int) -> list[Step]:
+        """Send the notice to the owners of neighbouring ranges, and to so many other members."""
+        beside, alive = ring_neighbours(self._local), self._neighbours.alive()
+        near = self._some([member for member in alive if member.peer in beside], ASKED_MAX)
+        far = self._some([member for member in alive if member.peer not in beside], others)
+        self._told.intersection_update(member.peer for member in alive)
+        self._told.update(member.peer for member in (*near, *far))
+        return [Tell(member.endpoint, CordonNotice()) for member in (*near, *far)]
+
+    def _some(self, members: list[Neighbour], most: int) -> list[Neighbour]:
+        return self._rng.sample(members, min(len(members), most))

@@ -1,0 +1,80 @@
+"""
+Asks other daemons for the gateways that clients of this daemon use, and reserves them here.
+
+The owner may have no client of that network, and would give the address out. It gets an ordinary request
+for one address, which all releases answer.
+"""
+
+from __future__ import annotations
+
+import math
+
+from ring.address import Range
+from weaveipam.core.protocol.effects import Step
+from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.state.gateways import GatewayClaim, GatewayReservations
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.space_query import SpaceQuery
+
+DOUBLINGS_MAX = 4
+"""How often the pause after a failed request doubles."""
+
+
+class GatewayClaims:
+    """Repeats each request until the gateway is reserved here, or in use at its owner."""
+
+    def __init__(self, local: LocalState, requests: PeerRequests, reservations: GatewayReservations) -> None:
+        self._local = local
+        self._requests = requests
+        self._reservations = reservations
+        self._claims = reservations.claims
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        if not self._claims or not self._local.readiness.admitted:
+            return math.inf
+        return min([claim.ask_at for claim in self._claims.values() if claim.is_due], default=math.inf)
+
+    def wake(self, now: float) -> list[Step]:
+        """Send the requests that are due."""
+        if self.wake_at > now:
+            return []
+        due = [(at, claim) for at, claim in self._claims.items() if claim.is_due and claim.ask_at <= now]
+        return [step for (ring, address), claim in due for step in self._go_on(ring, address, claim, now)]
+
+    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+        """Handle an owner's answer; see `Requester`."""
+        ring, (addresses,) = request.query.pool_slice.ring, request.query.within
+        claim = self._claims.get((ring, addresses.start))
+        if claim is None:
+            return []
+        if self._local.rings.owns(ring, addresses):
+            return self._go_on(ring, addresses.start, claim, now)
+        if isinstance(answer, SpaceRefusal) and answer.reason is RefusalReason.TAKEN:
+            claim.is_due, claim.failures = False, DOUBLINGS_MAX
+        self._pause(claim, now)
+        return []
+
+    def _go_on(self, ring: RingId, address: int, claim: GatewayClaim, now: float) -> list[Step]:
+        """Reserve a gateway if it is here now, and otherwise ask its owner."""
+        pool_slice = self._reservations.slice_of(ring, address)
+        run = None if pool_slice is None else self._local.rings[ring].at(address)
+        if pool_slice is None or (run is not None and run.owner == self._local.me):
+            del self._claims[ring, address]
+            reserved = pool_slice and self._reservations.reserve(claim.network, pool_slice, address)
+            return [reserved] if reserved else []
+        query = SpaceQuery(pool_slice, (Range(address, address + 1),), 1)
+        message = SpaceRequest(0, pool_slice.pool, ring, query.within, 1, Need.COOLING)
+        steps = [] if run is None else self._requests.ask(self, query, run.owner, message, now)
+        if steps:
+            claim.ask_at = math.inf  # until `answered`
+        else:
+            self._pause(claim, now)
+        return steps
+
+    def _pause(self, claim: GatewayClaim, now: float) -> None:
+        claim.ask_at = now + self._local.settings.refill_pause_s * 2**claim.failures
+        claim.failures = min(claim.failures + 1, DOUBLINGS_MAX)

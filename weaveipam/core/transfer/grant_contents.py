@@ -1,0 +1,255 @@
+"""
+What a grant transfers with its addresses: allocations, and addresses that must cool down.
+
+The donor's commit deletes them and writes the grant that contains them. So an allocation is never without its
+address.
+
+The receiver can hear of its new range from other members before the grant arrives. So it does not use a range
+that a leaving member gave it until it has the grant: the range is *awaited*. Then it restates the range in
+the ring as its own author. By that it knows, also after a crash, that it has accepted the grant, and a
+repeated grant does not restore allocations that were released since.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from ring.address import Range, meeting, subtract, union
+from ring.changes import grant
+from ring.ring import Peer, Ring, Run
+from weaveipam.core.protocol.effects import Durability, Level, Persist, Publish, Report, Step
+from weaveipam.core.protocol.keys import shared_key
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.transfer import Grant
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.records import Departing, Leased, Record
+from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.rings import RingChange, combine
+
+
+@dataclass(frozen=True, slots=True)
+class TransferredContents:
+    """What leaves this daemon with a grant."""
+
+    changes: tuple[RingChange, ...]
+    """One for each ring."""
+    leases: tuple[Allocation, ...]
+    cooling: tuple[CoolingRange, ...]
+    persist: Persist
+    """Write this in one commit with the grant."""
+
+
+def take_contents(
+    local: LocalState, parts: Mapping[RingId, Sequence[Range]], receiver: Peer
+) -> TransferredContents:
+    """Take ranges with their allocations and cooldowns out of this daemon's state."""
+    changes: list[RingChange] = []
+    leases: dict[tuple[str, str], Allocation] = {}
+    cooling: list[CoolingRange] = []
+    for ring, ranges in parts.items():
+        for addresses in ranges:
+            leases.update(
+                {
+                    (allocation.network, allocation.key): allocation
+                    for allocation in local.leases.within(ring, addresses)
+                }
+            )
+            for pool_space, piece in local.pools.spaces_in(ring, addresses):
+                cooling += [
+                    CoolingRange(ring, addresses) for addresses in pool_space.space.cooling_within(piece)
+                ]
+            cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
+            local.pools.lose(ring, addresses)
+        changes.append(_restate(local, ring, ranges, receiver))
+    dropped = tuple(key for lease in leases.values() for key in local.drop_lease(lease))
+    persist = combine(
+        *(change.persist for change in changes),
+        Persist((), dropped, Durability.HOST),
+        local.record_cooldowns(),
+    )
+    return TransferredContents(tuple(changes), tuple(leases.values()), tuple(cooling), persist)
+
+
+def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
+    """
+    Store that a member leaves.
+
+    Ranges that it gave to this daemon before are restated, so that they do not count as awaited.
+    """
+    changes = []
+    for ring in local.pools.rings() if peer not in local.departing else ():
+        runs = [run for run in local.rings[ring].owned_by(local.me) if run.author == peer]
+        given = (Range(run.start, run.stop) for run in runs)
+        changes.append(_restate(local, ring, subtract(given, local.awaited(runs)), local.me))
+    local.departing[peer] = attempt
+    return _commit(changes, Persist((Departing(peer, attempt),), (), Durability.HOST))
+
+
+def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
+    """
+    Delete the record of a member that has left or was removed. Nothing of it is awaited any more.
+
+    After a complete leave nothing was. If the member was removed, this daemon now owns what was awaited. It
+    starts a cooldown there, because nobody knows which of these addresses were released a moment ago.
+    """
+    changes = []
+    for ring in local.pools.rings():
+        awaited = local.awaited(run for run in local.rings[ring].owned_by(local.me) if run.author == peer)
+        changes.append(_restate(local, ring, awaited, local.me))
+        for addresses in awaited:
+            local.receive_awaited(ring, addresses, now)
+            local.start_cooldown(ring, addresses, now)
+    attempt = local.departing.pop(peer, None)
+    ended = None if attempt is None else Persist((), (Departing(peer, attempt).record_key,), Durability.HOST)
+    return _commit(changes, ended, local.record_cooldowns())
+
+
+def _commit(changes: Sequence[RingChange], *others: Persist | None) -> list[Step]:
+    """One commit of ring changes and other records. The changes are published after it."""
+    writes = [write for write in (*(change.persist for change in changes), *others) if write is not None]
+    news = (Publish(Ownership(change.ring, change.won)) for change in changes if change.won)
+    return [replace(combine(*writes), durability=Durability.HOST), *news] if writes else []
+
+
+def parts_of(message: Grant) -> list[Ownership]:
+    """The ownership statements of a grant, one for each ring."""
+    return [
+        Ownership(message.ring, message.runs),
+        *(Ownership(ring_part.ring, ring_part.runs) for ring_part in message.also),
+    ]
+
+
+def is_accepted_whole(parts: Sequence[Ownership], believed: Sequence[Ring | None]) -> bool:
+    """Whether this daemon accepts all statements of a grant."""
+    return sum(run.stop - run.start for ring in believed if ring for run in ring) == sum(
+        run.stop - run.start for part in parts for run in part.runs
+    )
+
+
+def is_withheld(local: LocalState, message: Grant) -> bool:
+    """
+    Whether a grant brings allocations whose addresses a decision may remove from their pool.
+
+    This daemon has already reported what is in use of them here, so it must not accept more.
+    """
+    return any(
+        meeting(local.cooldowns.withheld(ring), addresses)
+        for lease in message.leases
+        for ring, addresses in lease.ranges
+    )
+
+
+def accept_contents(
+    local: LocalState, message: Grant, donor: str, changes: Sequence[RingChange], now: float
+) -> list[Step]:
+    """
+    Accept the allocations and cooldowns of a grant. A repeated grant changes nothing.
+
+    Args:
+        local: The state of this daemon.
+        message: The grant.
+        donor: The name of its sender.
+        changes: The results of merging its runs, one for each ring.
+        now: Seconds on the monotonic clock.
+    """
+    fresh = {change.ring: list(change.gained) for change in changes}
+    restated: list[RingChange] = []
+    kept: list[Record] = []
+    reports: list[Step] = []
+    for part in parts_of(message):
+        awaited = _awaited(local, part.ring, part.runs)
+        restated.append(_restate(local, part.ring, awaited, local.me))
+        for addresses in awaited:
+            local.receive_awaited(part.ring, addresses, now)
+        fresh[part.ring] += awaited
+    for allocation in message.leases:
+        received, said = _receive_lease(local, allocation, donor, fresh)
+        kept += [] if received is None else [Leased(received)]
+        reports += said
+    for cooling in _cooling(message, local.me):
+        for gained in fresh.get(cooling.ring, ()):
+            both = cooling.range.meet(gained)
+            if both is not None:
+                local.start_cooldown(cooling.ring, both, now)
+    leases = Persist(tuple(kept), (), Durability.HOST) if kept else None
+    return [*_commit(restated, leases, local.record_cooldowns()), *reports]
+
+
+def _cooling(message: Grant, me: Peer) -> list[CoolingRange]:
+    """The ranges that must cool down here, including those that keys here used before."""
+    mine = (
+        CoolingRange(lent.loan.ring, lent.loan.range) for lent in message.lent if lent.holder.name == me.name
+    )
+    return [*message.cooling, *mine]
+
+
+def _restate(local: LocalState, ring: RingId, ranges: Iterable[Range], owner: Peer) -> RingChange:
+    """State anew who owns ranges of this daemon."""
+    runs = [run for addresses in ranges for run in grant(local.rings[ring], addresses, local.me, owner)]
+    return local.rings.merge(ring, Ring.of(runs))
+
+
+def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
+    """The awaited ranges of a grant, found piece by piece, as this ring may have joined the runs."""
+    pieces = [
+        piece
+        for run in runs
+        for piece in local.rings[ring].within(Range(run.start, run.stop))
+        if piece[2:] == run[2:]
+    ]
+    return local.awaited(pieces)
+
+
+def _receive_lease(
+    local: LocalState, allocation: Allocation, donor: str, fresh: Mapping[RingId, Sequence[Range]]
+) -> tuple[Allocation | None, list[Report]]:
+    """Accept a transferred allocation, if its addresses are new here."""
+    ranges = allocation.ranges
+    awaited = ranges[-1:] if allocation.waits else ranges
+    if any(subtract([addresses], union(fresh.get(ring, ()))) for ring, addresses in awaited):
+        return None, []  # a repeated grant; the allocation may have been released since
+    if allocation.waits and not all(local.pools.is_unused(*addresses) for addresses in ranges):
+        here = local.leases.get(allocation.network, shared_key(allocation.name))
+        is_used = here is not None and here.ranges == ranges  # the name has them here already
+        return None, [] if is_used else [report_name_lost(allocation)]
+    return keep_lease(local, allocation, donor)
+
+
+def report_name_lost(allocation: Allocation) -> Report:
+    """Report that a sticky name has lost its addresses."""
+    fields = (("name", allocation.name), ("range", _text(allocation.ranges)))
+    return Report(Level.WARNING, "name-lost", fields)
+
+
+def keep_lease(
+    local: LocalState, allocation: Allocation, donor: str
+) -> tuple[Allocation | None, list[Report]]:
+    """Keep an allocation that another daemon had. If its key is in use here, it gets another one."""
+    ranges = allocation.ranges
+    if any(local.leases.within(ring, addresses) for ring, addresses in ranges):
+        text = _text(ranges)
+        detail = (
+            f"{text} is in use twice: by key {allocation.key}, transferred from {donor}, and by a key here"
+        )
+        fields = (("range", text), ("detail", detail))
+        return None, [Report(Level.ERROR, "address-in-use-twice", fields)]
+    key = allocation.key
+    while local.leases.get(allocation.network, key) is not None:
+        key = renamed_key(key, donor)
+    kept = allocation._replace(key=key)
+    local.receive_lease(kept)
+    if kept == allocation:
+        return kept, []
+    detail = f"{donor} transferred key {allocation.key}, which is in use here. The new key is {key}"
+    return kept, [Report(Level.WARNING, "key-renamed", (("key", key), ("detail", detail)))]
+
+
+def renamed_key(key: str, donor: str) -> str:
+    """The new key of a transferred allocation whose key is in use here."""
+    return f"{key} of {donor}"
+
+
+def _text(ranges: Sequence[tuple[RingId, Range]]) -> str:
+    return ", ".join(range_in_words(ring.family, addresses) for ring, addresses in ranges)

@@ -1,0 +1,77 @@
+"""What prevents a daemon from leaving, in sentences for operators."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ring.address import Range, format_range, union
+from weaveipam.core.protocol.keys import is_of_node
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.values import Allocation, RingId
+from weaveipam.core.state.foreign import is_owned_here
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.transfer.leave_plan import transferable
+
+SHOWN_MAX = 10
+"""Allocations that a sentence names."""
+
+
+def owned(local: LocalState) -> list[tuple[RingId, Range]]:
+    """The ranges that this daemon still owns."""
+    return [
+        (ring, addresses)
+        for ring in local.pools.rings()
+        for addresses in union(Range(run.start, run.stop) for run in local.rings[ring].owned_by(local.me))
+    ]
+
+
+def obstacles(local: LocalState) -> list[Allocation]:
+    """
+    The allocations that cannot be transferred: those of pods, and those of addresses that others own.
+
+    Allocations of the node itself are released when it leaves, so they are not among them.
+    """
+    owns = local.rings.owns
+    return [
+        lease
+        for lease in local.leases
+        if not (lease.durable and is_owned_here(lease, owns)) and not is_of_node(lease.key, local.me.name)
+    ]
+
+
+def why_not_begin(local: LocalState) -> str:
+    """Why this daemon cannot begin to leave, regardless of other members. Empty if it can."""
+    pods = [obstacle for obstacle in obstacles(local) if not obstacle.durable]
+    if pods:
+        return (
+            f"only this daemon can release the allocations of {_named(pods)}; "
+            "drain this node first, or release them"
+        )
+    return why_not_end(local)
+
+
+def why_not_end(local: LocalState) -> str:
+    """Which allocations have to be released before the daemon can end. Empty if none."""
+    found = obstacles(local)
+    if not found:
+        return ""
+    return f"keys here have addresses that another daemon owns: {_named(found)}. Release them"
+
+
+def why_not_give(local: LocalState) -> str:
+    """Why the remaining ranges cannot be transferred to any member. Empty if they can."""
+    waits = why_not_end(local)
+    if waits or transferable(local):
+        return waits
+    ranges = ", ".join(range_in_words(ring.family, addresses) for ring, addresses in owned(local)[:SHOWN_MAX])
+    return f"{ranges} cannot be transferred yet: grants of other members for it have not arrived"
+
+
+def _named(allocations: Sequence[Allocation]) -> str:
+    """Keys with their addresses, up to `SHOWN_MAX`."""
+    shown = []
+    for allocation in allocations[:SHOWN_MAX]:
+        ranges = [format_range(assigned.family, assigned.range) for assigned in allocation.given]
+        shown.append(f"{allocation.key} ({', '.join(ranges)})")
+    more = len(allocations) - len(shown)
+    return ", ".join(shown) + (f" and {more} more" if more else "")

@@ -1,0 +1,113 @@
+"""
+Which members get the ranges of a daemon that leaves.
+
+`ring.changes.new_owners` chooses them as for a removed member: small ranges go to the owner of a neighbouring
+range, and large ones are divided.
+
+A grant contains whole allocations. So if keys have several addresses, all ranges with these keys go to one
+member in one grant.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ring.address import Range, meeting, subtract, union
+from ring.changes import new_owners
+from ring.ring import Peer
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.state.leases import ranges_held
+from weaveipam.core.state.local_state import LocalState
+
+
+class Bundle(NamedTuple):
+    """Ranges that one member gets in one grant."""
+
+    receiver: Peer
+    parts: tuple[tuple[RingId, Range], ...]
+    """Sorted."""
+
+
+def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
+    """
+    The ranges that this daemon owns and can transfer now, sorted.
+
+    Not among them are ranges whose grant has not arrived, ranges that a decision may take from their pool,
+    and those with addresses that are neither free, cooling, lent nor allocated here.
+    """
+    found: list[tuple[RingId, Range]] = []
+    for ring in local.pools.rings():
+        runs = tuple(local.rings[ring].owned_by(local.me))
+        pinned = union((*local.awaited(runs), *local.cooldowns.withheld(ring)))
+        owned = union(Range(run.start, run.stop) for run in runs)
+        allocated = ranges_held(ring, local.leases)
+        found += [
+            (ring, addresses)
+            for addresses in subtract(owned, pinned)
+            if _is_accounted_for(local, ring, addresses, allocated)
+        ]
+    return found
+
+
+def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[Bundle]:
+    """
+    The next grants of this daemon, which leaves.
+
+    Args:
+        local: The state of this daemon.
+        receivers: The members that accept ranges.
+        most: The most grants.
+    """
+    if not receivers:
+        return []
+    owners = {ring: new_owners(local.rings[ring], [local.me], receivers) for ring in local.pools.rings()}
+    bundles: list[Bundle] = []
+    tied: list[Bundle] = []
+    for ring, addresses in transferable(local):
+        parts = [
+            Bundle(receiver, ((ring, both),))
+            for part, receiver in owners[ring]
+            if (both := part.meet(addresses))
+        ]
+        undivided = Bundle(parts[0].receiver, ((ring, addresses),))
+        leases = local.leases.within(ring, addresses)
+        if any(len(lease.addresses) > 1 for lease in leases):
+            tied.append(undivided)
+        elif any(lease.addresses[0].range.size > 1 for lease in leases):  # a border could divide a block
+            bundles.append(undivided)
+        else:
+            bundles += parts
+    if tied and _contain_whole_leases(local, tied):
+        bundles.insert(0, Bundle(tied[0].receiver, tuple(part for bundle in tied for part in bundle.parts)))
+    return bundles[:most]
+
+
+def _contain_whole_leases(local: LocalState, bundles: Sequence[Bundle]) -> bool:
+    """Whether all keys with several addresses have all of them in some bundles."""
+    ranges: dict[RingId, list[Range]] = {}
+    for bundle in bundles:
+        for ring, addresses in bundle.parts:
+            ranges.setdefault(ring, []).append(addresses)
+    return all(
+        meeting(ranges.get(ring, ()), addresses) == (addresses,)
+        for lease in local.leases
+        if len(lease.addresses) > 1
+        for ring, addresses in lease.ranges
+    )
+
+
+def _is_accounted_for(local: LocalState, ring: RingId, addresses: Range, allocated: Sequence[Range]) -> bool:
+    """Whether each assignable address of a range is free, cooling, lent, or allocated here."""
+    first = bisect_right(allocated, addresses.start, key=lambda addresses: addresses.stop)
+    last = bisect_left(allocated, addresses.stop, key=lambda addresses: addresses.start)
+    used = sum(addresses.size for addresses in allocated[first:last])
+    lent = subtract(meeting(local.loans.ranges(ring), addresses), allocated[first:last])
+    known = used + sum(addresses.size for addresses in lent)
+    assignable = 0
+    for pool_space, piece in local.pools.spaces_in(ring, addresses):
+        known += pool_space.space.free_within(piece)
+        known += sum(addresses.size for addresses in pool_space.space.cooling_within(piece))
+        assignable += piece.size
+    return known == assignable

@@ -1,0 +1,279 @@
+"""
+Takes a block for this node in each pool with `per_node`, and keeps it. `node_blocks` defines what a block is.
+
+A daemon takes the lowest spare block, and asks its owners for their parts of it. If several daemons need a
+block at the same time, as in a new cluster, they choose different ones in the order of their names.
+
+With `pod_cidr`, it takes the block that Kubernetes has assigned to its node, and waits until it knows it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from itertools import islice
+from random import Random
+
+from ring.address import Family, Range, format_range
+from ring.ring import Ring
+from weaveipam.core.protocol.effects import Level, Report, Step
+from weaveipam.core.protocol.messages.transfer import Grant, RefusalReason, SpaceRefusal
+from weaveipam.core.state.home_ranges import selects_node
+from weaveipam.core.state.leases import ranges_held
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.state.node_blocks import block_of, block_size, blocks_of, claim, ranges_of, spare_blocks
+from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.state.rings import RingChange
+from weaveipam.core.transfer.leave import Leaver
+from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.space_query import SpaceQuery
+
+LOOK_S = 5.0
+"""Seconds between two attempts to find a block."""
+REFUSED_S = 10.0
+"""Seconds for which a block is skipped after an owner refused its part."""
+
+
+class NodeBlockClaims:
+    """The blocks of this node."""
+
+    def __init__(
+        self,
+        neighbours: Neighbours,
+        rng: Random,
+        local: LocalState,
+        leaver: Leaver,
+        requests: PeerRequests,
+    ) -> None:
+        self._neighbours = neighbours
+        self._rng = rng
+        self._local = local
+        self._leaver = leaver
+        self._requests = requests
+        self._pools: Pools | None = None
+        self._pod_cidrs: Mapping[Family, Range] = {}
+        self._labels: Mapping[str, str] = {}
+        self._parts: dict[PoolSlice, int] = {}
+        """The pool slices with `per_node` that select this node, with the size of their blocks."""
+        self.blocks: dict[PoolSlice, Range] = {}
+        """This node's blocks."""
+        self._seen: dict[PoolSlice, Ring] = {}
+        """The ring in which each block was checked last."""
+        self._skipped: dict[tuple[PoolSlice, Range], float] = {}
+        """Until when blocks are skipped."""
+        self._look_at = math.inf
+        self._is_new = True
+        """Whether this daemon or its pools are new, so that it may not know all owners yet."""
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return self._look_at
+
+    @property
+    def state(self) -> tuple[object, ...]:
+        """Changes when requests that wait for a block should be tried again."""
+        return (self._is_new, tuple(self.blocks.values()), tuple(map(self._target, self._parts)))
+
+    def serves(self, pool_slice: PoolSlice) -> bool:
+        """Whether this node may have a block of a pool slice."""
+        return pool_slice in self._parts
+
+    def is_taking(self, pool_slice: PoolSlice) -> bool:
+        """Whether this node has no block of a pool slice yet, but may get one."""
+        if pool_slice in self.blocks or pool_slice not in self._parts:
+            return False
+        if self._local.pools[pool_slice.pool].pod_cidr and not self._local.pod_cidrs:
+            return True
+        return self._is_new or self._target(pool_slice) is not None or not self._may_take()
+
+    def wake(self, now: float) -> list[Step]:
+        """Look for missing blocks if it is time."""
+        due = self._look_at <= now
+        if due:
+            self._look_at, self._is_new = math.inf, False
+        return self.follow(now, look=due)
+
+    def follow(self, now: float, *, look: bool = True) -> list[Step]:
+        """
+        Check the blocks after rings or pools have changed, and continue to take missing ones.
+
+        Args:
+            now: Seconds on the monotonic clock.
+            look: Whether to look for a missing block even if the ring has not changed.
+        """
+        local = self._local
+        if (
+            self._pools is not local.pools
+            or self._pod_cidrs is not local.pod_cidrs
+            or self._labels is not local.node_labels
+        ):
+            self._follow_pools()
+        if not self._parts or not self._may_take():
+            self._look_at = math.inf
+            return []
+        steps: list[Step] = []
+        for pool_slice in self._parts:
+            ring = self._local.rings[pool_slice.ring]
+            changed = ring is not self._seen.get(pool_slice)
+            if pool_slice in self.blocks:
+                steps += self._keep(pool_slice, now) if changed else []
+            elif changed or look:
+                steps += self._restore(pool_slice, now)
+            self._seen[pool_slice] = self._local.rings[pool_slice.ring]
+        lacking = any(pool_slice not in self.blocks for pool_slice in self._parts)
+        look_at = now + LOOK_S * (0.5 + self._rng.random())
+        self._look_at = min(self._look_at, look_at) if lacking else math.inf
+        return steps
+
+    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+        """Handle an owner's answer; see `Requester`."""
+        if isinstance(answer, Grant):  # the caller calls `follow` after each grant
+            return []
+        if isinstance(answer, SpaceRefusal) and answer.reason is RefusalReason.NOT_READY:
+            self._look_at = now + self._local.settings.round_pause_s
+            return []
+        self._skip(request.query.pool_slice, now)
+        return self.follow(now)
+
+    def _may_take(self) -> bool:
+        leaves = self._leaver.leaving or self._leaver.is_back
+        return self._local.readiness.serving and self._local.readiness.admitted and not leaves
+
+    def _follow_pools(self) -> None:
+        self._pools, self._is_new = self._local.pools, True
+        self._pod_cidrs = self._local.pod_cidrs
+        self._labels = labels = self._local.node_labels
+        pools = self._local.pools
+        self._parts = {
+            pool_slice: size
+            for pool_slice in pools.spaces
+            if not pool_slice.reserved
+            and (size := block_size(pools[pool_slice.pool], pool_slice.ring.family))
+            if selects_node(pools[pool_slice.pool].node_selector, labels)
+        }
+        self.blocks = {
+            pool_slice: addresses
+            for pool_slice, addresses in self.blocks.items()
+            if self._parts.get(pool_slice) == addresses.size
+            and self._may_have(pool_slice, addresses)
+            and any(area.covers(addresses) for area in self._areas(pool_slice))
+        }
+        self._skipped.clear()
+        for pool_slice in self._parts:
+            target = self._target(pool_slice)
+            if target is not None and not self._may_have(pool_slice, target):
+                pools.spaces[pool_slice].collecting = None
+
+    def _may_have(self, pool_slice: PoolSlice, block: Range) -> bool:
+        """Whether a block may be the one of this node: with `pod_cidr`, only one may."""
+        assigned = self._local.pod_cidrs.get(pool_slice.ring.family)
+        return not self._local.pools[pool_slice.pool].pod_cidr or block == assigned
+
+    def _target(self, pool_slice: PoolSlice) -> Range | None:
+        """The block of a pool slice that this node is collecting."""
+        pool_space = self._local.pools.spaces.get(pool_slice)
+        return None if pool_space is None else pool_space.collecting
+
+    def _areas(self, pool_slice: PoolSlice) -> list[Range]:
+        return ranges_of(self._local.pools[pool_slice.pool], pool_slice.ring.family)
+
+    def _restore(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+        """Use the block that this node had before a restart, or take a new one."""
+        block = block_of(
+            self._local.me,
+            self._local.rings[pool_slice.ring],
+            self._areas(pool_slice),
+            self._parts[pool_slice],
+        )
+        if block is None or not self._may_have(pool_slice, block):
+            return self._take(pool_slice, now)
+        self.blocks[pool_slice] = block
+        self._local.pools.spaces[pool_slice].collecting = None
+        return []
+
+    def _keep(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+        """Restate the block if the ring no longer shows it, because ranges were joined or taken over."""
+        ring, block = self._local.rings[pool_slice.ring], self.blocks[pool_slice]
+        if not self._local.rings.owns(pool_slice.ring, block):
+            del self.blocks[pool_slice]
+            return self._restore(pool_slice, now)
+        areas = self._areas(pool_slice)
+        is_claimed = block_of(self._local.me, ring, areas, block.size) == block
+        if is_claimed or not self._local.has_received(pool_slice.ring, block):
+            return []
+        return self._state(pool_slice, block, now)
+
+    def _take(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+        query = SpaceQuery(pool_slice, (), self._parts[pool_slice])
+        if self._requests.awaits(self, query):
+            return []
+        target = self._target(pool_slice) or self._choose(pool_slice, now)
+        if target is None:
+            return []
+        self._local.pools.spaces[pool_slice].collecting = target
+        requests = self._requests.collect(self, query, target, now)
+        if requests is not None:
+            if not requests:
+                self._skip(pool_slice, now)
+            return requests
+        if not self._local.has_received(pool_slice.ring, target):
+            self._skip(pool_slice, now)  # its grant has not arrived yet
+            return []
+        self._local.pools.spaces[pool_slice].collecting = None
+        self.blocks[pool_slice] = target
+        text = format_range(pool_slice.ring.family, target)
+        taken = Report(Level.INFO, "block-taken", (("pool", pool_slice.pool), ("range", text)))
+        return [*self._state(pool_slice, target, now), taken]
+
+    def _choose(self, pool_slice: PoolSlice, now: float) -> Range | None:
+        """
+        Choose a spare block. With `pod_cidr`, it is the one that Kubernetes has assigned.
+
+        A block in which keys here have addresses comes first: a removed node that is back needs it for its
+        pods and its bridge. Otherwise it is the lowest, after one for each member that needs a block and
+        comes first by name.
+        """
+        ring, size = self._local.rings[pool_slice.ring], self._parts[pool_slice]
+        areas = self._areas(pool_slice)
+        have = blocks_of(ring, areas, size)
+        there = {self._local.me, *(neighbour.peer for neighbour in self._neighbours.alive())}
+        self._skipped = {key: until for key, until in self._skipped.items() if until > now}
+        skipped = [block for place, block in self._skipped if place == pool_slice]
+        if self._local.pools[pool_slice.pool].pod_cidr:
+            assigned = self._local.pod_cidrs.get(pool_slice.ring.family)
+            if assigned is None or assigned.size != size or not any(area.covers(assigned) for area in areas):
+                return None
+            return next(spare_blocks(ring, [assigned], size, skipped, there), None)
+        taken = [*have.values(), *skipped]
+        everybody = not self._local.pools[pool_slice.pool].node_selector
+        former = next(spare_blocks(ring, self._used(pool_slice), size, taken, there), None)
+        if former is not None:
+            return former
+        lacking = there.difference(have, self._local.departing)
+        before = sum(peer < self._local.me for peer in lacking) if everybody else 0
+        found = list(islice(spare_blocks(ring, areas, size, taken, there), before + 1))
+        return found[-1] if found else None
+
+    def _used(self, pool_slice: PoolSlice) -> list[Range]:
+        """The blocks in which keys here have addresses that others own, in order."""
+        size, areas = self._parts[pool_slice], self._areas(pool_slice)
+        starts = {
+            addresses.start // size * size
+            for addresses in ranges_held(pool_slice.ring, self._local.foreign.all())
+        }
+        blocks = (Range(start, start + size) for start in sorted(starts))
+        return [block for block in blocks if any(area.covers(block) for area in areas)]
+
+    def _skip(self, pool_slice: PoolSlice, now: float) -> None:
+        pool_space = self._local.pools.spaces[pool_slice]
+        if pool_space.collecting is not None:
+            self._skipped[pool_slice, pool_space.collecting] = now + REFUSED_S
+            pool_space.collecting = None
+
+    def _state(self, pool_slice: PoolSlice, block: Range, now: float) -> list[Step]:
+        delta = claim(self._local.rings[pool_slice.ring], self._areas(pool_slice), block, self._local.me)
+        change: RingChange = self._local.merge(pool_slice.ring, delta)
+        persist = [] if change.persist is None else [change.persist]
+        return [*persist, *self._local.announce(change, now)]

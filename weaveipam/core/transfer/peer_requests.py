@@ -1,0 +1,158 @@
+"""
+Requests to the owners of addresses, each repeated until it is answered or given up.
+
+Searches, block assembly and node block claims all send their requests here. `Requester.answered` then gets
+the answer, or None if there is none.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Protocol, TypeAlias
+
+from ring.address import Range
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Step, Tell
+from weaveipam.core.protocol.messages.transfer import (
+    Grant,
+    PieceFindings,
+    PieceRequest,
+    PieceSurvey,
+    SpaceRefusal,
+    SpaceRequest,
+)
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbours, as_identity
+from weaveipam.core.transfer.block_candidates import pieces_of
+from weaveipam.core.transfer.space_query import SpaceQuery
+
+Request: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
+Answer: TypeAlias = Grant | PieceFindings | SpaceRefusal
+
+
+class Requester(Protocol):
+    """A part of this package that sends requests to owners."""
+
+    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+        """Handle an answer; None if the owner gave none. A grant is on disk and in the ring already."""
+
+
+@dataclass(slots=True)
+class PeerRequest:
+    """A request without an answer yet."""
+
+    requester: Requester
+    query: SpaceQuery
+    """The query that the request serves."""
+    peer: Peer
+    message: Request
+    repeats_left: int
+    wake_at: float
+    """Seconds on the monotonic clock: when to repeat the request, or to give up."""
+
+
+class PeerRequests:
+    """The unanswered requests of this daemon."""
+
+    def __init__(self, neighbours: Neighbours, rng: Random, local: LocalState) -> None:
+        self._neighbours = neighbours
+        self._rng = rng
+        self._local = local
+        self._open: dict[int, PeerRequest] = {}
+        self.last_number = 0
+        """The number of the request that `ask` has sent last."""
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return min([request.wake_at for request in self._open.values()]) if self._open else math.inf
+
+    def awaits(self, requester: Requester, query: SpaceQuery) -> bool:
+        """Whether a requester still waits for an answer for a query."""
+        return any(
+            request.query == query and request.requester is requester for request in self._open.values()
+        )
+
+    def ask(
+        self,
+        requester: Requester,
+        query: SpaceQuery,
+        owner: Peer,
+        message: Request,
+        now: float,
+        tries: int | None = None,
+    ) -> list[Step]:
+        """
+        Send a request to an owner. Returns nothing if the owner cannot be reached.
+
+        Args:
+            requester: Gets the answer.
+            query: The query that the request serves.
+            owner: The member to ask.
+            message: The request. This method sets its number.
+            now: Seconds on the monotonic clock.
+            tries: How often to send it at most. None: `donor_tries` of the settings.
+        """
+        member = as_identity(owner, self._neighbours)
+        if member is None or not member.present:
+            return []
+        number = self.last_number = self._rng.getrandbits(63)
+        message = replace(message, request=number)
+        left = (self._local.settings.donor_tries if tries is None else tries) - 1
+        late_at = now + self._local.settings.donor_timeout_s
+        self._open[number] = PeerRequest(requester, query, owner, message, left, late_at)
+        return [Tell(member.endpoint, message)]
+
+    def collect(self, requester: Requester, query: SpaceQuery, block: Range, now: float) -> list[Step] | None:
+        """
+        Ask for the next piece of a block that this daemon does not own yet, the lowest first.
+
+        Returns:
+            The request, nothing if the owner cannot be reached, or None if this daemon owns the whole block.
+        """
+        pool_slice, me = query.pool_slice, self._local.me
+        pieces = pieces_of(self._local.rings[pool_slice.ring], block)
+        piece = next((piece for piece in pieces if piece.owner != me), None)
+        if piece is None:
+            return None
+        return self.ask(
+            requester,
+            query,
+            piece.owner,
+            PieceRequest(0, pool_slice.pool, pool_slice.ring, piece.addresses),
+            now,
+        )
+
+    def receive(self, sender: Peer, answer: Answer, now: float) -> list[Step]:
+        """Handle an answer. Late and repeated answers, and those of other members, are ignored."""
+        request = self._open.get(answer.request)
+        if request is None or request.peer != sender:
+            return []
+        del self._open[answer.request]
+        return request.requester.answered(request, answer, now)
+
+    def wake(self, now: float) -> list[Step]:
+        """Repeat the requests that are due. Give up those without repeats left, or whose owner is gone."""
+        steps: list[Step] = []
+        for number, request in list(self._open.items()):
+            if request.wake_at > now or number not in self._open:
+                continue
+            member = as_identity(request.peer, self._neighbours)
+            if member is None or request.repeats_left <= 0:
+                del self._open[number]
+                steps += request.requester.answered(request, None, now)
+                continue
+            request.repeats_left -= 1
+            request.wake_at = now + self._local.settings.donor_timeout_s
+            steps.append(Tell(member.endpoint, request.message))
+        return steps
+
+    def cancel(self, requester: Requester, query: SpaceQuery) -> None:
+        """Drop the requests of a requester for a query. Their answers will be ignored."""
+        self._open = {
+            number: request
+            for number, request in self._open.items()
+            if request.query != query or request.requester is not requester
+        }

@@ -1,0 +1,247 @@
+"""
+Reclaims addresses that pods here use, but another daemon owns.
+
+This happens when a daemon comes back with its pods after it was removed, or after its disk was restored from
+an old snapshot. And while a virtual machine migrates, containers on two hosts use its addresses.
+
+- The user's daemon asks the owner for exactly these addresses, with a `SpaceRequest` that names the key. It
+  repeats that until it owns them, or the key is released. It tells the owner about the release.
+- The owner grants them, unless a key there has them too.
+- Until then, the owner reserves them for the key: it gives them to nobody else, even if its pool is full. So
+  running pods keep their addresses while their daemon waits to be admitted and may own nothing. Without
+  another request, the reservation ends after one cooldown, but never while the user's daemon is down.
+
+If a key at the owner has them too, two pods use one address. Both daemons list this (`conflicts`) until one
+of the keys is released. Only containers of one virtual machine may share addresses. The sticky name that has
+them is transferred as a whole when no container at the owner uses it (`sharing`).
+"""
+
+from __future__ import annotations
+
+import math
+from random import Random
+from typing import TypeAlias
+
+from ring.address import Range, meeting
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Level, Report, Step, Tell
+from weaveipam.core.protocol.keys import is_shared
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.records import Lent
+from weaveipam.core.protocol.requests.conflicts import Holder, UsedTwice
+from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState
+from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbours, as_identity
+from weaveipam.core.state.sticky_names import can_move
+from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.grant_contents import renamed_key
+
+_Wanted: TypeAlias = tuple[Loan, Peer]
+"""The address of a key here, and its owner."""
+
+
+class Reclaimer:
+    """Asks owners for addresses that are in use here, and answers such requests of others."""
+
+    def __init__(
+        self,
+        neighbours: Neighbours,
+        rng: Random,
+        local: LocalState,
+        giver: Giver,
+    ) -> None:
+        self._neighbours = neighbours
+        self._rng = rng
+        self._local = local
+        self._giver = giver
+        self._asked: dict[int, _Wanted] = {}
+        """The addresses in the last requests, by request number. Repeated requests have the same number."""
+        self._answers: dict[_Wanted, str] = {}
+        """The key that has the address at its owner. Empty: none, the owner reserves it for the key here."""
+        self._ask_at = math.inf
+        self._pause_s = 0.0
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return -math.inf if self._local.foreign.changed else min(self._ask_at, self._local.loans.wake_at)
+
+    def wake(self, now: float) -> list[Step]:
+        """Ask the owners of addresses that are in use here, and end reservations that were not renewed."""
+        steps: list[Step] = []
+        if self._local.foreign.changed:
+            self._local.foreign.changed = False
+            steps += self._tell_released()
+            if not set(self._local.foreign.loans(self._local.rings)).issubset(self._asked.values()):
+                self.ask_soon(now)
+        if self._local.loans.wake_at <= now:
+            self._prolong_loans(now)
+        return [*steps, *(self._ask(now) if self._ask_at <= now else ()), *self._local.end_loans(now)]
+
+    # The user's side
+
+    def ask_soon(self, now: float) -> None:
+        """Ask at the next `wake`, because a client waits for the answer."""
+        self._ask_at, self._pause_s = now, self._local.settings.repeat_s
+
+    def is_reserved(self, loan: Loan, owner: Peer) -> bool:
+        """Whether the owner has confirmed that it gives the address to nobody else."""
+        return (loan, owner) in self._answers and not self.conflicting_key(loan, owner)
+
+    def may_use(self, loan: Loan, owner: Peer) -> bool:
+        """Whether the owner lets a key here use the address."""
+        key = self._answers.get((loan, owner), "")
+        return key == loan.key or is_shared(key, loan.key)
+
+    def conflicting_key(self, loan: Loan, owner: Peer) -> str:
+        """The key at the owner that uses the same address. Empty if none is known."""
+        return "" if self.may_use(loan, owner) else self._answers.get((loan, owner), "")
+
+    def foreign_in_use(self) -> tuple[Loan, ...]:
+        """Foreign addresses that are in use here, so that their owners route to this node."""
+        return tuple(loan for loan, _ in self._local.foreign.loans(self._local.rings))
+
+    def _ask(self, now: float) -> list[Step]:
+        loans = self._local.foreign.loans(self._local.rings)
+        numbers = {wanted: number for number, wanted in self._asked.items()}
+        self._asked = {numbers.get(wanted) or self._rng.getrandbits(63): wanted for wanted in loans}
+        self._answers = {wanted: self._answers[wanted] for wanted in loans if wanted in self._answers}
+        self._ask_at = now + self._pause_s if loans else math.inf
+        self._pause_s = min(2 * self._pause_s, self._local.settings.loan_s / 4)
+        need = Need.COOLING if self._local.readiness.admitted else Need.LOOK
+        requests = (
+            self._tell(number, wanted, (wanted[0].range,), need) for number, wanted in self._asked.items()
+        )
+        return [step for request in requests for step in request]
+
+    def _tell_released(self) -> list[Step]:
+        """Tell the owners which addresses of the last requests are not in use here any more."""
+        steps: list[Step] = []
+        for number, wanted in list(self._asked.items()):
+            loan = wanted[0]
+            here = self._local.leases.within(loan.ring, loan.range)
+            if all(allocation.key != loan.key for allocation in here):
+                del self._asked[number]
+                steps += self._tell(number, wanted, (), Need.LOOK)
+        return steps
+
+    def _tell(self, number: int, wanted: _Wanted, within: tuple[Range, ...], need: Need) -> list[Step]:
+        """Send a request for an address in use to its owner, if the owner is known."""
+        loan, owner = wanted
+        member = as_identity(owner, self._neighbours)
+        found = self._local.pools.range_at(loan.ring, loan.range.start)
+        if member is None or found is None:
+            return []
+        lease = self._local.leases.get(loan.ring.network, loan.key)
+        name = "" if lease is None or lease.waits or lease.shared else lease.name
+        request = SpaceRequest(number, found[0], loan.ring, within, 1, need, loan.key, name=name)
+        return [Tell(member.endpoint, request)]
+
+    def refused(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step] | None:
+        """Handle an owner's refusal. None: it answers a request that was not sent here."""
+        wanted = self._asked.get(refusal.request)
+        if wanted is None or wanted[1] != header.sender:
+            return None
+        loan = wanted[0]
+        key = "" if refusal.held is None else refusal.held.key
+        allocation = self._local.leases.get(loan.ring.network, loan.key)
+        is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
+            key, loan.key
+        )
+        if allocation is not None and is_copy:  # it was transferred, and then an old disk was restored here
+            return Leasing(self._local).release([allocation], now)
+        return self._note_answer(wanted, key)
+
+    def _note_answer(self, wanted: _Wanted, key: str) -> list[Step]:
+        before, self._answers[wanted] = self.conflicting_key(*wanted), key
+        other, (loan, owner) = self.conflicting_key(*wanted), wanted
+        if not other or other == before:
+            return []
+        return [_report_twice(loan, Holder(loan.key, self._local.me), Holder(other, owner))]
+
+    # The owner's side
+
+    def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
+        """Grant addresses that a key at another daemon uses, or reserve them until it is released."""
+        if not request.within:
+            self._local.loans.release(header.sender, request.request)
+            return self._local.end_loans(now)
+        (addresses,) = request.within
+        loan = Loan(request.ring, addresses, request.key)
+        if self._giver.grants.answered(header.sender, request.request):
+            return []
+        allocation = self._local_user(loan)
+        ready = (
+            self._local.readiness.serving
+            and request.need is not Need.LOOK
+            and self._giver.can_receive(header.sender)
+        )
+        if allocation is not None and allocation.waits and allocation.name == request.name:
+            # The sender was removed, and its container still runs. The name is kept until it can be granted.
+            if ready and addresses.start not in NAMES:
+                return [*Leasing(self._local).release([allocation], now), *self.answer(header, request, now)]
+            allocation = allocation if ready else None
+        if ready and allocation is None and self._can_grant(loan):
+            cooling = [CoolingRange(request.ring, addresses)]  # in case the key there was released meanwhile
+            return self._giver.grant(request.ring, addresses, header.sender, request.request, now, cooling)
+        if ready and allocation is not None and self._can_move_name(allocation, loan):
+            return self._giver.move_name(allocation, header.sender, now, request.request)
+        steps = self._reserve(
+            Lent(loan, header.sender, request.request), allocation, now + self._local.settings.loan_s
+        )
+        reason = RefusalReason.NOT_READY if allocation is None else RefusalReason.TAKEN
+        return [*steps, Tell(header.endpoint, SpaceRefusal(request.request, reason, allocation))]
+
+    def _prolong_loans(self, now: float) -> None:
+        """Keep what daemons have reserved that are down: they cannot renew it, and their pods still run."""
+        for lent in self._local.loans.due(now):
+            user = self._neighbours.get(lent.holder.name)
+            runs = user is not None and user.present
+            left = self._neighbours.state_of(lent.holder) is MemberState.LEFT
+            if not (runs or left or self._local.trust.is_removed(lent.holder)):
+                self._local.loans.keep(lent, now + self._local.settings.unrenewed_loan_s)
+
+    def _local_user(self, loan: Loan) -> Allocation | None:
+        return next(iter(self._local.leases.within(loan.ring, loan.range)), None)
+
+    def _can_grant(self, loan: Loan) -> bool:
+        """Whether this daemon may grant an address. Blocks of pools with `per_node` stay whole."""
+        found = self._local.pools.range_at(loan.ring, loan.range.start)
+        return (
+            found is not None
+            and not self._local.pools[found[0]].per_node
+            and self._local.has_received(loan.ring, loan.range)
+            and not meeting(self._local.cooldowns.withheld(loan.ring), loan.range)
+        )
+
+    def _can_move_name(self, allocation: Allocation, loan: Loan) -> bool:
+        """Whether a sticky name can move to the containers that use it, because none here does."""
+        return allocation.waits and is_shared(allocation.key, loan.key) and can_move(self._local, allocation)
+
+    def _reserve(self, lent: Lent, allocation: Allocation | None, until: float) -> list[Step]:
+        loan = lent.loan
+        steps = self._local.lend([lent], until)
+        if steps and allocation is not None and not is_shared(allocation.key, loan.key):
+            steps.append(
+                _report_twice(loan, Holder(loan.key, lent.holder), Holder(allocation.key, self._local.me))
+            )
+        return steps
+
+
+def describe_conflict(found: UsedTwice) -> str:
+    """A sentence that says which two keys have one address, and what to do."""
+    one, other = found.one, found.other
+    text = range_in_words(found.ring.family, found.range)
+    return (
+        f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}; "
+        "release one of the two"
+    )
+
+
+def _report_twice(loan: Loan, user: Holder, other: Holder) -> Report:
+    detail = describe_conflict(UsedTwice(loan.ring, loan.range, user, other))
+    text = range_in_words(loan.ring.family, loan.range)
+    return Report(Level.ERROR, "address-in-use-twice", (("range", text), ("detail", detail)))

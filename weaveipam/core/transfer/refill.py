@@ -1,0 +1,65 @@
+"""
+Which addresses a daemon asks for before a client needs them: pools that run low, and its home ranges.
+
+A daemon that has just given ranges away asks for none in return before it has used some of what it kept.
+"""
+
+from __future__ import annotations
+
+from weaveipam.core.state.home_ranges import HomeRanges
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.transfer.leave import Leaver
+from weaveipam.core.transfer.space_query import SpaceQuery
+
+REFILL_DOUBLINGS_MAX = 4
+"""If no owner could give any, the pause before the next refill doubles, so many times at most."""
+HOME_DOUBLINGS_MAX = 8
+"""The same for home ranges. Others may use addresses there for a long time."""
+
+
+def refill_below(local: LocalState, pool_slice: PoolSlice) -> int:
+    """With fewer free addresses in a pool slice, this daemon asks others for more. 0: it never does."""
+    pool_space = local.pools.spaces[pool_slice]
+    # Reserved addresses are asked for one by one. In a sequential pool, others should use their lower
+    # addresses first. With `per_node`, each node has only its block.
+    if pool_slice.reserved or pool_space.sequential or local.pools[pool_slice.pool].per_node:
+        return 0
+    return local.settings.watermark(pool_space.owned, pool_space.size)
+
+
+class Refiller:
+    """Decides what to ask for ahead of need."""
+
+    def __init__(
+        self,
+        local: LocalState,
+        home_ranges: HomeRanges,
+        leaver: Leaver,
+    ) -> None:
+        self._local = local
+        self._home_ranges = home_ranges
+        self._leaver = leaver
+
+    def all_queries(self) -> list[SpaceQuery]:
+        """The queries for all pool slices."""
+        return [query for pool_slice in self._local.pools.spaces for query in self.queries(pool_slice)]
+
+    def queries(self, pool_slice: PoolSlice) -> list[SpaceQuery]:
+        """The queries for one pool slice; none if it has enough."""
+        if (
+            pool_slice.reserved or not self._leaver.wants_ranges
+        ):  # reserved addresses are asked for one by one
+            return []
+        queries = [SpaceQuery(pool_slice, (), 1)] if self._is_low(pool_slice) else []
+        home = self._home_ranges.of(pool_slice)
+        return [*queries, SpaceQuery(pool_slice, home, 1)] if home else queries
+
+    def _is_low(self, pool_slice: PoolSlice) -> bool:
+        """Whether this daemon should ask for any addresses of a pool slice."""
+        pool_space = self._local.pools.spaces[pool_slice]
+        if pool_space.in_surplus and pool_space.space.free_count:
+            return False
+        if pool_space.space.free_count >= refill_below(self._local, pool_slice):
+            return False
+        return not self._home_ranges.is_elsewhere(pool_slice.pool)  # the node of that home range collects it

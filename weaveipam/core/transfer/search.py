@@ -1,0 +1,301 @@
+"""
+Searches for addresses of other daemons: for clients that wait, and for refills.
+
+There is one search per query. It asks the owners one after the other (`donor_choice`). If none has a free
+block, it collects one in pieces (`block_assembly`). In sequential pools it first asks for lower addresses
+than those free here (`sequential_search`).
+
+A search answers no client. `take_queries_to_retry` names the queries whose clients should be tried again.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Step
+from weaveipam.core.protocol.messages.transfer import Grant, Need, RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.transfer.block_assembly import Assembly, Outcome
+from weaveipam.core.transfer.donor_choice import DonorChoice
+from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.refill import HOME_DOUBLINGS_MAX, REFILL_DOUBLINGS_MAX, Refiller
+from weaveipam.core.transfer.sequential_search import SequentialSearches
+from weaveipam.core.transfer.space_query import Search, SpaceQuery
+from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
+
+ATTEMPTS_MAX = 6
+"""How often one search tries to assemble a block."""
+
+
+class Searches:
+    """The searches of this daemon."""
+
+    def __init__(
+        self,
+        rng: Random,
+        requests: PeerRequests,
+        donors: DonorChoice,
+        local: LocalState,
+        refiller: Refiller,
+        waiting: WaitingClients,
+    ) -> None:
+        self._rng = rng
+        self._requests = requests
+        self._donors = donors
+        self._local = local
+        self._refiller = refiller
+        self._waiting = waiting
+        self._sequential = SequentialSearches(self, requests, donors, local)
+        self._assemblies: dict[SpaceQuery, Assembly] = {}
+        self._searches: dict[SpaceQuery, Search] = {}
+        self._to_retry: dict[SpaceQuery, None] = {}
+
+    @property
+    def busy(self) -> bool:
+        """Whether a search runs. Refills that wait for their next attempt do not count."""
+        paused = (
+            search.need is Need.REFILL and search.resume_at < math.inf for search in self._searches.values()
+        )
+        return bool(self._sequential) or not all(paused)
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` or `refill_all` has something to do."""
+        if self._to_retry:
+            return -math.inf
+        return min([search.resume_at for search in self._searches.values()]) if self._searches else math.inf
+
+    def take_queries_to_retry(self) -> list[SpaceQuery]:
+        """The queries that got addresses, or failed, since the last call. Try their clients again."""
+        ended, self._to_retry = [*self._to_retry], {}
+        return ended
+
+    def get(self, query: SpaceQuery) -> Search | None:
+        """The search for a query, if there is one."""
+        return self._searches.get(query)
+
+    def accepts_cooling(self, query: SpaceQuery) -> bool:
+        """Whether a query may be answered with addresses in cooldown, because nobody seems to have others."""
+        search = self._searches.get(query)
+        return search is not None and search.need is Need.COOLING
+
+    def has_failed(self, query: SpaceQuery) -> bool:
+        """Whether no member had an address for a client a moment ago, so that others need not ask."""
+        search = self._searches.get(query)
+        return search is not None and search.need is Need.REFILL and search.found_none
+
+    def is_lowest(self, query: SpaceQuery, waiting: WaitingClient) -> bool:
+        """
+        Whether a client may get the first free address here.
+
+        In a sequential pool, it may not while an owner may have a lower one.
+        """
+        return self._sequential.is_lowest(query, waiting.lowest.get(query, 0))
+
+    def reachable(self) -> frozenset[Peer]:
+        """The members that seem to be reachable, and this daemon."""
+        return self._donors.reachable()
+
+    def follow_pools(self) -> None:
+        """The pools changed: end the searches in removed ones."""
+        for query in [*self._searches, *self._sequential]:
+            if query.pool_slice not in self._local.pools.spaces:
+                self._end(query)
+
+    def cancel(self, query: SpaceQuery) -> None:
+        """End the search for a query, whose addresses may have another owner. Try its clients again."""
+        self._end(query)
+
+    # Beginning
+
+    def start(self, query: SpaceQuery, now: float) -> list[Step]:
+        """Search for a client, unless a search for the same query runs."""
+        if query in self._sequential:
+            return []
+        known = self._searches.get(query)
+        if self._sequential.should_ask(query, known):
+            self._end(query)
+            return self._ask_lower(query, now)
+        if known is not None and known.need is not Need.REFILL:
+            return []
+        return self._continue(self._add(query, Need.FREE), now)
+
+    def start_later(self, query: SpaceQuery, at: float) -> None:
+        """As `start`, at a time on the monotonic clock."""
+        known = self._searches.get(query)
+        if known is None or known.need is Need.REFILL:
+            self._add(query, Need.FREE).resume_at = at
+
+    def allocated(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+        """An address of a pool slice was allocated: refill it if it is low."""
+        self._local.pools.spaces[pool_slice].in_surplus = False
+        return self._refill(self._refiller.queries(pool_slice), now)
+
+    def refill_all(self, now: float) -> list[Step]:
+        """Start the refills that are due, and end those that are no longer needed."""
+        needed = dict.fromkeys(self._refiller.all_queries())
+        for query, search in list(self._searches.items()):
+            if search.need is Need.REFILL and query not in needed:
+                self._end(query)
+        return self._refill(needed, now)
+
+    def _refill(self, queries: Iterable[SpaceQuery], now: float) -> list[Step]:
+        steps: list[Step] = []
+        for query in queries:
+            search = self._searches.get(query)
+            if search is None and not self._waiting.awaits(query):
+                steps += self._continue(self._add(query, Need.REFILL), now)
+            elif search is not None and search.need is Need.REFILL and search.resume_at <= now:
+                search.found_none = False
+                steps += self._continue(search, now)
+        return steps
+
+    def _add(self, query: SpaceQuery, need: Need) -> Search:
+        self._requests.cancel(self, query)  # a refill may have asked for the same
+        search = self._searches[query] = Search(query, need)
+        return search
+
+    # Going on
+
+    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+        """Handle an owner's answer; see `Requester`."""
+        query = request.query
+        if query in self._sequential:
+            self._sequential.answered(request, answer)
+            return self._ask_lower(query, now)
+        search, assembly = self._searches[query], self._assemblies.get(query)
+        if assembly is not None and (self._waiting.awaits(query) or assembly.is_whole):
+            return self._continue_assembly(search, assembly, assembly.answered(request, answer, now), now)
+        if not isinstance(answer, Grant):
+            reason = answer.reason if isinstance(answer, SpaceRefusal) else None
+            search.refused(request.peer, reason, self._local.settings.donor_tries)
+            if reason is RefusalReason.TAKEN:
+                search.taken = (request.peer, request.message.request)
+            return self._continue(search, now)
+        if search.need is not Need.REFILL:
+            # Clients may take cooling addresses, if the search asked for these.
+            self._to_retry[query] = None
+            search.came, search.resume_at = True, now
+            return []
+        self._end(query)
+        return self._refill(self._refiller.queries(query.pool_slice), now)
+
+    def wake(self, now: float) -> list[Step]:
+        """Begin the rounds that are due. `refill_all` does this for refills."""
+        searches = [search for search in self._searches.values() if search.need is not Need.REFILL]
+        due = [search for search in searches if search.resume_at <= now]
+        return [step for search in due for step in self._continue(search, now)]
+
+    def _continue(self, search: Search, now: float) -> list[Step]:
+        """Ask the next owner, or end the round if all were asked."""
+        query = search.query
+        search.resume_at = math.inf
+        if search.need is not Need.REFILL and not self._waiting.awaits(query):
+            self._end(query)
+            return self._refill(self._refiller.queries(query.pool_slice), now)
+        if search.came:  # clients that still wait got nothing of the grant
+            self._end(query)
+            return self.start(query, now)
+        moves = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
+        if search.moves < 0:
+            search.begin(self._donors.donors(search), moves)
+        while search.queue:
+            if requests := self._ask(search, search.queue.pop(0), now):
+                return requests
+        if search.need is not Need.REFILL and self._donors.size(search) > query.size:
+            search.in_parts, search.moves = True, -1
+            return self._continue(search, now)
+        need = search.need
+        search.end_round(moves, now, self._local.settings.round_pause_s)
+        if search.need is not need:  # clients may now take addresses in cooldown here
+            self._to_retry[query] = None
+        if not search.failed:
+            return []
+        if query.size > 1 and search.need is not Need.REFILL:
+            there = frozenset(peer for peer in self.reachable() if not self._local.trust.is_excluded(peer))
+            assembly = self._assemblies[query] = Assembly(self, search, self._requests, self._local, there)
+            return self._continue_assembly(search, assembly, assembly.go_on(now), now)
+        self._fail(search, now)
+        return []
+
+    def _ask(self, search: Search, owner: Peer, now: float) -> list[Step]:
+        """Ask an owner for the clients that wait now. Returns nothing if it cannot be reached."""
+        query, size = search.query, self._donors.size(search)
+        clients = self._waiting.of_query(query) if query.within else []
+        durable = any(client.request.cluster_wide and client.request.durable for client in clients)
+        pool, ring = query.pool_slice.pool, query.pool_slice.ring
+        request = SpaceRequest(0, pool, ring, query.within, size, search.need, durable=durable)
+        sent = self._requests.ask(self, query, owner, request, now, tries=1)
+        for client in clients if sent else ():
+            client.asked.add((owner, self._requests.last_number))
+        return sent
+
+    def _continue_assembly(
+        self, search: Search, assembly: Assembly, steps: list[Step], now: float
+    ) -> list[Step]:
+        """Return the steps of a block assembly, and handle its outcome if it has ended."""
+        if assembly.outcome is None:
+            return steps
+        self._assemblies.pop(search.query).end()
+        if assembly.outcome is Outcome.FOUND:
+            self._end(search.query)
+            self._note_lowest(search.query)
+            self._to_retry[search.query] = None
+        elif assembly.outcome is Outcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
+            search.attempts += 1  # pauses get longer, and differ between daemons that compete
+            pause_s = self._local.settings.round_pause_s * 2**search.attempts
+            search.again(now + pause_s * (0.5 + self._rng.random()))
+        else:
+            self._fail(search, now)
+        return steps
+
+    def _ask_lower(self, query: SpaceQuery, now: float) -> list[Step]:
+        """Ask for a lower address than those free here. If no owner is left to ask, use what is here."""
+        if self._waiting.awaits(query):
+            requests = self._sequential.step(query, now)
+            if requests is not None:
+                return requests
+        self._sequential.end(query)
+        if self._note_lowest(query):
+            self._to_retry[query] = None
+            return []
+        return self._continue(self._add(query, Need.FREE), now)
+
+    def _note_lowest(self, query: SpaceQuery) -> bool:
+        """Tell waiting clients that no owner has a lower address. False if none is free here."""
+        lowest = self._sequential.lowest_here(query)
+        for waiting in self._waiting:
+            if waiting.query == query and lowest is not None:
+                waiting.lowest[query] = lowest.start
+        return lowest is not None
+
+    def _fail(self, search: Search, now: float) -> None:
+        """No owner had matching addresses: tell the clients that wait, or plan the next refill."""
+        query = search.query
+        del self._searches[query]
+        if search.need is not Need.REFILL:
+            for waiting in self._waiting.of_query(query):
+                # A client that came later searches again, as the addresses may be free by now.
+                if search.taken is None or search.taken in waiting.asked:
+                    waiting.failed[query] = search
+            self._to_retry[query] = None
+            search = Search(query, Need.REFILL, found_none=True)
+        if query in self._refiller.queries(query.pool_slice):
+            self._searches[query] = search
+            doublings = min(search.attempts, REFILL_DOUBLINGS_MAX if query.is_refill else HOME_DOUBLINGS_MAX)
+            search.attempts += 1
+            # Spread the refills of daemons that started at the same time.
+            pause_s = self._local.settings.refill_pause_s * 2**doublings * (0.5 + self._rng.random() / 2)
+            search.again(now + pause_s)
+
+    def _end(self, query: SpaceQuery) -> None:
+        """Drop all that is under way for a query."""
+        self._searches.pop(query, None)
+        self._sequential.end(query)
+        if query in self._assemblies:
+            self._assemblies.pop(query).end()
+        self._requests.cancel(self, query)

@@ -1,0 +1,108 @@
+"""The HTTP route that says which node announces each address of a Service. It can wait for changes."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from ipaddress import ip_interface, ip_network
+from typing import NamedTuple, TypeAlias
+
+from aiohttp import web
+
+from weaveipam.core.protocol.abilities import Abilities, Link, abilities_of
+from weaveipam.daemon.http.replies import parameters, seconds
+from weaveipam.daemon.http.routes import WAIT_S_MAX
+from weaveipam.daemon.http.schema import InvalidError
+
+
+class Written(NamedTuple):
+    """An answer as text."""
+
+    version: str
+    body: bytes
+    outages: int | None = None
+    """How many addresses `is_outage` counts. None: they are not known."""
+
+
+Answer: TypeAlias = Callable[[Abilities | None, str | None, float], Awaitable[Written]]
+"""
+Takes a report of `weaveipam routes` (None: the last one counts), a version and seconds.
+
+Returns when the answer has another version, or the time is over.
+"""
+ANNOUNCEMENTS: web.AppKey[Answer] = web.AppKey("announcements")
+"""Key in an application. Without it, there are no Services."""
+
+
+def routes() -> list[web.RouteDef]:
+    """The route `/v1/announcements`."""
+    return [web.get("/v1/announcements", _announcements), web.post("/v1/announcements", _report)]
+
+
+def is_outage(entry: Mapping[str, object]) -> bool:
+    """Whether no node announces an address, for another reason than that no endpoint is ready."""
+    return entry.get("reason", "") not in ("", "NoEndpoints")  # earlier releases give no reason
+
+
+def written(
+    name: str,
+    addresses: Sequence[Mapping[str, object]] | None = None,
+    members: str = "",
+    why: str = "",
+    in_use: Mapping[str, str] | None = None,
+) -> Written:
+    """The answer with these fields. `addresses` is None if they are not known."""
+    known = addresses is not None
+    document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
+    text = json.dumps({**document, "in_use": in_use or {}})
+    version = hashlib.sha256(text.encode()).hexdigest()[:16]
+    outages = None if addresses is None else sum(map(is_outage, addresses))
+    return Written(version, f'{text[:-1]}, "version": "{version}"}}'.encode(), outages)
+
+
+async def _announcements(request: web.Request) -> web.Response:
+    query = parameters(request, "after", "wait", "links")
+    wait_s = seconds(query.get("wait"), most_s=WAIT_S_MAX)
+    report = Abilities(_links(query["links"])) if "links" in query else None
+    return await _reply(request, report, query.get("after"), wait_s)
+
+
+async def _report(request: web.Request) -> web.Response:
+    parameters(request)
+    try:
+        report = abilities_of(json.loads(await request.read()))
+    except (ValueError, RecursionError) as error:
+        raise InvalidError(f"the body is no report of `weaveipam routes`: {error}") from None
+    return await _reply(request, report, None, 0)
+
+
+async def _reply(
+    request: web.Request, report: Abilities | None, after: str | None, wait_s: float
+) -> web.Response:
+    answer = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(report, after, wait_s)
+    return web.Response(body=answer.body, content_type="application/json")
+
+
+async def without_kubernetes(_report: Abilities | None, after: str | None, wait_s: float) -> Written:
+    """The `Answer` of a daemon that knows no Services."""
+    answer = written("", [], why="this daemon runs without --kubernetes, so it knows no Services")
+    if after == answer.version:
+        await asyncio.sleep(wait_s)
+    return answer
+
+
+def _links(text: str) -> tuple[Link, ...]:
+    """The report of earlier releases, which has only the networks of each interface."""
+    if text == "none":
+        return ()
+    try:
+        return tuple(
+            Link("", tuple(ip_interface(str(ip_network(cidr))) for cidr in link.split(",")))
+            for link in text.split(";")
+        )
+    except ValueError as error:
+        raise InvalidError(
+            f"links: expected `none`, or CIDRs with `,` and `;` between them: {error}"
+        ) from None

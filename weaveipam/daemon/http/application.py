@@ -1,0 +1,399 @@
+"""
+The HTTP API as an aiohttp application. It passes requests to the node, and returns its answers as JSON.
+
+Every error is a problem document (RFC 9457).  If a client closes its connection, its request is cancelled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import logging
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, TypeAlias, TypeVar
+
+from aiohttp import web
+from aiohttp.http_exceptions import BadHttpMessage
+
+from ring.address import Family
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
+from weaveipam.core.protocol.requests.membership import GetDecisionProgress, GetLeaveProgress, Leave, Stay
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, GetPools, Pools
+from weaveipam.core.protocol.requests.settings import GetKeyring, Join
+from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Status
+from weaveipam.core.protocol.values import RingId
+from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.announcements import routes as announcement_routes
+from weaveipam.daemon.http.changes import routes as change_routes
+from weaveipam.daemon.http.cluster import routes as cluster_routes
+from weaveipam.daemon.http.config import routes as config_routes
+from weaveipam.daemon.http.connections import LIMITS, Connection, Connections, Limits, Tell, attended
+from weaveipam.daemon.http.documents import answer_document, problem
+from weaveipam.daemon.http.events import routes as event_routes
+from weaveipam.daemon.http.page import Door
+from weaveipam.daemon.http.page import routes as page_routes
+from weaveipam.daemon.http.pools import routes as pool_routes
+from weaveipam.daemon.http.replies import RefusedError, as_json, parameters, problem_reply, reply, seconds
+from weaveipam.daemon.http.routes import routes as routing_routes
+from weaveipam.daemon.http.schema import InvalidError
+from weaveipam.daemon.inspector import inspect_here
+from weaveipam.daemon.keyring import Keeper
+from weaveipam.daemon.metrics import CONTENT_TYPE
+from weaveipam.daemon.reload import Reloader
+
+T = TypeVar("T")
+Handler: TypeAlias = Callable[[web.Request], Awaitable[web.Response]]
+
+Metrics: TypeAlias = Callable[[], Awaitable[bytes]]
+"""Returns all metrics in Prometheus's text format."""
+
+BODY_BYTES_MAX = 1 << 20
+"""Most bytes of a request body. The largest allocation with all its labels takes a tenth of this."""
+BACKLOG = 128
+"""Connections that wait in the kernel until they are accepted."""
+SHUTDOWN_S = 2.0
+"""Seconds for running requests to finish when the daemon stops."""
+
+TOKEN_HINT = "The token of this port is in the file http.token, in the data directory of the daemon."  # noqa: S105 - no token
+"""For a person who opens the page."""
+
+_PUBLIC = ("/healthz", "/readyz", "/metrics")
+QUESTIONS: Mapping[str, Request] = {
+    "/v1/status": GetStatus(),
+    "/v1/members": GetMembers(),
+    "/v1/pools": GetPools(),
+    "/v1/networks": GetNetworks(),
+    "/v1/keyring": GetKeyring(),
+    "/v1/decisions": GetDecisionProgress(),
+    "/v1/conflicts": GetConflicts(),
+    "/v1/check": GetCheck(),
+    "/v1/leave": GetLeaveProgress(),
+}
+"""The node's request for each route without parameters."""
+
+
+def application(
+    ask: Ask,
+    metrics: Metrics,
+    keeper: Keeper | None = None,
+    reloader: Reloader | None = None,
+    *,
+    token: str | None = None,
+    public: Callable[[], bool] = lambda: False,
+) -> web.Application:
+    """
+    Creates the API. `serve` starts it.
+
+    Args:
+        ask: Sends requests to the node.
+        metrics: Returns the answer to `GET /metrics`.
+        keeper: Changes keys. None: there are no routes for this, because keys must not be sent over a network
+            unencrypted.
+        reloader: Has the configuration. None: there are no routes for it.
+        token: Required in each request, as `Authorization: Bearer TOKEN`, or once in the form of the page.
+            None: no token is needed, and there is no page.
+        public: Whether health and metrics need no token.
+    """
+    handlers = _Handlers(ask, metrics)
+    door = None if token is None else Door(token, TOKEN_HINT)
+    api = web.Application(
+        middlewares=[attended, problems, _authorization(token, public, door)], client_max_size=BODY_BYTES_MAX
+    )
+    api.add_routes(
+        web.get(path, _answering(partial(_inquire, ask, query))) for path, query in QUESTIONS.items()
+    )
+    api.add_routes(
+        [
+            web.get("/v1/ring", handlers.ring),
+            web.get("/v1/allocations", handlers.allocations),
+            web.post("/v1/allocations", handlers.allocate),
+            web.delete("/v1/allocations", handlers.release),
+            web.delete("/v1/allocations/{key:.+}", handlers.release),
+            web.get("/v1/lookup/{subject:.+}", handlers.lookup),
+            web.post("/v1/networks", handlers.create_network),
+            web.delete("/v1/networks/{name}", handlers.delete_network),
+            web.post("/v1/peers/{name}/remove", handlers.remove_peer),
+            web.post("/v1/electors/replace", _taking(schema.electors_request, ask)),
+            web.post("/v1/conflicts/resolve", _taking(schema.resolve_request, ask)),
+            web.post("/v1/leave", _answering(partial(ask, Leave()))),
+            web.delete("/v1/leave", _answering(partial(ask, Stay()))),
+            web.post("/v1/join", _answering(partial(ask, Join()))),
+            web.get("/healthz", handlers.healthz),
+            web.get("/readyz", handlers.readyz),
+            web.get("/metrics", handlers.metrics),
+            *pool_routes(ask),
+            *cluster_routes(ask),
+            *routing_routes(ask),
+            *event_routes(),
+            *change_routes(),
+            *announcement_routes(),
+        ]
+    )
+    if door is not None:
+        api.add_routes(page_routes(door))
+    if reloader is not None:
+        api.add_routes(config_routes(reloader))
+    if keeper is not None:
+        api.add_routes(_keyring_routes(keeper))
+    return api
+
+
+async def _inquire(ask: Ask, question: Request) -> Answer:
+    """A check shows the present, so the node first looks at its network again."""
+    if isinstance(question, GetCheck):
+        await inspect_here(ask)
+    return await ask(question)
+
+
+def _keyring_routes(keeper: Keeper) -> list[web.RouteDef]:
+    async def remove(request: web.Request) -> web.Response:
+        parameters(request)
+        return await reply(await keeper.remove(request.match_info["id"]))
+
+    return [
+        web.post("/v1/keyring/keys", _taking(schema.key_line, keeper.add)),
+        web.put("/v1/keyring/used", _taking(schema.key_id, keeper.use)),
+        web.delete("/v1/keyring/keys/{id}", remove),
+        web.post("/v1/keyring/reload", _answering(keeper.reload)),
+    ]
+
+
+async def serve(
+    api: web.Application,
+    sockets: Iterable[socket.socket],
+    report: Tell = lambda _: None,
+    limits: Limits = LIMITS,
+) -> Serving:
+    """
+    Serves the API on bound sockets.
+
+    Raises:
+        OSError: a socket cannot listen.
+    """
+    # handler_cancellation: otherwise the request of a closed connection would still wait for addresses.
+    runner = web.AppRunner(api, handler_cancellation=True, shutdown_timeout=SHUTDOWN_S)
+    await runner.setup()
+    assert runner.server is not None, "it is set up"
+    connection = partial(Connection, runner.server, Connections(limits, report), _logger())
+    loop = asyncio.get_running_loop()
+    return Serving(
+        runner, [await loop.create_server(connection, sock=sock, backlog=BACKLOG) for sock in sockets]
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Serving:
+    """A running API."""
+
+    runner: web.AppRunner
+    servers: Sequence[asyncio.Server]
+
+    async def cleanup(self) -> None:
+        """Closes the sockets, waits a while for running requests, and closes all connections."""
+        for server in self.servers:
+            server.close()
+        await self.runner.cleanup()
+
+
+class _Complaints(logging.Handler):
+    """Passes aiohttp's messages to the daemon's log, except errors of clients, which were answered."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        error = record.exc_info[1] if record.exc_info else None
+        if not isinstance(error, BadHttpMessage | web.RequestPayloadError):
+            context = {"message": record.getMessage(), "exception": error}
+            asyncio.get_running_loop().call_exception_handler(context)
+
+
+def _logger() -> logging.Logger:
+    """A logger for aiohttp. The global one would write stack traces between the lines of the daemon's log."""
+    logger = logging.Logger("weaveipam.http", logging.WARNING)  # noqa: LOG001 - must not be found by its name
+    logger.addHandler(_Complaints())
+    return logger
+
+
+def _answering(ask: Callable[[], Awaitable[Answer]]) -> Handler:
+    """Returns the handler of a route without parameters and body."""
+
+    async def handle(request: web.Request) -> web.Response:
+        parameters(request)
+        return await reply(await ask())
+
+    return handle
+
+
+def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Answer]]) -> Handler:
+    """Returns the handler of a route with a body. `read` converts its JSON to the argument of `ask`."""
+
+    async def handle(request: web.Request) -> web.Response:
+        parameters(request)
+        return await reply(await ask(read(schema.parse_body(await request.read()))))
+
+    return handle
+
+
+@dataclass(frozen=True, slots=True)
+class _Handlers:
+    """The handlers of all other routes."""
+
+    ask: Ask
+    exposition: Metrics
+
+    async def ring(self, request: web.Request) -> web.Response:
+        """Answers with the owners of all ranges, for one network and family or for all."""
+        query = parameters(request, "network", "family")
+        family = schema.family_of(query.get("family"))
+        network = schema.name_of("network", query.get("network"))
+        pools = await self.ask(GetPools())
+        if not isinstance(pools, Pools):
+            return await reply(pools)
+        rings = {
+            RingId(use.pool.network, part.family)
+            for use in pools.pools
+            if not is_for_names(use.pool)
+            for part in use.pool.ranges
+            if network in {None, use.pool.network} and family in {None, part.family}
+        }
+        if network is not None and not rings:
+            # No pool is in that network, so the node refuses with a message.
+            rings = {RingId(network, family or Family.V4)}
+        runs: list[object] = []
+        for ring in sorted(rings):
+            answer = await self.ask(GetRing(ring))
+            if isinstance(answer, Refusal):
+                return await reply(answer)
+            runs += answer_document(answer)
+        return as_json(runs)
+
+    async def allocations(self, request: web.Request) -> web.Response:
+        pool = schema.name_of("pool", parameters(request, "pool").get("pool"))
+        return await reply(await self.ask(GetAllocations(pool)))
+
+    async def allocate(self, request: web.Request) -> web.Response:
+        wait_s = seconds(parameters(request, "wait").get("wait"))
+        wanted = schema.allocate_request(schema.parse_body(await request.read()))
+        return await reply(await self.ask(replace(wanted, wait_s=wait_s)))
+
+    async def release(self, request: web.Request) -> web.Response:
+        query = parameters(request, "address", "network")
+        released = schema.release_request(
+            request.match_info.get("key"), query.get("address"), query.get("network")
+        )
+        return await reply(await self.ask(released))
+
+    async def lookup(self, request: web.Request) -> web.Response:
+        network = parameters(request, "network").get("network")
+        return await reply(await self.ask(schema.lookup_request(request.match_info["subject"], network)))
+
+    async def remove_peer(self, request: web.Request) -> web.Response:
+        """Starts a removal, or shows its progress."""
+        parameters(request)
+        body = await request.read()
+        document = schema.parse_body(body) if body else {}
+        return await reply(await self.ask(schema.remove_request(request.match_info["name"], document)))
+
+    async def create_network(self, request: web.Request) -> web.Response:
+        """Creates a network. It is no error if it exists."""
+        wait_s = seconds(parameters(request, "wait").get("wait"))
+        name = schema.new_network(schema.parse_body(await request.read()))
+        return await reply(await self.ask(ChangeNetwork(name, exists=True, wait_s=wait_s)))
+
+    async def delete_network(self, request: web.Request) -> web.Response:
+        """Deletes a network. It is no error if it does not exist."""
+        wait_s = seconds(parameters(request, "wait").get("wait"))
+        name = request.match_info["name"]
+        return await reply(await self.ask(ChangeNetwork(name, exists=False, wait_s=wait_s)))
+
+    async def healthz(self, _request: web.Request) -> web.Response:
+        """A daemon that answers is healthy, even if it is not ready."""
+        await self.ask(GetStatus())
+        return as_json({"status": "ok"})
+
+    async def readyz(self, _request: web.Request) -> web.Response:
+        status = await self.ask(GetStatus())
+        if not isinstance(status, Status):
+            return await reply(status)  # the daemon is stopping
+        if status.ready:
+            return as_json({"ready": True, "state": status.state})
+        return await reply(Refusal(Reason.NOT_READY, f"{status.state}: {status.why_not_ready}"))
+
+    async def metrics(self, _request: web.Request) -> web.Response:
+        return web.Response(body=await self.exposition(), headers={"Content-Type": CONTENT_TYPE})
+
+
+@web.middleware
+async def problems(
+    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+) -> web.StreamResponse:
+    """Converts every error to a problem document. If an answer has begun, the connection ends instead."""
+    response = await _answer_or_problem(request, handler)
+    if request.writer.output_size and not response.prepared and request.transport is not None:
+        request.transport.abort()  # otherwise the client waits for the rest
+    return response
+
+
+async def _answer_or_problem(
+    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+) -> web.StreamResponse:
+    try:
+        return await handler(request)
+    except InvalidError as error:
+        return problem_reply(problem(Refusal(Reason.INVALID, str(error))))
+    except RefusedError as error:
+        return await reply(error.refusal)
+    except web.RequestPayloadError as error:
+        return problem_reply(problem(Refusal(Reason.INVALID, f"cannot read the body: {error}")))
+    except web.HTTPException as error:
+        return problem_reply(_of_http(request, error), _allowed(error))
+    except Exception as error:  # noqa: BLE001 - this is a bug: the log gets the details, and the client a short message
+        context = {"message": f"{request.method} {request.path} failed", "exception": error}
+        asyncio.get_running_loop().call_exception_handler(context)
+        detail = "the daemon failed to answer. See its log."
+        return problem_reply({"type": "internal", "title": "Internal error", "status": 500, "detail": detail})
+
+
+def _of_http(request: web.Request, error: web.HTTPException) -> dict[str, object]:
+    """The problem document for an error that aiohttp found."""
+    details = {
+        404: (Reason.NOT_FOUND, f"there is no route {request.path}"),
+        405: (Reason.INVALID, f"{request.path} does not take {request.method}"),
+        413: (
+            Reason.INVALID,
+            f"the body is longer than {BODY_BYTES_MAX} bytes. Configure larger pools in the file.",
+        ),
+    }
+    reason, detail = details.get(error.status, (Reason.INVALID, error.reason))
+    return {"type": reason.value, "title": error.reason, "status": error.status, "detail": detail}
+
+
+def _allowed(error: web.HTTPException) -> dict[str, str]:
+    return {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
+
+
+def _authorization(
+    token: str | None, public: Callable[[], bool], door: Door | None
+) -> Callable[..., Awaitable[web.StreamResponse]]:
+    expected = f"Bearer {token}".encode()
+
+    @web.middleware
+    async def check(
+        request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+    ) -> web.StreamResponse:
+        given = request.headers.get("Authorization", "").encode(errors="surrogateescape")
+        if token is None or (public() and request.path in _PUBLIC) or hmac.compare_digest(given, expected):
+            return await handler(request)
+        if door is not None and door.admits(request):
+            return await handler(request)
+        if door is not None and door.greets(request):
+            return door.form()
+        detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
+        document = {"type": "unauthorized", "title": "Unauthorized", "status": 401, "detail": detail}
+        return problem_reply(document, {"WWW-Authenticate": "Bearer"})
+
+    return check

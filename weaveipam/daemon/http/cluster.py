@@ -1,0 +1,329 @@
+"""
+The HTTP routes that answer for the whole cluster.
+
+The daemon asks other members for them. An answer has a list of members that may know more and did not answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Any, TypeVar
+
+from aiohttp import web
+
+from ring.address import Family
+from ring.ring import Peer
+from weaveipam.core.protocol.requests import Ask, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocations, Found, GetAllocations, Released
+from weaveipam.core.protocol.requests.network import Depth, Inspection
+from weaveipam.core.protocol.requests.remote import (
+    AskMembers,
+    GetReport,
+    MemberAnswer,
+    MemberAnswers,
+    MemberReport,
+    PoolCount,
+    Refused,
+    SilentMember,
+)
+from weaveipam.core.protocol.values import MemberState
+from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document
+from weaveipam.daemon.http.replies import RefusedError, as_json, parameters, reply, seconds, switch
+from weaveipam.daemon.inspector import inspect_members, new_inspection
+
+T = TypeVar("T")
+
+WAIT_S = 2.0
+"""How long members have to answer, if the request does not say."""
+PAGE = 1000
+"""Allocations that a member sends at a time."""
+AT_ONCE = 16
+"""Members that are asked for their first page at the same time."""
+
+
+def routes(ask: Ask) -> list[web.RouteDef]:
+    """The routes below `/v1/cluster`."""
+    handlers = _Handlers(ask)
+    return [
+        web.get("/v1/cluster/lookup/{subject:.+}", handlers.lookup),
+        web.get("/v1/cluster/allocations", handlers.allocations),
+        web.get("/v1/cluster/pools", handlers.pools),
+        web.get("/v1/cluster/check", handlers.check),
+        web.post("/v1/cluster/probe", handlers.probe),
+        web.delete("/v1/cluster/allocations", handlers.release),
+        web.delete("/v1/cluster/allocations/{key:.+}", handlers.release),
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class _Handlers:
+    ask: Ask
+
+    async def lookup(self, request: web.Request) -> web.Response:
+        """Finds an address, a key or a pod on any member."""
+        asked = parameters(request, "network", "wait")
+        wanted = schema.lookup_request(request.match_info["subject"], asked.get("network"))
+        here = await self.ask(wanted)
+        if wanted.address is not None:
+            query = GetAllocations(address=wanted.address, network=wanted.network)
+            if not isinstance(here, Found):
+                return await reply(here)  # the address is in no pool
+        else:
+            query = GetAllocations(key=wanted.key, network=asked.get("network"))
+            if not isinstance(here, Found):
+                here = Found(None, None, None)
+        finding = answer_document(here)
+        assert isinstance(finding, dict), finding
+        answers = await self._members(AskMembers(query, wait_s=_wait_s(asked)))
+        found = [document for answer in answers.answers for document in _allocations(answer)]
+        return as_json({**finding, "found": found, "unanswered": _unanswered(answers)})
+
+    async def release(self, request: web.Request) -> web.Response:
+        """Releases the addresses of a key, or an address, at one member."""
+        asked = parameters(request, "address", "network", "node", "wait")
+        if "node" not in asked:
+            raise schema.InvalidError("node: name the member that has the addresses")
+        wanted = schema.release_request(
+            request.match_info.get("key"), asked.get("address"), asked.get("network")
+        )
+        answers = await self._members(AskMembers(wanted, (asked["node"],), _wait_s(asked)))
+        released = [document for answer in answers.answers for document in _allocations(answer)]
+        return as_json({"released": released, "unanswered": _unanswered(answers)})
+
+    async def allocations(self, request: web.Request) -> web.StreamResponse:
+        """Lists the allocations of all members. The list is sent while it is being read, page by page."""
+        asked = parameters(request, "pool", "network", "namespace", "label", "node", "range", "wait")
+        query = replace(schema.list_request(asked), limit=PAGE)
+        if query.pool is not None:
+            await self._answer(replace(query, limit=1), Allocations)  # refused if there is no such pool
+        peers, unanswered = await self._peers(asked.get("node"), everywhere="range" not in asked)
+        pages = self._pages(peers, query, _wait_s(asked))
+        # Before the answer begins, because an unknown member is refused.
+        answers: MemberAnswers | None = await anext(pages)
+        response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
+        await response.prepare(request)
+        await response.write(b'{"allocations": [')
+        separator = b""
+        while answers is not None:
+            unanswered += _unanswered(answers)
+            page = [document for answer in answers.answers for document in _allocations(answer)]
+            if page:
+                await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
+                separator = b", "
+            answers = await anext(pages, None)
+        await response.write(f'], "unanswered": {json.dumps(unanswered, sort_keys=True)}}}'.encode())
+        await response.write_eof()
+        return response
+
+    async def pools(self, request: web.Request) -> web.Response:
+        """How full each pool is in the whole cluster, and on each member."""
+        asked = parameters(request, "wait")
+        here = await self._answer(GetReport(all_pools=True), MemberReport)
+        answers = await self._members(AskMembers(GetReport(), wait_s=_wait_s(asked)))
+        owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
+        for answer in answers.answers:
+            if isinstance(answer.answer, MemberReport):
+                for count in answer.answer.counts:
+                    owners.setdefault((count.pool, count.family), []).append((answer.peer, count))
+        pools = [_pool(count, owners.get((count.pool, count.family), [])) for count in here.counts]
+        return as_json({"pools": pools, "unanswered": _unanswered(answers)})
+
+    async def check(self, request: web.Request) -> web.Response:
+        """The state and the problems of every member. Each looks at its network again, unless `cached`."""
+        asked = parameters(request, "wait", "cached")
+        inspection = Inspection() if switch(asked, "cached") else new_inspection(Depth.HOST)
+        return await self._inspected(inspection, _wait_s(asked))
+
+    async def probe(self, request: web.Request) -> web.Response:
+        """As `check`, after each member has sent packets to some others, which it chooses itself."""
+        return await self._inspected(new_inspection(Depth.PACKETS), _wait_s(parameters(request, "wait")))
+
+    async def _inspected(self, inspection: Inspection, wait_s: float) -> web.Response:
+        query = GetReport(check=True, inspection=inspection)
+        answers = await inspect_members(self.ask, AskMembers(query, wait_s=wait_s))
+        if isinstance(answers, Refusal):
+            return await reply(answers)
+        has_probes = inspection.depth is Depth.PACKETS
+        members = [
+            {**peer_document(answer.peer), **_report(report), **(_probes(report) if has_probes else {})}
+            for answer in answers.answers
+            if isinstance(report := answer.answer, MemberReport)
+        ]
+        return as_json({"members": members, "unanswered": _unanswered(answers)})
+
+    async def _peers(self, node: str | None, *, everywhere: bool) -> tuple[list[Peer], list[dict[str, Any]]]:
+        """The members to list, and those that are gone and may still have allocations."""
+        if node is not None:
+            return [Peer(node, 0)], []  # whatever its identity is
+        if not everywhere:
+            return [], []  # `_pages` asks the owners of the range
+        listed = (await self._members(AskMembers(None))).silent
+        there = [member.peer for member in listed if member.state <= MemberState.SUSPECT]
+        return there, [_silent(member) for member in listed if member.state > MemberState.SUSPECT]
+
+    async def _pages(
+        self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
+    ) -> AsyncIterator[MemberAnswers]:
+        """
+        All pages of each member.
+
+        Without peers, the members are asked that can have allocations in the range of the query.
+        """
+        async for first in self._first_pages(peers, query, wait_s):
+            yield first
+            for answer in first.answers:
+                async for later in self._later_pages(answer, query, wait_s):
+                    yield later
+
+    async def _first_pages(
+        self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
+    ) -> AsyncIterator[MemberAnswers]:
+        """The first page of each member. Some are asked at once, so that slow ones do not add up."""
+        if len(peers) <= 1:  # a refusal can still be the whole answer
+            yield await self._members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
+            return
+        for start in range(0, len(peers), AT_ONCE):
+            some = peers[start : start + AT_ONCE]
+            for page in await asyncio.gather(*(self._page(peer, query, wait_s) for peer in some)):
+                yield page
+
+    async def _later_pages(
+        self, answer: MemberAnswer, query: GetAllocations, wait_s: float
+    ) -> AsyncIterator[MemberAnswers]:
+        """The pages of a member after its first one."""
+        while isinstance(answer.answer, Allocations) and answer.answer.more:
+            last = answer.answer.allocations[-1]
+            answers = await self._page(answer.peer, replace(query, after=(last.network, last.key)), wait_s)
+            yield answers
+            if not answers.answers:
+                return
+            answer = answers.answers[0]
+
+    async def _page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberAnswers:
+        """A page of one member. If this daemon refuses to ask it, that is its answer."""
+        try:
+            return await self._members(AskMembers(query, (peer.name,), wait_s))
+        except RefusedError as error:
+            refused = Refused(error.refusal.reason.value, error.refusal.detail)
+            return MemberAnswers((MemberAnswer(peer, refused),), ())
+
+    async def _members(self, asked: AskMembers) -> MemberAnswers:
+        return await self._answer(asked, MemberAnswers)
+
+    async def _answer(self, asked: Request, kind: type[T]) -> T:
+        answer = await self.ask(asked)
+        if isinstance(answer, Refusal):
+            raise RefusedError(answer)
+        assert isinstance(answer, kind), answer
+        return answer
+
+
+def _wait_s(asked: Mapping[str, str]) -> float:
+    return seconds(asked["wait"]) if "wait" in asked else WAIT_S
+
+
+def _allocations(answer: MemberAnswer) -> Iterator[dict[str, Any]]:
+    """The allocations of a member, each with its name."""
+    now = datetime.now(UTC)
+    match answer.answer:
+        case Allocations(allocations, left_s):
+            ends = left_s or (None,) * len(allocations)
+        case Released(allocations):
+            ends = (None,) * len(allocations)
+        case MemberReport() | Refused():
+            return
+    for allocation, each_s in zip(allocations, ends, strict=True):
+        yield {**allocation_document(allocation, each_s, now), **peer_document(answer.peer, "node")}
+
+
+_COUNTED = ("used", "cooling", "free")
+
+
+def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> dict[str, Any]:
+    """A pool in one family: sums over the members that have answered, and the counts of each."""
+    owned = sum(count.owned for _, count in owners)
+    sums = {name: sum(getattr(count, name) for _, count in owners) for name in _COUNTED}
+    nodes = [
+        {
+            **peer_document(peer),
+            **{name: getattr(count, name) for name in (*_COUNTED, "owned", "refill_below")},
+        }
+        for peer, count in owners
+    ]
+    return {
+        "name": whole.pool,
+        "family": int(whole.family),
+        "size": whole.size,
+        "reserved": whole.reserved,
+        **sums,
+        "set_apart": owned - sum(sums.values()),
+        "unreachable": max(0, whole.size - owned),  # addresses in transfer can be counted at both members
+        "nodes": nodes,
+    }
+
+
+def _report(report: MemberReport) -> dict[str, Any]:
+    """The state of a member."""
+    return {
+        "version": report.version,
+        "state": report.state,
+        "why_not_ready": report.why_not_ready,
+        "keys": list(report.keys),
+        "options": dict(report.options),
+        "routes": dict(report.network.settings) if report.network is not None else {},
+        "problems": [{"kind": problem.kind, "detail": problem.detail} for problem in report.problems],
+    }
+
+
+def _probes(report: MemberReport) -> dict[str, Any]:
+    """The results of a member's probes, or why there are none."""
+    network = report.network
+    if network is None or report.inspecting:
+        return {"probing": "earlier-release" if network is None else "unfinished", "probes": []}
+    probes = [
+        {
+            "to": probe.node,
+            "family": int(probe.family),
+            "size": probe.size_bytes,
+            "small_ms": None if probe.small_us is None else probe.small_us / 1000,
+            "full_ms": None if probe.full_us is None else probe.full_us / 1000,
+            "skipped": probe.skipped,
+        }
+        for probe in network.probes
+    ]
+    return {"probing": "done" if network.routes else "no-routes", "probes": probes}
+
+
+def _unanswered(answers: MemberAnswers) -> list[dict[str, Any]]:
+    """The members that did not answer, or could not."""
+    refused = [
+        {
+            **peer_document(answer.peer),
+            "state": "alive",
+            "seconds_in_state": None,
+            "why": answer.answer.detail,
+            "earlier": False,
+            "closed": False,
+            "advice": "",
+        }
+        for answer in answers.answers
+        if isinstance(answer.answer, Refused)
+    ]
+    return refused + [_silent(member) for member in answers.silent]
+
+
+def _silent(member: SilentMember) -> dict[str, Any]:
+    return {
+        **peer_document(member.peer),
+        "state": member.state.name.lower(),
+        "seconds_in_state": round(member.since_s, 3),
+        "why": "it did not answer",
+        "earlier": member.earlier,
+        "closed": member.closed,
+        "advice": member.advice,
+    }

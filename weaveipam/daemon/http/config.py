@@ -1,0 +1,93 @@
+"""The HTTP routes that show the configuration and reload it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from aiohttp import web
+
+from weaveipam.config.config import Config
+from weaveipam.config.printing import pool_table
+from weaveipam.config.running import Difference, option_values
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.values import Pool
+from weaveipam.daemon.http.documents import problem
+from weaveipam.daemon.http.replies import as_json, parameters, problem_reply, reply, seconds, switch
+from weaveipam.daemon.reload import Reloader
+from weaveipam.errors import ConfigError
+
+
+def routes(reloader: Reloader) -> list[web.RouteDef]:
+    """The routes `/v1/config` and `/v1/reload`."""
+    handlers = _Handlers(reloader)
+    return [web.get("/v1/config", handlers.show), web.post("/v1/reload", handlers.reload)]
+
+
+@dataclass(frozen=True, slots=True)
+class _Handlers:
+    reloader: Reloader
+
+    async def show(self, request: web.Request) -> web.Response:
+        """Answers with the value and source of each option, and the present pools."""
+        parameters(request)
+        running, restart = self.reloader.running, self.reloader.restart
+        pools = await self.reloader.pools_in_force()
+        # In a thread, because there may be thousands of ranges.
+        return as_json(await asyncio.to_thread(config_document, running, pools, restart))
+
+    async def reload(self, request: web.Request) -> web.Response:
+        """Answers with what has changed, or would change. If the configuration has errors, lists all."""
+        query = parameters(request, "wait", "dry_run")
+        wait_s, dry_run = seconds(query.get("wait")), switch(query, "dry_run")
+        try:
+            done = await (self.reloader.preview() if dry_run else self.reloader.reload(wait_s))
+        except ConfigError as error:
+            errors = str(error).splitlines()
+            refusal = Refusal(Reason.INVALID, "; ".join(errors))
+            return problem_reply({**problem(refusal), "errors": errors})
+        if isinstance(done, Refusal):
+            return await reply(done)
+        pools: list[dict[str, Any]] = [
+            {"name": pool.name, "outcome": pool.outcome, "detail": pool.detail} for pool in done.pools
+        ]
+        answer: dict[str, Any] = {
+            "applied": list(done.applied),
+            "restart": list(done.restart),
+            "pools": pools,
+        }
+        if dry_run:
+            for document, pool in zip(pools, done.pools, strict=True):
+                document["changes"] = _changes(pool.differences)
+            answer |= {"dry_run": True, "options": _changes(done.options)}
+        return as_json(answer)
+
+
+def config_document(
+    running: Config, pools: Sequence[Pool] | None, restart: Sequence[str] = ()
+) -> dict[str, Any]:
+    """
+    The configuration of a daemon as JSON. It has no keys, only the names of their files.
+
+    Args:
+        running: The configuration.
+        pools: Those of the cluster. None: there is no cluster.
+        restart: Options that have new values after a restart.
+    """
+    options: dict[str, Any] = {}
+    for key, value in option_values(running).items():
+        option = running.options[key]
+        where = "" if option.source == "default" else option.where
+        options[key] = {"value": value, "source": option.source, "where": where}
+    return {
+        "options": options,
+        "formed": pools is not None,
+        "pools": [pool_table(pool) for pool in (running.pools if pools is None else pools)],
+        "restart": list(restart),
+    }
+
+
+def _changes(differences: Iterable[Difference]) -> list[dict[str, Any]]:
+    return [change._asdict() for change in differences]

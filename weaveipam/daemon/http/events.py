@@ -1,0 +1,59 @@
+"""The HTTP route for the latest events of the daemon. It can wait for new ones."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from datetime import UTC, datetime
+from typing import Any
+
+from aiohttp import web
+
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.daemon.events import Event, RecentEvents
+from weaveipam.daemon.http.replies import as_json, parameters, reply, seconds
+from weaveipam.daemon.http.schema import InvalidError
+
+WAIT_S_MAX = 3600.0
+"""No longer, so that a client can notice a broken connection."""
+
+EVENTS: web.AppKey[RecentEvents] = web.AppKey("events", RecentEvents)
+"""Key in an application, which must have it before `/v1/events` is requested."""
+
+
+def routes() -> list[web.RouteDef]:
+    """The route `/v1/events`."""
+    return [web.get("/v1/events", _events)]
+
+
+async def _events(request: web.Request) -> web.Response:
+    """Answers at once if there are events after the client's last one; otherwise when one comes."""
+    query = parameters(request, "after", "wait")
+    recent = request.app[EVENTS]
+    after = _id(query.get("after", "0"))
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds(query.get("wait"), most_s=WAIT_S_MAX)):
+            while "after" in query and not recent.after(after) and not recent.ended:
+                await recent.arrival()
+    events = recent.after(after)
+    if recent.ended and not events:
+        return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
+    return as_json({"events": [event_document(event) for event in events], "last": recent.last_id})
+
+
+def event_document(event: Event) -> dict[str, Any]:
+    """An event as JSON."""
+    at = datetime.fromtimestamp(event.at, UTC)
+    return {
+        "id": event.id,
+        "at": f"{at:%Y-%m-%dT%H:%M:%SZ}",
+        "level": event.level.name.lower(),
+        "event": event.event,
+        "text": event.text,
+    }
+
+
+def _id(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and len(text) <= len(str(2**63))):
+        raise InvalidError(f"after: expected the number in `last` of an earlier answer, not {text!r}")
+    return int(text)

@@ -1,0 +1,233 @@
+"""The HTTP routes that change pools."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from aiohttp import web
+
+from ring.address import Family, Range, format_range
+from weaveipam.config.patching import patched, replaced, without_unset
+from weaveipam.config.pools import name_problem, parse_pool
+from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, Pools
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Pool
+from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.replies import RefusedError, parameters, reply, seconds, switch
+from weaveipam.daemon.http.schema import InvalidError, allocate_request
+
+LOOKS_MAX = 3
+"""Attempts to find a free block for a new pool. Until the pool exists, its block may be given to others."""
+
+
+def routes(ask: Ask) -> list[web.RouteDef]:
+    """The routes below `/v1/pools` that change pools."""
+    handlers = _Handlers(ask)
+    return [
+        web.post("/v1/pools", handlers.create),
+        web.put("/v1/pools/{name}", handlers.replace),
+        web.patch("/v1/pools/{name}", handlers.patch),
+        web.delete("/v1/pools/{name}", handlers.delete),
+        web.post("/v1/pools/{name}/disable", handlers.disable),
+        web.post("/v1/pools/{name}/enable", handlers.enable),
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class _Handlers:
+    ask: Ask
+
+    async def create(self, request: web.Request) -> web.Response:
+        """Creates a pool. It is no error to repeat the request."""
+        wait_s, _ = _waiting(request)
+        settings = without_unset(schema.parse_body(await request.read()))
+        length = length_alone(settings)
+        create = self._create if length is None else functools.partial(self._carve, length)
+        return await reply(await create(settings, wait_s))
+
+    async def _create(self, settings: Mapping[str, Any], wait_s: float) -> Answer:
+        with _refusing():
+            # In a thread, so that other clients are served meanwhile.
+            pool = await asyncio.to_thread(parse_pool, settings)
+        answer = await self.ask(ChangePool(pool.name, None, pool, wait_s=wait_s))
+        if isinstance(answer, Refusal) and answer.reason is Reason.CONFLICT:
+            current = await self._current(pool.name)
+            if current is not None and await asyncio.to_thread(_has_settings, current, settings):
+                return await self.ask(ChangePool(pool.name, None, current, wait_s=wait_s))
+        return answer
+
+    async def _carve(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Answer:
+        """Creates a pool on a free block of another pool."""
+        wanted = block_request(settings, length, wait_s)
+        answer: Answer = Refusal(Reason.IN_USE, "")
+        for _ in range(LOOKS_MAX):
+            current = await self._current(wanted.key)
+            if current is not None:
+                return await self._create(table_of(settings, *block_of(current, length)), wait_s)
+            found = await self.ask(wanted)
+            if not isinstance(found, Allocated):
+                return found
+            (block,) = found.allocation.addresses
+            answer = await self._create(table_of(settings, block.family, block.range), wait_s)
+            if not isinstance(answer, Refusal) or answer.reason not in {Reason.IN_USE, Reason.CONFLICT}:
+                break  # otherwise a part of the block was taken meanwhile
+        return answer
+
+    async def replace(self, request: web.Request) -> web.Response:
+        """Replaces all settings of a pool."""
+        return await self._change(request, functools.partial(replaced, settings=await _settings(request)))
+
+    async def patch(self, request: web.Request) -> web.Response:
+        """Changes some settings of a pool."""
+        return await self._change(request, functools.partial(patched, settings=await _settings(request)))
+
+    async def disable(self, request: web.Request) -> web.Response:
+        """Stops allocating addresses of a pool."""
+        return await self._change(request, functools.partial(replace, disabled=True))
+
+    async def enable(self, request: web.Request) -> web.Response:
+        """Starts to allocate addresses of a pool again."""
+        return await self._change(request, functools.partial(replace, disabled=False))
+
+    async def _change(self, request: web.Request, change: Callable[[Pool], Pool]) -> web.Response:
+        wait_s, drain = _waiting(request)
+        name = request.match_info["name"]
+        current = await self._current(name)
+        if current is None:
+            return await self._unknown(name)
+        with _refusing():
+            wanted = await asyncio.to_thread(change, current)
+        return await reply(await self.ask(ChangePool(name, current, wanted, drain, wait_s)))
+
+    async def delete(self, request: web.Request) -> web.Response:
+        """Deletes a pool. It is no error if it does not exist."""
+        wait_s, drain = _waiting(request)
+        name = request.match_info["name"]
+        current = await self._current(name)
+        return await reply(await self.ask(ChangePool(name, current, None, drain, wait_s)))
+
+    async def _current(self, name: str) -> Pool | None:
+        answer = await self.ask(GetPools())
+        if isinstance(answer, Refusal):
+            raise RefusedError(answer)
+        assert isinstance(answer, Pools)
+        return next((use.pool for use in answer.pools if use.pool.name == name), None)
+
+    async def _unknown(self, name: str) -> web.Response:
+        """The refusal for a pool that does not exist, or of a daemon that belongs to no cluster yet."""
+        status = await self.ask(GetStatus())
+        if isinstance(status, Status) and not status.cluster_id:
+            return await reply(Refusal(Reason.NOT_READY, status.why_not_ready))
+        detail = f"there is no pool {name}. To list the pools: weaveipam pools"
+        return await reply(Refusal(Reason.NO_SUCH_POOL, detail))
+
+
+def _has_settings(current: Pool, settings: Mapping[str, Any]) -> bool:
+    """
+    Whether a pool has the settings of a table.
+
+    Gateways that only new pools get by default do not matter.
+    """
+    try:
+        return parse_pool(settings, current) == current
+    except ValueError:
+        return False
+
+
+async def _settings(request: web.Request) -> dict[str, Any]:
+    """The settings in the body of a request for one pool."""
+    settings = schema.parse_body(await request.read())
+    name = request.match_info["name"]
+    if settings.get("name", name) != name:
+        raise InvalidError(f"name: you cannot rename pool {name}")
+    return settings
+
+
+@contextlib.contextmanager
+def _refusing() -> Iterator[None]:
+    """Refuses invalid settings as an error of the client."""
+    try:
+        yield
+    except ValueError as error:
+        raise InvalidError("; ".join(str(error).splitlines())) from None
+
+
+def _waiting(request: web.Request) -> tuple[float, bool]:
+    """How long to wait, and whether to wait until removed addresses are free."""
+    query = parameters(request, "wait", "drain")
+    return seconds(query.get("wait")), switch(query, "drain")
+
+
+SOURCE_KEYS = ("parent", "selector")
+"""Settings that choose the pool from which a new pool gets its block: by name, or by its labels."""
+
+
+def length_alone(settings: Mapping[str, Any]) -> int | None:
+    """
+    The prefix length if a pool's range is only `/26`, for example; None if its addresses are known.
+
+    Raises:
+        InvalidError: there is no such length, or the table has both addresses and a pool to take them from.
+    """
+    ranges = settings.get("ranges")
+    text = ranges[0] if isinstance(ranges, list) and len(ranges) == 1 else ranges
+    if not isinstance(text, str) or not text.startswith("/") or not text[1:].isdecimal():
+        for key in SOURCE_KEYS:
+            if key in settings:
+                raise InvalidError(f"{key}: needs a range that is only a prefix length, such as /26")
+        return None
+    if int(text[1:]) > Family.V6.bits:
+        raise InvalidError(
+            f"ranges: {text} is longer than any address. Use a length up to /{Family.V6.bits}."
+        )
+    return int(text[1:])
+
+
+def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Allocate:
+    """
+    The request for a free block of another pool, for a table with only a prefix length.
+
+    Raises:
+        InvalidError: names the field that is missing or wrong.
+    """
+    problem = name_problem(settings.get("name"))
+    if problem:
+        raise InvalidError(f"name: {problem}")
+    if ("parent" in settings) == ("selector" in settings):
+        raise InvalidError(f"parent: name the pool that gives a free /{length}, or set selector")
+    wanted = {
+        "key": settings["name"],
+        "network": settings.get("network"),
+        "pool": settings.get("parent"),
+        "selector": settings.get("selector"),
+        "kind": settings.get("kind", Kind.POOL.value),
+        "prefix_length": length,
+        "family": int(Family.V6) if length > Family.V4.bits else None,
+    }
+    return replace(allocate_request(wanted), dry_run=True, wait_s=wait_s)
+
+
+def table_of(settings: Mapping[str, Any], family: Family, block: Range) -> dict[str, Any]:
+    """The table with this block as its range."""
+    kept = {key: value for key, value in settings.items() if key not in SOURCE_KEYS}
+    return {"kind": Kind.POOL.value, **kept, "ranges": format_range(family, block)}
+
+
+def block_of(pool: Pool, length: int) -> tuple[Family, Range]:
+    """
+    The first block of this length in a pool.
+
+    For a pool that was created with this length, that is all of it.
+    """
+    first = pool.ranges[0]
+    size = 1 << max(0, first.family.bits - length)
+    start = first.range.start // size * size
+    return first.family, Range(start, start + size)

@@ -1,0 +1,162 @@
+"""Finds out which daemon a store belongs to, and gives a new store a new identity."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import re
+import secrets
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from ring.ring import Peer
+from weaveipam.config.config import Config, same_host
+from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
+from weaveipam.core.protocol.effects import Durability, Level, Persist, Report
+from weaveipam.core.protocol.records import Identity, Record
+from weaveipam.daemon.report import Reporter
+from weaveipam.daemon.store import Opened
+from weaveipam.errors import ConfigError, DiskFullError
+
+
+def name_in_force(config: Config, records: Sequence[Record], machine: str | None) -> str:
+    """
+    The daemon's name. The name in the store counts, also after the host was renamed.
+
+    Args:
+        config: As read with the present host name.
+        records: All records of the store.
+        machine: A hash of the machine id; None if there is none.
+
+    Raises:
+        ConfigError: the store belongs to another daemon, or may be a copy.
+    """
+    identity = identity_record(records)
+    if identity is None or identity.peer.name == config.name:
+        return config.name
+    name = identity.peer.name
+    if config.options["name"].source != "default":
+        raise ConfigError(
+            f"the data directory {config.data_dir} belongs to daemon {name}, not to {config.name}. "
+            f"Use --name {name}, or another --data-dir"
+        )
+    if same_host(name, config.name) or (machine is not None and machine == identity.machine):
+        return name
+    raise ConfigError(
+        f"the data directory {config.data_dir} belongs to daemon {name}, and this host is {config.name}. "
+        f"If the disk is a copy of that of {name}, use an empty --data-dir. "
+        f"If the host was renamed, use --name {name}"
+    )
+
+
+def identity_of(config: Config, opened: Opened, machine: str | None, reporter: Reporter) -> Peer:
+    """
+    The identity in the store. A new store gets a new one, which is on stable storage before this returns.
+
+    Args:
+        config: With the name from `name_in_force`.
+        opened: The store.
+        machine: As for `name_in_force`. It is written to the store.
+        reporter: Gets warnings about the store.
+    """
+    _report_damage(opened, reporter)
+    identity = identity_record(opened.records)
+    if identity is None:
+        milliseconds = time.time_ns() // 1_000_000
+        drawn = secrets.randbits(INCARNATION_RANDOM_BITS)
+        peer = Peer(config.name, milliseconds << INCARNATION_RANDOM_BITS | drawn)
+        opened.store.write([Persist((Identity(peer, machine),), (), Durability.HOST)])
+        _report_new_identity(config, opened, peer, reporter)
+        return peer
+    if machine not in {None, identity.machine}:
+        _note_machine(opened, Identity(identity.peer, machine))
+    return identity.peer
+
+
+def identity_record(records: Sequence[Record]) -> Identity | None:
+    """The record with the daemon's identity; None if the store is new."""
+    return next((record for record in records if isinstance(record, Identity)), None)
+
+
+def warn_of_host_name(name: str, host_name: str, reporter: Reporter) -> None:
+    """Warns that the daemon keeps its name although the host has another one."""
+    detail = f"the host is called {host_name} now. The daemon keeps its name, {name}"
+    reporter(Report.warning("host-renamed", host=host_name, detail=detail))
+
+
+def _note_machine(opened: Opened, identity: Identity) -> None:
+    """Stores the machine that the daemon runs on now. If the disk is full, the next start does this."""
+    try:
+        opened.store.write([Persist((identity,), (), Durability.HOST)])
+    except DiskFullError:
+        opened.store.resume()
+
+
+def _report_damage(opened: Opened, reporter: Reporter) -> None:
+    if opened.set_aside is not None:
+        detail = (
+            f"the store was damaged: {opened.damage}. It is kept under another name, and the daemon starts "
+            "with an empty one"
+        )
+        reporter(Report.error("store-set-aside", kept=str(opened.set_aside), detail=detail))
+    if opened.cut:
+        detail = (
+            "the last records of the store cannot be read, as after a power cut or on a bad disk. "
+            "If no other daemon has them, addresses that are in use may be allocated again"
+        )
+        reporter(Report.error("store-cut", detail=detail))
+
+
+def _report_new_identity(config: Config, opened: Opened, peer: Peer, reporter: Reporter) -> None:
+    level = Level.INFO if opened.set_aside is None else Level.ERROR
+    detail = "there was no store, so the daemon has a new identity and owns nothing yet"
+    reporter(Report(level, "new-incarnation", (("identity", str(peer)), ("detail", detail))))
+    if (config.name in config.seeds or config.consensus) and not config.pools:
+        detail = (
+            "no pool is configured, so a new cluster has no addresses. Create one with weaveipam pool create"
+        )
+        reporter(Report.warning("no-pools", detail=detail))
+
+
+_APPLICATION = b"weaveipam: the machine of a store"
+"""
+Hashed with the machine id as the key, so that a store does not reveal the id.
+
+Never change it: stores contain the result.  Source: machine-id(5), sd_id128_get_machine_app_specific(3).
+"""
+_FILES = ("etc/machine-id", "var/lib/dbus/machine-id")
+"""The file of systemd, and the file of D-Bus on hosts without systemd."""
+_ID = re.compile(r"(?!0{32})[0-9a-f]{32}")
+
+
+def machine_hash(root: Path = Path("/"), mounts: Path = Path("/proc/self/mountinfo")) -> str | None:
+    """
+    32 hexadecimal digits that stay the same as long as the host keeps its machine id.
+
+    None if the host has no machine id, or if the id belongs to a container image: all containers of that
+    image have the same.  An id that is mounted into a container counts.
+
+    Args:
+        root: The root of the file system.
+        mounts: The mounts of this process, in the format of proc(5).
+    """
+    for name in _FILES:
+        path = root / name
+        try:
+            found = path.read_text(encoding="ascii").strip()
+            if _ID.fullmatch(found) and not _is_of_image(path.resolve(), mounts):
+                return hmac.new(bytes.fromhex(found), _APPLICATION, hashlib.sha256).hexdigest()[:32]
+        except (OSError, ValueError):
+            continue
+    return None
+
+
+def _is_of_image(path: Path, mounts: Path) -> bool:
+    """Whether a file is on an overlay file system, as the files of images are."""
+    kinds: dict[str, str] = {}
+    for line in mounts.read_text(encoding="utf-8", errors="replace").splitlines():
+        before, _, after = line.partition(" - ")
+        kinds[before.split()[4]] = after.split()[0]  # the last mount at a path hides the others
+    nearest = next((str(parent) for parent in (path, *path.parents) if str(parent) in kinds), "")
+    return kinds.get(nearest) == "overlay"

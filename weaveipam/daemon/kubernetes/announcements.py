@@ -1,0 +1,291 @@
+"""Combines the Services of the API server with the members that gossip knows, for `GET /v1/announcements`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import math
+import time
+from collections.abc import Collection, Iterable, Sequence
+from functools import lru_cache, partial
+from ipaddress import ip_address
+from pathlib import Path
+
+from weaveipam.core.protocol.abilities import Abilities, Address, abilities_of, content_of
+from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.settings import SetProfile
+from weaveipam.core.protocol.requests.status import (
+    Forming,
+    GetForming,
+    GetMembers,
+    GetServicePools,
+    Members,
+    MemberView,
+    ServicePools,
+)
+from weaveipam.core.protocol.values import MemberState
+from weaveipam.daemon.http.announcements import Written, written
+from weaveipam.daemon.kubernetes.announcers import Cluster, Election, without_own_conflicts
+from weaveipam.daemon.kubernetes.candidates import Rules
+from weaveipam.daemon.kubernetes.services import FILE_NAME, Facts, Services, read_facts, write_facts
+from weaveipam.kube.client import Client
+
+LOOK_S = 0.2
+"""Least seconds between two looks at the members. There are none without Services."""
+LOOK_S_PER_MEMBER = 0.0005
+SUSPECT_S = 2.0
+"""Seconds after which a suspect loses its addresses. A member that runs refutes much sooner."""
+MEETING_S = 5.0
+"""Seconds for which a daemon that has just started counts nodes as alive that it has not heard of."""
+STARTING_S = 3.0
+"""Seconds after its start until a daemon publishes that `weaveipam routes` has not reported."""
+ABSENT_S = 7.0
+"""The same after the last report. The process reports every 2 seconds; its addresses end soon after this."""
+AGAIN_S = 10.0
+"""Seconds until the Services are read again after a mistake in the program."""
+STORE_S = 5.0
+"""Least seconds between two writes of the facts to the disk."""
+
+
+def live_names(members: Iterable[MemberView]) -> frozenset[str]:
+    """The members that can announce addresses."""
+    return frozenset(
+        member.peer.name
+        for member in members
+        if not member.removed
+        and (
+            member.state is MemberState.ALIVE
+            or (member.state is MemberState.SUSPECT and member.seconds_in_state < SUSPECT_S)
+        )
+    )
+
+
+def _is_earlier(member: MemberView) -> bool:
+    """Whether a member would have published a profile by now, if its release had any."""
+    return not member.profile and member.state is MemberState.ALIVE and member.seconds_in_state > MEETING_S
+
+
+class Announcements:
+    """
+    Keeps the answer up to date while `follow` runs.
+
+    Args:
+        client: With the rights of the daemon's pod.
+        name: Of this node.
+        data_dir: The daemon's data directory.
+        ask: Sends requests to the node.
+    """
+
+    def __init__(self, client: Client, name: str, data_dir: Path, ask: Ask) -> None:
+        self._name = name
+        self._file = data_dir / FILE_NAME
+        self._ask = ask
+        self._due = asyncio.Event()
+        self._unstored = asyncio.Event()
+        self._services = Services(client, self._note_news)
+        self._has_news = False
+        """Whether the Services may differ from `_facts`. Collecting them takes long in a large cluster."""
+        self._facts = read_facts(self._file)
+        self._report: Abilities | None = None
+        """The last one of `weaveipam routes`."""
+        self._started_at = time.monotonic()
+        self._absent_at = self._started_at + STARTING_S
+        self._pools = ServicePools((), ())
+        self._node_addresses: tuple[Address, ...] = ()
+        self._gateways: tuple[Address, ...] = ()
+        self._joined_at = math.inf
+        self._input: tuple[object, ...] = ()
+        self._election: tuple[object, Election] | None = None
+        """With its input. It stays while only Services and their endpoints change."""
+        self._profile = b""
+        """What this daemon wants to publish."""
+        self._written = written(name, why=self._services.trouble)
+        self._written_for: Abilities | None = None
+        self._news = asyncio.Condition()
+
+    def has(self, address: str) -> bool:
+        """Whether an address, in canonical form, belongs to a Service."""
+        services = self._facts.services if self._facts else ()
+        return any(entry.address == address for service in services for entry in service.addresses)
+
+    def outages(self) -> int | None:
+        """As `Written.outages`, for the latest answer."""
+        return self._written.outages
+
+    def note_node_addresses(self, texts: Iterable[str]) -> None:
+        """Takes the addresses in the status of this Node."""
+        self._node_addresses = tuple(filter(None, map(_address, texts)))
+
+    async def answer(self, report: Abilities | None, after: str | None, wait_s: float) -> Written:
+        """See `weaveipam.daemon.http.announcements.Answer`."""
+        if report is not None:
+            was_absent = time.monotonic() >= self._absent_at
+            self._report, self._absent_at = report, time.monotonic() + ABSENT_S
+            self._written_for = None if was_absent else self._written_for
+            self._due.set()
+        async with self._news:
+            await self._news.wait_for(lambda: self._written_for == self._report)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(wait_s):
+                    await self._news.wait_for(lambda: self._written.version != after)
+        return self._written
+
+    async def follow(self) -> None:
+        """Runs until it is cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._read())
+            group.create_task(self._store())
+            while True:
+                if self._due.is_set():
+                    self._due.clear()
+                    await self._take_facts()
+                await self._look()
+                await asyncio.sleep(
+                    LOOK_S + LOOK_S_PER_MEMBER * len(self._facts.nodes if self._facts else ())
+                )
+                if not self._has_services and time.monotonic() > self._started_at + 2 * STARTING_S:
+                    await self._due.wait()
+
+    @property
+    def _has_services(self) -> bool:
+        return self._facts is not None and bool(self._facts.services)
+
+    def _note_news(self) -> None:
+        self._has_news = True
+        self._due.set()
+
+    async def _read(self) -> None:
+        """Follows the Services. After a mistake in the program, failover goes on with the last facts."""
+        while True:
+            try:
+                await self._services.follow()
+            except Exception as error:  # noqa: BLE001 - the log gets it
+                message = "the daemon failed to read the Services, and tries again"
+                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
+            await asyncio.sleep(AGAIN_S)
+
+    async def _take_facts(self) -> None:
+        if not self._has_services and self._report is not None:  # the process had no reason to report often
+            self._absent_at = time.monotonic() + ABSENT_S
+        if isinstance(pools := await self._ask(GetServicePools()), ServicePools):
+            self._pools = pools
+        facts = self._services.facts() if self._has_news else None
+        self._has_news = False
+        if facts is not None and facts != self._facts:
+            self._facts = facts
+            self._unstored.set()
+
+    async def _store(self) -> None:
+        while await self._unstored.wait():
+            self._unstored.clear()
+            assert self._facts is not None
+            await asyncio.to_thread(write_facts, self._file, self._facts)
+            await asyncio.sleep(STORE_S)
+
+    async def _look(self) -> None:
+        """Chooses again if the input has changed, and keeps this daemon's profile up to date."""
+        facts, report, why = self._facts, self._report, self._services.trouble
+        is_on = self._has_services or not self._services.is_refused
+        members = await self._members() if is_on or self._profile else ()
+        own = self._own(report) if is_on else None
+        live = self._live(members or (), facts.nodes if facts else ())
+        views = [
+            (view.peer.name, view.endpoint.host, view.profile, _is_earlier(view)) for view in members or ()
+        ]
+        gateways = report.gateways if report else ()
+        given = (facts, own, gateways, why, members is None, live, views, self._pools, self._node_addresses)
+        answer = self._written
+        if given != self._input:
+            self._input = given
+            self._gateways = gateways
+            answer, self._profile = await asyncio.to_thread(self._choose, facts, own, members, live, why)
+        published = next((member.profile for member in members or () if member.is_self), self._profile)
+        if published != self._profile and (own is not None or not is_on):
+            await self._ask(SetProfile(self._profile))
+        async with self._news:
+            self._written, self._written_for = answer, report
+            self._news.notify_all()
+
+    def _own(self, report: Abilities | None) -> Abilities | None:
+        """What this node can do. None just after a start, while the profile of the last process counts."""
+        now = time.monotonic()
+        if report is not None and self._facts is not None:
+            return report._replace(is_running=now < self._absent_at)
+        if now < self._started_at + STARTING_S:
+            return None
+        return (report or Abilities())._replace(is_running=False)
+
+    def _choose(
+        self,
+        facts: Facts | None,
+        own: Abilities | None,
+        members: Sequence[MemberView] | None,
+        live: Collection[str],
+        why: str,
+    ) -> tuple[Written, bytes]:
+        """The answer, and this daemon's profile."""
+        known = facts or Facts((), {})
+        profiles = {view.peer.name: found for view in members or () if (found := _abilities(view.profile))}
+        hosts = {view.peer.name: host for view in members or () if (host := _address(view.endpoint.host))}
+        servers = [ip_address(text) for text in known.servers]
+        is_mixed = any(_is_earlier(view) and view.peer.name in known.nodes for view in members or ())
+        cluster = Cluster(known.nodes, live, profiles, hosts, servers, self._node_addresses, is_mixed)
+        pools, others = self._pools, {entry for service in known.services for entry in service.announcers}
+        rules = Rules(pools.pools, others)
+        profile = b""
+        if own is not None:
+            own = rules.applied(without_own_conflicts(own, cluster), dict(pools.labels))
+            profile = content_of(own, CONTENT_BYTES_MAX)
+            # As the others see it, so that all choose alike. But no conflict may be left out here.
+            shown = (_abilities(profile) or own)._replace(conflicts=own.conflicts, failures=own.failures)
+            cluster = cluster._replace(profiles={**profiles, self._name: shown})
+        cluster = cluster._replace(gateways=self._gateways)
+        if self._election is None or self._election[0] != (cluster, pools, others):
+            self._election = (cluster, pools, others), Election(self._name, cluster, rules)
+        election = self._election[1]
+        write = partial(written, self._name, in_use=election.in_use())
+        if facts is None:
+            return write(why=why or "the daemon is reading the Services"), profile
+        if members is None and facts.services:
+            return write(why="this daemon is not part of a cluster"), profile
+        if facts.services and not (own and own.is_running):
+            why = "weaveipam routes does not run on this node"
+        choices = election.choices(facts.services)
+        digest = hashlib.sha256(json.dumps(sorted(live) if choices else []).encode()).hexdigest()[:16]
+        return write([choice._asdict() for choice in choices], digest, why), profile
+
+    async def _members(self) -> list[MemberView] | None:
+        """The members that have not left, and were not removed; None if this daemon is in no cluster."""
+        node, answer = await self._ask(GetForming()), await self._ask(GetMembers())
+        if not isinstance(node, Forming) or not node.cluster_id or not isinstance(answer, Members):
+            self._joined_at = math.inf
+            return None
+        self._joined_at = min(self._joined_at, time.monotonic())
+        return [view for view in answer.members if not view.removed and view.state is not MemberState.LEFT]
+
+    def _live(self, members: Sequence[MemberView], nodes: Collection[str]) -> frozenset[str]:
+        live = live_names(members)
+        if time.monotonic() < self._joined_at + MEETING_S:  # otherwise it would take all addresses
+            live |= {*nodes} - {member.peer.name for member in members}
+        return live
+
+
+@lru_cache(maxsize=1 << 13)
+def _abilities(profile: bytes) -> Abilities | None:
+    """None for an empty profile. The node of a damaged one is never chosen."""
+    try:
+        return abilities_of(json.loads(profile)) if profile else None
+    except (ValueError, RecursionError):
+        return Abilities(is_running=False)
+
+
+@lru_cache(maxsize=1 << 13)
+def _address(text: str) -> Address | None:
+    """None for a name."""
+    try:
+        return ip_address(text)
+    except ValueError:
+        return None

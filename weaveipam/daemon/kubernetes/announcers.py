@@ -1,0 +1,335 @@
+"""
+Chooses the nodes that announce the addresses of Services. It has no I/O.
+
+Daemons with the same input choose the same node, so they need no messages about single addresses.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import lru_cache
+from ipaddress import ip_address, ip_network
+from typing import Literal, NamedTuple
+
+from weaveipam.core.protocol.abilities import Abilities, Address, Network
+from weaveipam.daemon.kubernetes.candidates import EXCLUDED, Candidates, Rule, Rules
+from weaveipam.kube.announced import Announced, Announcers
+
+_TAKE_OUT = "Take it out of the pool, and give the Service another address"
+_PROXY = "If that host is a router with proxy ARP, set routes.probe = false instead"
+_parsed = lru_cache(maxsize=1 << 14)(ip_address)
+"""For the addresses of nodes, which each election reads."""
+
+
+class Service(NamedTuple):
+    """A Service with addresses to announce."""
+
+    name: str
+    """`NAMESPACE/NAME`."""
+    addresses: Sequence[Announced]
+    is_local: bool
+    """Whether its `externalTrafficPolicy` is `Local`: nodes without an endpoint drop its packets."""
+    endpoints: Collection[str]
+    """The nodes of its ready endpoints. An empty name stands for endpoints outside the cluster."""
+    ports: Sequence[str] | None = None
+    """Such as `80/TCP`. None: not known, because an earlier release has stored the Service."""
+    created: str = ""
+    """Its `creationTimestamp`."""
+    announcers: tuple[Announcers, ...] = ()
+    """Those of its group. A pool's own settings come first."""
+
+
+class Node(NamedTuple):
+    """A Kubernetes node with a pod of the DaemonSet."""
+
+    addresses: Sequence[str]
+    is_ready: bool = True
+    """Whether that pod is ready, which includes its process `weaveipam routes`."""
+    is_excluded: bool = False
+
+
+class Cluster(NamedTuple):
+    """What a daemon knows about the nodes, by their names."""
+
+    nodes: Mapping[str, Node]
+    live: Collection[str]
+    """The members that are alive."""
+    profiles: Mapping[str, Abilities]
+    """Also of dead members. Daemons of earlier releases have none."""
+    hosts: Mapping[str, Address] = {}
+    """The address that each member advertises."""
+    servers: Collection[Address] = ()
+    """The addresses of the API server."""
+    reported: Collection[Address] = ()
+    """The addresses that the kubelet reports for this node."""
+    is_mixed: bool = False
+    """Whether a live node has been without a profile for so long that it must run an earlier release."""
+    gateways: Collection[Address] = ()
+    """Those of this node, also before it has a profile."""
+
+
+class Choice(NamedTuple):
+    """Who announces one address. docs/reference/http.md describes the fields."""
+
+    address: str
+    services: Sequence[str]
+    mode: str
+    length: int | None
+    skips_dad: bool
+    ports: Sequence[str] | None
+    node: str | None = None
+    here: bool = False
+    why: str = ""
+    announced: bool = False
+    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode"] = ""
+    chosen: str | None = None
+    device: str | None = None
+    owner: str | None = None
+
+
+class Election:
+    """The choices of the daemon `me` at one moment."""
+
+    def __init__(self, me: str, cluster: Cluster, rules: Rules) -> None:
+        self._me = me
+        self._profiles = profiles = cluster.profiles
+        self._rules = rules
+        self._is_mixed = cluster.is_mixed
+        ready = {name for name, node in cluster.nodes.items() if node.is_ready}
+        self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts)
+        self._earlier = _EarlierRelease(me, cluster)
+        self._owners = _owners(me, cluster)
+        gateways = [*cluster.gateways, *(gateway for node in profiles.values() for gateway in node.gateways)]
+        self._roles = {
+            **dict.fromkeys(gateways, "the gateway of a node"),
+            **dict.fromkeys(cluster.servers, "an address of the API server"),
+        }
+        self._strict = frozenset(name for name, node in profiles.items() if node.needs_endpoints)
+        self._remote_nodes: dict[Rule, frozenset[str]] = {}
+        self._failures: dict[Address, dict[str, str]] = {}
+        for name, node in profiles.items():
+            for address, why in node.failures.items():
+                self._failures.setdefault(address, {})[name] = why
+
+    def in_use(self) -> dict[str, str]:
+        """
+        The addresses that the controller must not assign, each with its role.
+
+        Those of nodes are left out: kube-proxy serves them without an announcement.
+        """
+        return {
+            str(address): role
+            for address, role in self._roles.items()
+            if address not in self._owners and not address.is_link_local
+        }
+
+    def choices(self, services: Iterable[Service]) -> list[Choice]:
+        """One choice for each address, in the order of the Services' names."""
+        sharers: dict[str, tuple[Announced, list[Service]]] = {}
+        for service in sorted(services, key=lambda service: service.name):
+            for announced in service.addresses:
+                sharers.setdefault(announced.address, (announced, []))[1].append(service)
+        return [self._choice(announced, users) for announced, users in sharers.values()]
+
+    def _choice(self, announced: Announced, services: Sequence[Service]) -> Choice:
+        address = ip_address(announced.address)
+        mode = announced.mode
+        if mode == "auto":
+            is_local = self._candidates.networks_of(address) or self._earlier.segment_of(announced)
+            mode = "local" if is_local else "remote"
+        names = [service.name for service in services]
+        choice = Choice(
+            announced.address, names, mode, announced.length, announced.skips_dad, _ports(services)
+        )
+        owner = self._owners.get(address)
+        if role := f"the address of the node {owner}" if owner else self._roles.get(address):
+            return choice._replace(why=f"it is {role}. {_TAKE_OUT}", reason="AddressInUse", owner=owner)
+        rule = self._rules.of(address, services[0].announcers)
+        if mode == "remote":
+            return self._remote(choice, rule, services)
+        if not any(service.endpoints for service in services):
+            return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
+        if node := self._earlier.announcer(announced, services):
+            return choice._replace(node=node, chosen=node, announced=True, why=_why(node, services))
+        found = self._local(choice, rule, services)
+        if found.reason == "NoNode" and self._is_mixed:
+            # The selected nodes may all run that release, and leave the address to the node that had it.
+            return self._local(choice, Rule(), services)
+        return found
+
+    def _local(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
+        address = ip_address(choice.address)
+        segment = self._candidates.local(rule, address)
+        failures = self._failures.get(address, {})
+        nodes = segment.nodes.difference(failures) if failures else segment.nodes
+        steady = segment.steady.difference(failures) if failures else segment.steady
+        node = _best(choice.address, services, _required(services), (steady, nodes))
+        if node is None:
+            return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
+        choice = choice._replace(chosen=node, device=segment.devices[node])
+        if conflict := self._profiles[node].conflicts.get(address):
+            host = f"the host {conflict.hardware}" if conflict.hardware else "another host"
+            why = f"{host} answers for it on {choice.device} of {node}. {_TAKE_OUT}. {_PROXY}"
+            return choice._replace(why=why, reason="AddressInUse")
+        return choice._replace(node=node, here=node == self._me, announced=True, why=_why(node, services))
+
+    def _remote(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
+        segment = self._candidates.remote(rule)
+        failures = self._failures.get(ip_address(choice.address), {})
+        if rule not in self._remote_nodes:
+            self._remote_nodes[rule] = segment.nodes | self._earlier.nodes
+        nodes = self._remote_nodes[rule].difference(failures) if failures else self._remote_nodes[rule]
+        is_local = any(service.is_local for service in services)
+        if not any(service.endpoints for service in services):
+            nodes = frozenset() if is_local else nodes - self._strict if self._strict else nodes
+            if not nodes:
+                return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
+        elif (required := _required(services)) is not None:
+            nodes &= required
+        if not nodes:
+            return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
+        which = "nodes with a ready endpoint" if is_local else "all nodes"
+        why = f"{which} have it" + (f", if they have the labels {rule.labels}" if rule.labels else "")
+        if self._me in self._profiles and self._profiles[self._me].is_excluded:
+            why = f"this node has the label {EXCLUDED}"
+        return choice._replace(here=self._me in nodes, announced=True, why=why)
+
+
+class _EarlierRelease:
+    """
+    The choice of daemons without a profile, which know only the addresses of nodes.
+
+    If they choose one of themselves, it announces whatever the others think, so these agree. In all other
+    cases none of them announces, and the others choose among themselves.
+    """
+
+    def __init__(self, me: str, cluster: Cluster) -> None:
+        self._nodes = nodes = cluster.nodes
+        self._live = frozenset(name for name in cluster.live if name in nodes and not nodes[name].is_excluded)
+        self._ready = frozenset(name for name in self._live if nodes[name].is_ready)
+        self.nodes = self._live.difference(cluster.profiles, [me])
+        """The live nodes without a profile, except excluded ones."""
+        links = cluster.profiles.get(me, Abilities()).links
+        self._links = [link.networks for link in links if link.state != "unused"]
+        self._all = frozenset(nodes)
+        self._segments: dict[tuple[Network, ...], frozenset[str]] = {}
+        self._ranks: dict[frozenset[str], tuple[frozenset[str], frozenset[str]]] = {}
+        """The ready and the live nodes of each segment."""
+
+    def segment_of(self, announced: Announced) -> frozenset[str]:
+        """The nodes on the segment of an address, by all networks of this node's interface there."""
+        address = ip_address(announced.address)
+        found = [(net.prefixlen, link) for link in self._links for net in link if address in net]
+        if found:  # on a second interface they count all nodes
+            return self._inside(max(found, key=lambda entry: entry[0])[1]) or self._all
+        return self._inside((ip_network(announced.subnet),)) if announced.subnet else frozenset()
+
+    def _inside(self, networks: tuple[Network, ...]) -> frozenset[str]:
+        if networks not in self._segments:
+            self._segments[networks] = frozenset(
+                name
+                for name, node in self._nodes.items()
+                if any(_parsed(text) in network for text in node.addresses for network in networks)
+            )
+        return self._segments[networks]
+
+    def announcer(self, announced: Announced, services: Sequence[Service]) -> str | None:
+        """The node without a profile that announces a local address, if there is one."""
+        if not self.nodes:
+            return None
+        sets = [
+            frozenset(service.endpoints) for service in services if service.is_local and service.endpoints
+        ]
+        required = frozenset.intersection(*sets) if sets else None
+        segment = self.segment_of(announced)
+        if segment not in self._ranks:
+            self._ranks[segment] = segment & self._ready, segment & self._live
+        node = _best(announced.address, services, required, self._ranks[segment])
+        return node if node in self.nodes else None
+
+
+def _owners(me: str, cluster: Cluster) -> dict[Address, str]:
+    """The node of each address that a node has as its own."""
+    links = ((name, link) for name, node in cluster.profiles.items() for link in node.links)
+    return {
+        **{own.ip: name for name, link in links for own in link.addresses},
+        **{address: name for name, address in cluster.hosts.items()},
+        **{_parsed(text): name for name, node in cluster.nodes.items() for text in node.addresses},
+        **dict.fromkeys(cluster.reported, me),
+    }
+
+
+def without_own_conflicts(node: Abilities, cluster: Cluster) -> Abilities:
+    """The abilities of a node without conflicts with other nodes, which keep an address while it moves."""
+    if not node.conflicts:
+        return node
+    hardware = {link.hardware for other in (node, *cluster.profiles.values()) for link in other.links} - {""}
+    addresses = {
+        _parsed(text)
+        for name, other in cluster.nodes.items()
+        if name not in cluster.profiles
+        for text in other.addresses
+    }
+    foreign = {
+        address: conflict
+        for address, conflict in node.conflicts.items()
+        if conflict.hardware not in hardware and addresses.isdisjoint(conflict.addresses)
+    }
+    return node._replace(conflicts=foreign)
+
+
+def _ports(services: Sequence[Service]) -> list[str] | None:
+    """The ports that answer at the address of these Services; None if some are not known."""
+    if any(service.ports is None for service in services):
+        return None
+    return sorted({port for service in services for port in service.ports or ()})
+
+
+def _best(
+    address: str,
+    services: Sequence[Service],
+    required: frozenset[str] | None,
+    ranks: Iterable[frozenset[str]],
+) -> str | None:
+    """The node for an address, from the first set that has one. Nodes with an endpoint come first."""
+    endpoints = frozenset(node for service in services for node in service.endpoints)
+    for nodes in ranks:
+        if preferred := nodes & (endpoints if required is None else required):
+            return _first(address, preferred)
+        if nodes and required is None:
+            return _first(address, nodes)
+    return None
+
+
+def _why(node: str, services: Sequence[Service]) -> str:
+    has_endpoint = any(node in service.endpoints for service in services)
+    return "it has a ready endpoint" if has_endpoint else "it forwards to endpoints elsewhere"
+
+
+def _why_none(failures: Mapping[str, str]) -> str:
+    """Why none of the nodes that can announce other addresses has this one."""
+    if failures:
+        return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
+    return "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
+
+
+def _required(services: Sequence[Service]) -> frozenset[str] | None:
+    """
+    The nodes that can serve all Services with the policy `Local`; None if any node can.
+
+    A Service takes the address from no other one: not if it has no endpoints, and not if they are on other
+    nodes than those of older Services.
+    """
+    required: frozenset[str] | None = None
+    for service in sorted(services, key=lambda service: (service.created, service.name)):
+        if service.is_local and service.endpoints:
+            nodes = frozenset(service.endpoints)
+            required = nodes if required is None else required & nodes or required
+    return required
+
+
+@lru_cache(maxsize=1 << 12)  # most addresses keep their candidates when something changes
+def _first(address: str, nodes: frozenset[str]) -> str:
+    """Rendezvous hashing: an address moves only if its node goes, or a better one comes."""
+    return min(nodes, key=lambda node: hashlib.sha256(f"{node} {address}".encode()).digest())

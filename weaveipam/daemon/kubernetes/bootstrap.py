@@ -1,0 +1,259 @@
+"""Asks the API server for the peers of a daemon on Kubernetes, and which daemon forms the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+from collections.abc import Callable, Coroutine, Sequence
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from weaveipam.config.config import Config, parse_endpoint
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.settings import SetInit, SetJoin, SetWaitReason
+from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
+from weaveipam.daemon.advertise import AdvertisedEndpoint
+from weaveipam.daemon.http.announcements import Answer, without_kubernetes
+from weaveipam.daemon.kubernetes.announcements import Announcements
+from weaveipam.daemon.kubernetes.labels import NoteAddresses, follow_labels, with_labels
+from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
+from weaveipam.daemon.kubernetes.pods import Directory
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.daemon.kubernetes.waiting_reasons import why_differing, why_waiting
+from weaveipam.daemon.metrics import Metrics
+from weaveipam.errors import ConfigError
+from weaveipam.kube.access import from_pod
+from weaveipam.kube.client import ApiError, Client
+from weaveipam.kube.discovery import OBJECT, Discovery
+from weaveipam.kube.formation import (
+    PAUSE_S,
+    CountAgents,
+    Form,
+    Formation,
+    ListAgents,
+    Pause,
+    ReadEntry,
+    Step,
+    WriteEntry,
+)
+from weaveipam.kube.node import FILE_NAME, learn_pod_cidrs, notice_new_node, with_pod_cidrs
+from weaveipam.system import files
+
+PEERS_NAME = "kubernetes-peers"
+"""Name of the file in the data directory with the peers that were listed last, one a line."""
+SAY_S = 5.0
+"""Seconds between two changes of the reason why the daemon waits: each change is a line in its log."""
+
+
+class Companion:
+    """
+    Keeps one daemon in contact with the API server.
+
+    Args:
+        client: Connected to the API server, with the rights of the daemon's pod.
+        config: The configuration at the daemon's start.
+        ask: Sends requests to the node.
+        report: Gets warnings for operators.
+        join: Returns the peers in the present configuration, which the node asks too.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        config: Config,
+        ask: Ask,
+        report: Callable[[Report], None],
+        join: Callable[[], tuple[Endpoint, ...]],
+    ) -> None:
+        self._discovery = Discovery(client)
+        self._namespace = client.access.namespace
+        self._peers = config.data_dir / PEERS_NAME
+        self._listed = read_peers(self._peers)
+        self._ask = ask
+        self._report = report
+        self._join = join
+        self._may_form = config.options["init"].source == "default"
+        self._formation = Formation(Random(), may_form=self._may_form)
+        self._last_join: tuple[object, ...] = ()
+        self._waiting: tuple[object, ...] = ()
+        self._waiting_at = -math.inf
+        self._events: set[str] = set()
+        """Events that were reported and still apply."""
+
+    async def follow(self) -> None:
+        """Runs until it is cancelled."""
+        while True:
+            node = await self._ask(GetForming())
+            if not isinstance(node, Forming):  # it has left the cluster, or is about to take another identity
+                await asyncio.sleep(PAUSE_S)
+                continue
+            step = self._formation.next_step(node)
+            await self._tell(node)
+            if isinstance(step, Pause):
+                await self._say_why(node)
+                await asyncio.sleep(step.seconds)
+                continue
+            try:
+                await self._do(step, node)
+            except (ApiError, ConfigError) as error:
+                self._formation.failed(str(error))
+
+    async def _do(self, step: Step, node: Forming) -> None:
+        formation, discovery = self._formation, self._discovery
+        match step:
+            case ReadEntry():
+                formation.entry_read(await discovery.read_entry())
+            case ListAgents():
+                formation.agents_listed(await discovery.list_agents(node.endpoint))
+                self._last_join = ()  # a reload may have given the node other peers
+            case CountAgents():
+                formation.agents_counted(await discovery.count_agents())
+            case WriteEntry(entry):
+                formation.entry_written(await discovery.write_entry(entry))
+            case Form():
+                self._report(Report.info("forms-cluster", founder=str(node.peer)))
+                await self._ask(SetInit((node.peer.name,), is_first=True))
+
+    async def _tell(self, node: Forming) -> None:
+        """Tells the node which peers to ask for a cluster, and reports problems."""
+        listed = self._formation.endpoints(node)
+        if listed and listed != self._listed:
+            self._listed = listed
+            await asyncio.to_thread(write_peers, self._peers, listed)
+        join = self._join()
+        wanted = (node.peer, self._listed, join)
+        if self._listed and wanted != self._last_join:
+            self._last_join = wanted
+            await self._ask(SetJoin(tuple(dict.fromkeys((*self._listed, *join)))))
+        self._warn(node)
+
+    async def _say_why(self, node: Forming) -> None:
+        """Tells the node what it waits for. Its status and its log show this."""
+        if node.cluster_id or not self._may_form or node.now < self._waiting_at + SAY_S:
+            return
+        waiting = (node.peer, why_waiting(self._formation, node, self._namespace))
+        if waiting != self._waiting:
+            self._waiting, self._waiting_at = waiting, node.now
+            await self._ask(SetWaitReason(waiting[1]))
+
+    def _warn(self, node: Forming) -> None:
+        """Reports each problem once, until it is over."""
+        formation, name = self._formation, f"{self._namespace}/{OBJECT}"
+        self._report_once("api-server-away", formation.trouble)
+        gone = f"there is no ConfigMap {name}: apply the manifest again" if formation.missing else ""
+        self._report_once("no-cluster-object", gone)
+        self._report_once("cluster-differs", why_differing(formation.entry, node, name))
+
+    def _report_once(self, event: str, detail: str) -> None:
+        if detail and event not in self._events:
+            self._events.add(event)
+            self._report(Report.warning(event, detail=detail))
+        elif not detail:
+            self._events.discard(event)
+
+
+async def accompany(
+    config: Config,
+    ask: Ask,
+    report: Callable[[Report], None],
+    join: Callable[[], tuple[Endpoint, ...]],
+    keys: SharedKeys | None,
+) -> None:
+    """Runs a `Companion`, and follows the `keys`, until cancelled. Returns at once without `--kubernetes`."""
+    if config.kubernetes:
+        async with Client(from_pod(os.environ)) as client, contextlib.AsyncExitStack() as stack:
+            if keys is not None:
+                _run_beside(stack, keys.follow(ask), "keys of kubernetes")
+                await keys.known.wait()
+            await Companion(client, config, ask, report, join).follow()
+
+
+async def follow_node(
+    config: Config, ask: Ask, report: Callable[[Report], None], addresses: NoteAddresses
+) -> None:
+    """Tells the daemon what its Node object says, until cancelled. Returns at once without `--kubernetes`."""
+    if config.kubernetes:
+        access, folder = from_pod(os.environ), config.data_dir
+        labels = asyncio.ensure_future(follow_labels(config.name, folder, access, ask, report, addresses))
+        waiting = asyncio.ensure_future(tell_why_waiting(config.name, access, ask))
+        try:
+            await notice_new_node(config.name, folder / FILE_NAME, access, ask, report)
+            await learn_pod_cidrs(config.name, folder, access, ask, report)
+            await labels
+        finally:
+            labels.cancel()
+            waiting.cancel()
+
+
+def with_node(settings: NodeSettings, data_dir: Path) -> NodeSettings:
+    """The settings of a daemon, with what it last knew about its Node object."""
+    return with_labels(with_pod_cidrs(settings, data_dir), data_dir)
+
+
+async def follow_pods(
+    stack: contextlib.AsyncExitStack, config: Config, report: Callable[[Report], None]
+) -> Directory | None:
+    """Opens the directory of pods, which is up to date until the stack ends. None without `--kubernetes`."""
+    if not config.kubernetes:
+        return None
+    directory = Directory(await stack.enter_async_context(Client(from_pod(os.environ))), config.name, report)
+    _run_beside(stack, directory.follow(), "pods of kubernetes")
+    return directory
+
+
+async def follow_services(
+    stack: contextlib.AsyncExitStack, config: Config, ask: Ask, place: AdvertisedEndpoint, metrics: Metrics
+) -> tuple[Answer, NoteAddresses]:
+    """
+    Chooses the nodes for Services until the stack ends, and keeps `place` off their addresses.
+
+    The second result is for `follow_node`.
+    """
+    if not config.kubernetes:
+        return without_kubernetes, lambda _: None
+    client = await stack.enter_async_context(Client(from_pod(os.environ)))
+    announcements = Announcements(client, config.name, config.data_dir, ask)
+    place.is_of_service = announcements.has
+    metrics.count_unannounced = announcements.outages
+    _run_beside(stack, announcements.follow(), "services of kubernetes")
+    return announcements.answer, announcements.note_node_addresses
+
+
+def _run_beside(stack: contextlib.AsyncExitStack, work: Coroutine[Any, Any, None], name: str) -> None:
+    """Runs a task until the stack ends. If it fails before, the log gets the error."""
+    loop = asyncio.get_running_loop()
+    following = loop.create_task(work, name=name)
+
+    def report(task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and task.exception() is not None:
+            loop.call_exception_handler(
+                {"message": f"the task `{name}` failed", "exception": task.exception()}
+            )
+
+    following.add_done_callback(report)
+
+    async def stop() -> None:
+        following.cancel()
+        await asyncio.wait((following,))
+
+    stack.push_async_callback(stop)
+
+
+def read_peers(file: Path) -> tuple[Endpoint, ...]:
+    """The peers that were listed last; none if the file cannot be read."""
+    try:
+        return tuple(parse_endpoint(line) for line in file.read_text().split())
+    except (OSError, ValueError):
+        return ()
+
+
+def write_peers(file: Path, peers: Sequence[Endpoint]) -> None:
+    """Writes the peers to the file. If the disk is full, the file keeps the previous ones."""
+    with contextlib.suppress(OSError):
+        files.replace(file, "".join(f"{peer}\n" for peer in peers).encode(), 0o644)

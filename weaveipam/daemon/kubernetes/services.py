@@ -1,0 +1,282 @@
+"""
+Follows the Services that nodes announce, their endpoints, and the nodes that can announce them.
+
+Without the rights of `deploy/services`, this costs one refused request in about 20 seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import json
+import math
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from ipaddress import ip_address, ip_network
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from weaveipam.daemon.kubernetes.announcers import Node, Service
+from weaveipam.daemon.kubernetes.candidates import EXCLUDED
+from weaveipam.errors import ConfigError
+from weaveipam.kube.announced import (
+    LABEL,
+    SERVICES,
+    Announced,
+    announced_by,
+    announcers_from,
+    announcers_in,
+    ports_of,
+)
+from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.kube.discovery import SERVICE, SLICES, node_of
+from weaveipam.kube.watch import LONGEST_S, follow
+from weaveipam.system import files
+
+FILE_NAME = "announced-services"
+"""Name of the file in the data directory with the last `Facts`, as JSON."""
+REFUSED_S = 30.0
+"""Seconds of refusals after which the rights count as removed. An API server that starts may refuse too."""
+LENGTH_MIN = 8
+"""The shortest prefix on an interface, as in PureLB."""
+
+_SERVICE_NAME = "kubernetes.io/service-name"
+_ANNOUNCED = f"{LABEL}=true"
+_API_SERVER = f"{_SERVICE_NAME}=kubernetes"
+
+
+class Facts(NamedTuple):
+    """What the API server says."""
+
+    services: Sequence[Service]
+    nodes: Mapping[str, Node]
+    servers: Sequence[str] = ()
+    """The addresses of the API server."""
+
+
+class _RefusedError(Exception):
+    """The rights are missing."""
+
+
+class _OtherVersionError(Exception):
+    """The server does not have this version of a kind."""
+
+
+class Services:
+    """
+    The latest facts.
+
+    Args:
+        client: With the rights of the daemon's pod.
+        changed: Called when `facts` or `trouble` may have changed.
+        refused_s: As `REFUSED_S`.
+    """
+
+    def __init__(self, client: Client, changed: Callable[[], None], refused_s: float = REFUSED_S) -> None:
+        self._client = client
+        self._changed = changed
+        self._refused_s = refused_s
+        self._objects: dict[str, dict[str, Object]] = {}
+        """By the name of the watch, and by UID. A watch is missing until its first list has arrived."""
+        self._allowed, self._needed = asyncio.Event(), asyncio.Event()
+        """Set when the Services were listed, and when there is one."""
+        self._is_off = False
+        self.trouble = "the API server has not answered yet"
+        """Why Services cannot be read; empty if they can."""
+        self.is_refused = False
+        """Whether `trouble` is about missing rights."""
+
+    def facts(self) -> Facts | None:
+        """The present facts; None while they are incomplete."""
+        objects = self._objects
+        texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
+        if self._is_off or objects.get("services") == {}:
+            return Facts((), {}, tuple(sorted(set(texts))))
+        if not objects.keys() >= {"services", "slices", "daemons", "excluded", "servers"}:
+            return None
+        services = _services(objects["services"].values(), objects["slices"].values())
+        nodes = _nodes(objects["daemons"].values(), objects["excluded"].values())
+        texts += _addresses([urlsplit(self._client.access.server).hostname])
+        return Facts(services, nodes, sorted(set(texts)))
+
+    async def follow(self) -> None:
+        """Runs until it is cancelled."""
+        namespace, daemons = self._client.access.namespace, f"{_SERVICE_NAME}={SERVICE}"
+        while True:
+            try:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(self._watch("services", (SERVICES,), _ANNOUNCED, _service))
+                    await self._allowed.wait()
+                    # The controller needs these addresses before it serves the first Service.
+                    group.create_task(self._watch("servers", SLICES, _API_SERVER, _servers, "default"))
+                    await self._needed.wait()
+                    group.create_task(self._watch("slices", SLICES, _ANNOUNCED, _slice))
+                    group.create_task(self._watch("daemons", SLICES, daemons, _daemons, namespace))
+                    group.create_task(self._watch("excluded", (NODES,), EXCLUDED, _named))
+            except* _RefusedError:
+                self._objects, self._is_off = {}, True
+                self._allowed.clear()
+                self._needed.clear()
+                self._changed()
+
+    async def _watch(
+        self,
+        name: str,
+        versions: Sequence[Kind],
+        labels: str,
+        keep: Callable[[Object], Object],
+        namespace: str | None = None,
+    ) -> None:
+        """Keeps `_objects[name]` up to date, with the first version of a kind that the server has."""
+        first_at = last_at = -math.inf
+
+        def failed(error: ApiError | ConfigError) -> None:
+            nonlocal first_at, last_at
+            if isinstance(error, NotFoundError) and len(versions) > 1:
+                raise _OtherVersionError
+            is_refusal, now = isinstance(error, ForbiddenError), time.monotonic()
+            if name not in self._objects:
+                advice = "apply deploy/services to announce the addresses of Services: " if is_refusal else ""
+                self.trouble, self.is_refused = f"{advice}{error}", is_refusal
+                self._changed()
+            if is_refusal and not self._is_off:
+                first_at, last_at = first_at if now - last_at <= LONGEST_S else now, now
+                if now - first_at >= self._refused_s:
+                    raise _RefusedError
+
+        for kind in itertools.cycle(versions):
+            following = follow(self._client, kind, namespace, labels=labels, keep=keep, failed=failed)
+            with contextlib.suppress(_OtherVersionError):
+                async with contextlib.aclosing(following):
+                    async for changes in following:
+                        self._note(name, changes.items, changes.deleted, is_whole=bool(changes.version))
+            await asyncio.sleep(LONGEST_S if kind is versions[-1] else 0)
+
+    def _note(self, name: str, items: Iterable[Object], deleted: Iterable[Object], *, is_whole: bool) -> None:
+        if is_whole:
+            self._objects[name] = {}
+        objects = self._objects[name]
+        for item in deleted:
+            objects.pop(item["metadata"]["uid"], None)
+        objects.update((item["metadata"]["uid"], item) for item in items)
+        self._allowed.set()
+        if self._objects["services"]:
+            self._needed.set()
+        self.trouble, self.is_refused, self._is_off = "", False, False
+        self._changed()
+
+
+def _named(item: Object) -> Object:
+    about = item["metadata"]
+    return {"metadata": {key: about[key] for key in ("uid", "resourceVersion", "name")}}
+
+
+def _service(item: Object) -> Object:
+    about, spec = item["metadata"], item.get("spec") or {}
+    addresses = [checked for announced in announced_by(item) if (checked := _checked(announced))]
+    # Endpoints that people write themselves do not get the label, so they are assumed to exist.
+    endpoints = () if spec.get("selector") else ("",)
+    is_local = spec.get("externalTrafficPolicy") == "Local"
+    name = f"{about['namespace']}/{about['name']}"
+    service = Service(name, addresses, is_local, endpoints, ports_of(item), about["creationTimestamp"])
+    return {**_named(item), "service": service._replace(announcers=announcers_in(item))}
+
+
+def _checked(announced: Announced) -> Announced | None:
+    """An entry in canonical form; None if it is damaged."""
+    try:
+        address = ip_address(str(announced.address))
+        subnet = str(ip_network(str(announced.subnet), strict=False)) if announced.subnet else ""
+    except ValueError:
+        return None
+    length: Any = announced.length
+    fits = length is None or (isinstance(length, int) and LENGTH_MIN <= length <= address.max_prefixlen)
+    if not fits or announced.mode not in ("local", "remote", "auto"):
+        return None
+    return Announced(str(address), announced.mode, subnet, length, bool(announced.skips_dad))
+
+
+def _slice(item: Object) -> Object:
+    about = item["metadata"]
+    states = [(node_of(entry), entry.get("conditions") or {}) for entry in item.get("endpoints") or ()]
+    return {
+        **_named(item),
+        "service": f"{about['namespace']}/{about['labels'].get(_SERVICE_NAME)}",
+        "ready": {node for node, conditions in states if conditions.get("ready") is not False},
+        "serving": {node for node, conditions in states if conditions.get("serving")},
+    }
+
+
+def _daemons(item: Object) -> Object:
+    found = []
+    for entry in item.get("endpoints") or ():
+        conditions = entry.get("conditions") or {}
+        # `ready` is always true, because the Service publishes pods that are not ready.
+        is_ready = conditions.get("serving") is not False and not conditions.get("terminating")
+        found.append((node_of(entry), Node(entry["addresses"], is_ready)))
+    return {**_named(item), "nodes": found}
+
+
+def _servers(item: Object) -> Object:
+    texts = (text for entry in item.get("endpoints") or () for text in entry["addresses"])
+    return {**_named(item), "addresses": _addresses(texts)}
+
+
+def _addresses(texts: Iterable[str | None]) -> list[str]:
+    """Those that are addresses and not names, in canonical form."""
+    found = []
+    for text in texts:
+        with contextlib.suppress(ValueError):
+            found.append(str(ip_address(text or "")))
+    return found
+
+
+def _services(services: Iterable[Object], slices: Iterable[Object]) -> list[Service]:
+    ready: dict[str, set[str]] = {}
+    serving: dict[str, set[str]] = {}
+    for part in slices:
+        ready.setdefault(part["service"], set()).update(part["ready"])
+        serving.setdefault(part["service"], set()).update(part["serving"])
+    # Like kube-proxy, use pods that are ending only if there are no others.
+    return [
+        service._replace(endpoints=sorted(ready[service.name] or serving[service.name]))
+        if service.name in ready
+        else service
+        for service in (item["service"] for item in services)
+    ]
+
+
+def _nodes(slices: Iterable[Object], excluded: Iterable[Object]) -> dict[str, Node]:
+    names = {node["metadata"]["name"] for node in excluded}
+    nodes: dict[str, Node] = {}
+    for name, node in (entry for part in slices for entry in part["nodes"]):
+        other = nodes.get(name, node)  # of the other family, or the pod that this one replaces
+        addresses = sorted({*node.addresses, *other.addresses})
+        nodes[name] = Node(addresses, node.is_ready or other.is_ready, name in names)
+    return nodes
+
+
+def write_facts(file: Path, facts: Facts) -> None:
+    """Stores facts for a start without the API server. If the disk is full, the previous ones stay."""
+    with contextlib.suppress(OSError):
+        if facts.services:
+            files.replace(file, json.dumps(facts).encode(), 0o600)
+        else:
+            file.unlink(missing_ok=True)
+
+
+def read_facts(file: Path) -> Facts | None:
+    """The facts that were stored last; None if the file cannot be read."""
+    try:
+        stored: Any = json.loads(file.read_bytes())
+        services = [
+            Service(name, [Announced(*entry) for entry in addresses], *more)
+            for name, addresses, *more in stored[0]
+        ]
+        services = [service._replace(announcers=announcers_from(service.announcers)) for service in services]
+        nodes = {name: Node(*node) for name, node in stored[1].items()}
+        return Facts(services, nodes, *map(_addresses, stored[2:3]))  # earlier releases stored no servers
+    except (OSError, ValueError, TypeError, LookupError, AttributeError):
+        return None

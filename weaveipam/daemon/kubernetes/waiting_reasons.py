@@ -1,0 +1,106 @@
+"""Messages that say what a daemon on Kubernetes waits for, and which commands help."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from weaveipam.core.protocol.requests.status import Forming
+from weaveipam.core.protocol.wording import listed
+from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE
+from weaveipam.kube.formation import READ_S, Agent, Entry, Formation, is_agent
+
+PATIENCE_S = 30.0
+"""Seconds after which the message also says what to do."""
+END_S = 120.0
+"""The same if `weaveipam controller` may allow another cluster, which it does after a minute."""
+
+
+def why_waiting(formation: Formation, node: Forming, namespace: str) -> str:
+    """What the daemon waits for, and after a while what to do about it."""
+    entry = formation.entry
+    if formation.trouble:
+        return (
+            f"cannot ask the API server: {formation.trouble}. A new cluster cannot begin without it, "
+            "but this daemon can join one that exists"
+        )
+    if formation.missing:
+        return f"there is no ConfigMap {namespace}/{OBJECT}. Apply the manifest of weaveipam again"
+    if entry is None:
+        return "asking the API server how the cluster began"
+    is_late = node.now >= formation.since + PATIENCE_S
+    if entry.cluster:
+        is_late = node.now >= formation.since + END_S
+        return _no_member(formation, node, f"cluster {entry.cluster}", namespace, is_late=is_late)
+    if entry.founder:
+        name = entry.founder.partition("#")[0]
+        if name == node.peer.name and entry.founder not in {name, str(node.peer)}:
+            lost = f"this daemon may have formed a cluster as {entry.founder}, and has lost its disk since"
+            return f"{lost}. {_reset(namespace)}"
+        return _no_member(formation, node, f"the cluster that {name} forms", namespace, is_late=is_late)
+    return _why_not_formed(formation, node, namespace, is_late=is_late)
+
+
+def why_differing(entry: Entry | None, node: Forming, name: str) -> str:
+    """What to do if a daemon belongs to another cluster than the one in the object; otherwise empty."""
+    if entry is None or not node.cluster_id or entry.cluster in {"", node.cluster_id}:
+        return ""
+    text = f"this daemon belongs to cluster {node.cluster_id}, and ConfigMap {name} names {entry.cluster}"
+    if entry.ended == node.cluster_id:
+        return (
+            f"{text}, which began after all nodes of the first one were deleted. Stop this daemon, remove "
+            "its data directory, and start it again"
+        )
+    return f"{text}. Compare weaveipam status on all nodes, and decide which cluster stays"
+
+
+def _no_member(formation: Formation, node: Forming, which: str, namespace: str, *, is_late: bool) -> str:
+    asked = _named([agent for agent in formation.asked if not is_agent(agent, node)]) or "no other daemon"
+    if len(formation.agents) > len(formation.asked):
+        asked = f"a few of {len(formation.agents)} daemons at a time"
+    text = f"waiting for a member of {which} to answer; asking {asked}"
+    return f"{text}. {_reset(namespace)}" if is_late else text
+
+
+def _why_not_formed(formation: Formation, node: Forming, namespace: str, *, is_late: bool) -> str:
+    """What the daemon waits for while the object has no founder."""
+    agents = formation.agents
+    if not agents:
+        return f"waiting for Service {namespace}/{SERVICE} to list this daemon and the others"
+    if not formation.founds(node):
+        return f"waiting for {_named(agents[:1])} to begin the cluster. Its log says what it waits for"
+    if formation.silent:
+        # All are asked every few seconds, so those that have answered a moment ago are not missing.
+        silent = formation.silent_since(node.now - 2 * READ_S, node) or formation.silent
+        text = f"waiting for {_named(silent)} to say whether there is a cluster"
+        if not is_late:
+            return text
+        return (
+            f"{text}. Is weaveipam running there? If a host is gone for good: kubectl delete node NAME. "
+            "To begin without them, if none of them has ever belonged to a cluster of weaveipam: "
+            + patch(namespace, f'{{"data":{{"founder":"{node.peer.name}"}}}}')
+        )
+    if not formation.complete:
+        wanted = "all" if formation.wanted is None else str(formation.wanted)
+        again = formation.entry is not None and formation.entry.ended
+        text = (
+            f"waiting {'' if again else 'up to a minute '}for {wanted} pods of DaemonSet "
+            f"{namespace}/{DAEMON_SET} to have an address; {len(agents)} have one"
+        )
+        return f"{text}. If a host is gone for good: kubectl delete node NAME" if again and is_late else text
+    return "forming the cluster"
+
+
+def _reset(namespace: str) -> str:
+    return (
+        "If no host has the data of a member any more, let a new cluster begin: "
+        + patch(namespace, '{"data":null}')
+    )  # fmt: skip
+
+
+def patch(namespace: str, change: str) -> str:
+    """The command that changes the object."""
+    return f"kubectl -n {namespace} patch configmap {OBJECT} --type=merge -p '{change}'"
+
+
+def _named(agents: Sequence[Agent]) -> str:
+    return listed([f"{agent.name} ({agent.endpoint})" for agent in agents])

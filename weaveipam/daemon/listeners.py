@@ -1,0 +1,120 @@
+"""Opens the daemon's sockets for clients: CNI and the HTTP API on unix sockets, and HTTP on TCP."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import secrets
+from pathlib import Path
+from typing import NamedTuple
+
+from cni.pods import plugin_of_host
+from cni.server import CniServer
+from cni.spool import Spool
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.text import decode_text
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon.addresses import is_here
+from weaveipam.daemon.changes import RecentChanges
+from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, Answer
+from weaveipam.daemon.http.application import application, serve
+from weaveipam.daemon.http.changes import CHANGES
+from weaveipam.daemon.http.events import EVENTS
+from weaveipam.daemon.http.routes import TURNED, Turned
+from weaveipam.daemon.keyring import Keeper
+from weaveipam.daemon.kubernetes.pods import Directory
+from weaveipam.daemon.metrics import Metrics
+from weaveipam.daemon.reload import Reloader
+from weaveipam.daemon.report import Reporter
+from weaveipam.daemon.sockets import listen_tcp, listen_unix, unlink_unix
+from weaveipam.errors import ConfigError
+from weaveipam.system import files
+
+SPOOL_NAME = "spool"
+"""
+Name of the directory where the CNI program records deletions while no daemon runs, and of the link to it.
+"""
+TOKEN_NAME = "http.token"  # noqa: S105 - of the file
+
+
+class LongPolls(NamedTuple):
+    """What the routes of the API that wait for changes need."""
+
+    turned: Turned
+    announcements: Answer
+    changes: RecentChanges
+
+
+async def open_listeners(
+    stack: contextlib.AsyncExitStack,
+    reloader: Reloader,
+    metrics: Metrics,
+    keeper: Keeper,
+    reporter: Reporter,
+    polls: LongPolls,
+    pods: Directory | None = None,
+) -> CniServer:
+    """
+    Opens all sockets, which close when the stack ends. Returns the server of CNI calls.
+
+    `pods` describes the pods of this node; None if this is not Kubernetes.
+    """
+    config = reloader.running
+    spool = Spool(config.socket.with_name(SPOOL_NAME), config.data_dir / SPOOL_NAME, reporter)
+    quick = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
+    plugin = plugin_of_host(stack, metrics.ask, reporter, directory=pods, **quick)
+    try:
+        cni = await CniServer.start(config.cni_socket, plugin, spool, reporter)
+    except OSError as error:
+        place = "" if error.filename is None else f" ({error.filename})"
+        raise ConfigError(f"cannot listen on {config.cni_socket}: {error.strerror}{place}") from error
+    stack.push_async_callback(cni.close)
+    listening = listen_unix(config.socket)
+    stack.callback(unlink_unix, config.socket, listening.inode)
+    local = application(metrics.ask, metrics.exposition, keeper, reloader)
+    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES] = polls
+    local[EVENTS] = reporter.recent
+    api = await serve(local, [listening.socket], reporter)
+    stack.push_async_callback(api.cleanup)
+    if config.http is not None:
+        token = read_or_make(config.data_dir / TOKEN_NAME)
+        remote = application(
+            metrics.ask,
+            metrics.exposition,
+            reloader=reloader,
+            token=token,
+            public=lambda: reloader.running.http_public,
+        )
+        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES] = polls
+        remote[EVENTS] = reporter.recent
+        tcp = listen_tcp(config.http, missing=True)
+        _warn_of_missing(tcp.getsockname()[0], config.http, reporter)
+        public = await serve(remote, [tcp], reporter)
+        stack.push_async_callback(public.cleanup)
+    return cni
+
+
+def _warn_of_missing(bound: str, http: Endpoint, reporter: Reporter) -> None:
+    if ipaddress.ip_address(bound).is_unspecified or is_here(bound):
+        return
+    detail = "the host does not have this address yet. Correct --http, or add the address"
+    reporter(Report.warning("no-http-address", endpoint=str(http), detail=detail))
+
+
+def read_or_make(path: Path) -> str:
+    """
+    Returns the token in a file. If the file is missing or empty, writes a new token to stable storage.
+
+    Raises:
+        ConfigError: the file cannot be read or written.
+    """
+    try:
+        with contextlib.suppress(FileNotFoundError):
+            found = path.read_bytes()
+            if not files.is_blank(found):
+                return decode_text(found).strip()
+        made = secrets.token_urlsafe(32)
+        files.replace(path.resolve(), f"{made}\n".encode(), 0o600)
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"cannot read or make the token in {path}: {error}") from error
+    return made

@@ -1,0 +1,306 @@
+"""Puts one daemon together from its parts, and runs it until it is told to stop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import resource
+import secrets
+import signal
+import sys
+import traceback
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Any, Literal, Protocol
+
+from ring.ring import Peer
+from weaveipam.config.config import Config
+from weaveipam.core.gossip.seal import SESSION_BYTES
+from weaveipam.core.node.former_member import StateMachine, restore
+from weaveipam.core.protocol.effects import Level, Report, Restart
+from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
+from weaveipam.core.protocol.records import Record
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.settings import NodeSettings
+from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
+from weaveipam.daemon.driver import Driver, Inbox
+from weaveipam.daemon.identity import (
+    identity_of,
+    identity_record,
+    machine_hash,
+    name_in_force,
+    warn_of_host_name,
+)
+from weaveipam.daemon.inspector import Inspector
+from weaveipam.daemon.keyring import Keeper, KeyringFile
+from weaveipam.daemon.kubernetes.bootstrap import (
+    accompany,
+    follow_node,
+    follow_pods,
+    follow_services,
+    with_node,
+)
+from weaveipam.daemon.kubernetes.node_address import NodeAddresses
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.daemon.lazy_imports import lasting
+from weaveipam.daemon.listeners import LongPolls, open_listeners
+from weaveipam.daemon.lock import DaemonLock
+from weaveipam.daemon.metrics import Metrics, counts_of
+from weaveipam.daemon.notify import Notifier
+from weaveipam.daemon.reload import Reloader, report_warnings
+from weaveipam.daemon.report import Reporter
+from weaveipam.daemon.store import Opened, Store
+from weaveipam.daemon.transport import Transport
+from weaveipam.errors import ConfigError, WeaveipamError
+from weaveipam.kube.access import from_pod
+
+STORE_NAME = "weaveipam.db"
+READY_EVENT = "ready"
+"""The event that a node reports when it can allocate."""
+
+
+class Read(Protocol):
+    """Reads the configuration again. A ConfigError has one line for each problem."""
+
+    def __call__(self, *, host_name: str | None = None) -> Config:
+        """`host_name` replaces the host's own name."""
+
+
+def run(config: Config, read: Read) -> None:
+    """
+    Runs a daemon until SIGTERM or SIGINT.
+
+    Args:
+        config: Its configuration.
+        read: Reads the configuration again for a reload.
+
+    Raises:
+        ConfigError: the daemon cannot run with this configuration. Nothing was changed.
+        StorageError: the disk failed, and the daemon has stopped.
+        WeaveipamError: the daemon has stopped because of a bug.
+    """
+    # Programs start with a limit of 1,024 open files, and may raise it.
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    if config.kubernetes:
+        from_pod(os.environ)  # fails if this is not a pod
+    style: Literal["json", "console"] = "json" if config.log_format == "json" else "console"
+    reporter = Reporter(style, Level[config.log_level.upper()], sys.stderr)
+    report_warnings(config, reporter)
+    with (
+        DaemonLock.acquire(config.data_dir, config.socket.parent) as lock,
+        asyncio.Runner(loop_factory=_loop_factory(config)) as runner,
+    ):
+        runner.run(_run(config, read, lock, reporter))
+
+
+def _loop_factory(config: Config) -> Callable[[], asyncio.AbstractEventLoop] | None:
+    if not config.uvloop:
+        return None
+    try:
+        import uvloop  # noqa: PLC0415 - an optional package
+    except ImportError:
+        return None
+    return uvloop.new_event_loop
+
+
+async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter) -> None:
+    """Runs one daemon. Its parts end in the reverse order of their start."""
+    loop = asyncio.get_running_loop()
+    loop.set_exception_handler(lambda _, context: reporter(_fault(context)))
+    stop_signal, reload_signal = _event_of(signal.SIGTERM, signal.SIGINT), _event_of(signal.SIGHUP)
+    notifier = Notifier(os.environ)
+    keyring = None if config.keyring is None else KeyringFile(config.keyring)
+    ring = UNSEALED if keyring is None else keyring.read()
+    async with contextlib.AsyncExitStack() as stack:
+        config, read, opened, me = _identified(stack, config, read, lock, reporter)
+        shared = SharedKeys(config, opened.records, reporter) if config.kubernetes and not keyring else None
+        inbox, warn = Inbox(), partial(_warn_of_name, reporter)
+        transport = await Transport.open(config.bind, inbox.deliver, missing=True, on_unresolved=warn)
+        stack.push_async_callback(transport.close)
+        place = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
+        transport.readdress(alone=place.alone)
+
+        def rebuild(restart: Restart) -> StateMachine:
+            records = opened.store.read()
+            identity = identity_record(records)
+            assert identity is not None, "a node that restarts has stored its next identity"
+            settings = with_node(reloader.running.settings(place.endpoint), config.data_dir)
+            return _node(identity.peer, settings, restart.keyring, records, loop.time())
+
+        settings = with_node(config.settings(place.endpoint), config.data_dir)
+        ring = ring if shared is None else shared.first_ring()
+        node = _node(me, settings, ring, opened.records, loop.time())
+        inspector = Inspector(config.socket)
+        announce = _announcing(reporter, notifier, inspector)
+        driver = Driver(node, opened.store, transport, announce, inbox, rebuild)
+        reporter(Report.info("starting", identity=str(me), endpoint=str(place.endpoint)))
+        _warn_of_open_packets(ring, reporter)
+        metrics = Metrics(driver.ask, partial(counts_of, driver, transport, reporter))
+        keeper = Keeper(keyring, driver.ask)
+        reloader = Reloader(config, read, driver.ask, keeper, reporter)
+        reloader.on_change = partial(_follow, reporter, place)
+        pods = await follow_pods(stack, config, reporter)
+        announcements, note_addresses = await follow_services(stack, config, driver.ask, place, metrics)
+        of_node = NodeAddresses(config.socket, place, note_addresses)
+        polls = LongPolls(driver.turned, announcements, driver.changes)
+        cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, pods)
+        # Ready means that the process has started: the node may need peers that only containers connect, and
+        # container runtimes start after this unit.
+        notifier.ready("not ready: calls wait until the daemon is part of a cluster")
+        # After the sockets are open: a daemon that cannot serve must not join a cluster, and a ready one must
+        # serve.
+        driving = loop.create_task(driver.run(), name="driver")
+        stack.push_async_callback(_finish, driver, driving)
+        beside = {
+            "reload": _reload_on_signal(reloader, reload_signal),
+            "watchdog": notifier.feed_watchdog(),
+            "kubernetes": accompany(config, driver.ask, reporter, lambda: reloader.running.join, shared),
+            "node": follow_node(config, driver.ask, reporter, of_node.note),
+            "addresses": follow(place, transport, driver.ask, reporter),
+            "inspector": inspector.run(of_node.with_findings(driver.ask)),
+        }
+        await _until_stopped(driving, stop_signal, beside)
+        notifier.stopping()
+        reporter(Report.info("stopping"))
+        cni.retire()
+        # Before the sockets close, so that waiting clients get an answer.
+        await _finish(driver, driving)
+    reporter.flush()
+    _raise_fault(driving.exception(), reporter)
+
+
+def _identified(
+    stack: contextlib.AsyncExitStack, config: Config, read: Read, lock: DaemonLock, reporter: Reporter
+) -> tuple[Config, Read, Opened, Peer]:
+    """
+    Opens the store, which has the daemon's name and identity.
+
+    Labels and seeds depend on the name, so the configuration is read again if the host has another one.
+    """
+    with lasting():
+        opened = Store.open(config.data_dir / STORE_NAME)
+    stack.callback(opened.store.close)
+    machine = machine_hash()
+    name = name_in_force(config, opened.records, machine)
+    reporter.bind(node=name)
+    if name != config.name:
+        warn_of_host_name(name, config.name, reporter)
+        read = partial(read, host_name=name)
+        config = read()
+    lock.hold_name(name)
+    return config, read, opened, identity_of(config, opened, machine, reporter)
+
+
+def _event_of(*signals: signal.Signals) -> asyncio.Event:
+    """An event that is set when the process gets one of these signals."""
+    event = asyncio.Event()
+    for number in signals:
+        asyncio.get_running_loop().add_signal_handler(number, event.set)
+    return event
+
+
+async def _until_stopped(
+    driving: asyncio.Task[None], stop_signal: asyncio.Event, beside: Mapping[str, Coroutine[Any, Any, None]]
+) -> None:
+    """Runs these tasks, by name, until the driver ends or the daemon is told to stop."""
+    loop = asyncio.get_running_loop()
+    tasks = [loop.create_task(work, name=name) for name, work in beside.items()]
+    stopping = loop.create_task(stop_signal.wait(), name="signals")
+    try:
+        await asyncio.wait((driving, stopping), return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in (*tasks, stopping):
+            task.cancel()
+
+
+def _node(
+    me: Peer, settings: NodeSettings, ring: KeyRing, records: Sequence[Record], now: float
+) -> StateMachine:
+    """Restores the node from the records of a store, with a new session for packets."""
+    settings = replace(settings, keyring=ring, session=secrets.token_bytes(SESSION_BYTES))
+    with lasting():
+        return restore(me, settings, Random(secrets.randbits(256)), records, now)
+
+
+def _warn_of_name(reporter: Reporter, host: str) -> None:
+    detail = "cannot resolve the name of this peer. The daemon tries again. Check --join and your DNS"
+    reporter(Report.warning("unresolved", host=host, detail=detail))
+
+
+def _raise_fault(error: BaseException | None, reporter: Reporter) -> None:
+    """
+    Raises the error that ended the driver, if any.
+
+    A bug becomes a short message, and the log gets the details.
+    """
+    if isinstance(error, WeaveipamError):
+        raise error
+    if error is not None:
+        reporter(_fault({"message": "the driver has failed", "exception": error}))
+        raise WeaveipamError("the daemon stopped because of a bug. See its log for the details")
+
+
+async def _finish(driver: Driver, driving: asyncio.Task[None]) -> None:
+    """Waits until the driver has finished its queue."""
+    driver.stop()
+    await asyncio.wait((driving,))
+
+
+async def _reload_on_signal(reloader: Reloader, reload_signal: asyncio.Event) -> None:
+    """Reloads after each signal. Signals during a reload cause one more."""
+    while True:
+        await reload_signal.wait()
+        reload_signal.clear()
+        try:
+            if isinstance(await reloader.reload(), Refusal):
+                reload_signal.set()  # another reload is running: try again after it
+        except ConfigError:
+            pass  # the reloader has logged it
+        except Exception as error:  # noqa: BLE001 - the next signal must still be handled
+            context = {"message": "the configuration was not reloaded", "exception": error}
+            asyncio.get_running_loop().call_exception_handler(context)
+
+
+def _follow(reporter: Reporter, place: AdvertisedEndpoint, running: Config) -> None:
+    """Applies changed options that the parts started here use."""
+    place.join = running.join
+    reporter.level = Level[running.log_level.upper()]
+
+
+def _warn_of_open_packets(ring: KeyRing, reporter: Reporter) -> None:
+    """Warns at every start that any host can change such a cluster."""
+    if ring.used == PLAIN:
+        detail = (
+            "packets are not sealed: any host that reaches this daemon can change the owners of addresses. "
+            "Make a key with weaveipam keyring generate, and start all daemons with the same --keyring FILE. "
+            "On Kubernetes, run weaveipam keyring rotate instead"
+        )
+        reporter(Report.warning("unsealed", detail=detail))
+    elif PLAIN in ring.keys:
+        detail = (
+            "packets without a seal are accepted too. Remove `plain` from the key ring once all daemons seal"
+        )
+        reporter(Report.warning("unsealed", detail=detail))
+
+
+def _announcing(reporter: Reporter, notifier: Notifier, inspector: Inspector) -> Callable[[Report], None]:
+    """Passes reports to the log and the inspector, and tells systemd when the node can allocate."""
+
+    def announce(report: Report) -> None:
+        reporter(report)
+        inspector.hear(report)
+        if report.event == READY_EVENT:
+            notifier.status("ready")
+
+    return announce
+
+
+def _fault(context: dict[str, Any]) -> Report:
+    """The report of an uncaught error."""
+    error = context.get("exception")
+    trace = "".join(traceback.format_exception(error)) if isinstance(error, BaseException) else ""
+    return Report.error("internal-error", detail=str(context.get("message")), error=repr(error), trace=trace)

@@ -1,0 +1,100 @@
+"""What a daemon would answer that does not run, from its configuration and its disk."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from weaveipam.config.config import Config
+from weaveipam.core.gossip.seal import SESSION_BYTES
+from weaveipam.core.node.former_member import StateMachine, restore
+from weaveipam.core.protocol.effects import Reply
+from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.core.protocol.name_pools import is_automatic
+from weaveipam.core.protocol.records import Record
+from weaveipam.core.protocol.requests import Answer, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.requests.pools import Pools
+from weaveipam.core.protocol.requests.status import GetRing
+from weaveipam.core.protocol.values import RingId
+from weaveipam.daemon.http.application import QUESTIONS
+from weaveipam.daemon.http.config import config_document
+from weaveipam.daemon.http.documents import Document, answer_document
+from weaveipam.daemon.identity import identity_record
+from weaveipam.daemon.keyring import COPY_NAME, KeyringFile
+from weaveipam.daemon.main import STORE_NAME
+from weaveipam.daemon.store import Store
+from weaveipam.errors import ConfigError
+
+
+def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
+    """
+    The answers to HTTP requests, by path. There are fewer than those of a running daemon.
+
+    Args:
+        config: Of the daemon.
+        why: Why it does not answer itself, for its status.
+
+    Raises:
+        StorageError, OSError: the disk cannot be read.
+    """
+    records = _records(config.data_dir / STORE_NAME)
+    identity = identity_record(records)
+    if identity is None:
+        return {"/v1/config": config_document(config, None)}
+    endpoint = config.advertise or config.bind
+    # A daemon that listens on any free port (0) advertised another one.
+    settings = config.settings(endpoint._replace(port=endpoint.port or 6783))
+    settings = replace(settings, keyring=_keys(config), session=bytes(SESSION_BYTES))
+    node = restore(identity.peer, settings, Random(0), records, now=0.0)
+    answers = {path: _ask(node, question) for path, question in QUESTIONS.items()}
+    answers["/v1/allocations"] = _ask(node, GetAllocations())
+    documents = {
+        path: answer_document(answer) for path, answer in answers.items() if not isinstance(answer, Refusal)
+    }
+    pools = answers["/v1/pools"]
+    uses = pools.pools if isinstance(pools, Pools) else ()
+    in_force = [use.pool for use in uses if not is_automatic(use.pool)]
+    rings = sorted({RingId(pool.network, part.family) for pool in in_force for part in pool.ranges})
+    runs = [answer_document(_ask(node, GetRing(ring))) for ring in rings]
+    documents["/v1/ring"] = [run for ring in runs for run in _list(ring)]
+    documents["/v1/config"] = config_document(config, in_force or None)
+    status = documents["/v1/status"]
+    assert isinstance(status, dict), "a daemon never refuses its status"
+    status |= {"ready": False, "why_not_ready": why}
+    others = [problem for problem in _list(documents["/v1/check"]) if problem["kind"] != "not-ready"]
+    documents["/v1/check"] = [{"kind": "not-ready", "detail": why}, *others]
+    return documents
+
+
+def _list(document: Document) -> list[Any]:
+    assert isinstance(document, list), document
+    return document
+
+
+def _records(path: Path) -> Sequence[Record]:
+    """All records of a store. Reads a copy, because opening a store can change it."""
+    with tempfile.TemporaryDirectory() as directory:
+        for file in (path, path.with_name(f"{path.name}-wal")):
+            if file.exists():
+                shutil.copy(file, directory)
+        opened = Store.open(Path(directory) / path.name)
+        opened.store.close()
+        return opened.records
+
+
+def _ask(node: StateMachine, request: Request) -> Answer:
+    """The answer of a node to a request that changes nothing."""
+    return next(effect.answer for effect in node.request(0, request, 0.0) if isinstance(effect, Reply))
+
+
+def _keys(config: Config) -> KeyRing:
+    try:
+        return KeyringFile(config.keyring or config.data_dir / COPY_NAME).read()
+    except ConfigError:
+        return UNSEALED

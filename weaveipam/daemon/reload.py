@@ -1,0 +1,257 @@
+"""
+The configuration that a daemon runs with, and changing it without a restart.
+
+A reload first reads and checks everything. If there is an error, it changes nothing.  Only one reload runs at
+a time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import takewhile
+
+from weaveipam.config.config import Config
+from weaveipam.config.ordering import PoolStep
+from weaveipam.config.running import (
+    Difference,
+    Plan,
+    PoolOutcome,
+    applied_to,
+    option_differences,
+    plan,
+    pool_differences,
+    with_former,
+)
+from weaveipam.core.protocol.effects import Level, Report
+from weaveipam.core.protocol.name_pools import is_automatic
+from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, GetPools, Pools
+from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetInit, SetJoin
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.daemon.keyring import Keeper
+from weaveipam.errors import ConfigError
+
+_LOGGED = ("created", "changed", "refused", "unlisted", "ignored")
+"""Outcomes for which the log lists the pools."""
+WAIT_S = 60.0
+"""Seconds in which the members must agree on the pools, if no client waits for the reload."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reloaded:
+    """The result of a reload."""
+
+    applied: tuple[str, ...]
+    """Options that were changed."""
+    restart: tuple[str, ...]
+    """Options whose new value needs a restart."""
+    pools: tuple[PoolOutcome, ...]
+    """Sorted by name."""
+    options: tuple[Difference, ...] = field(default=(), compare=False)
+    """The old and new values of both. Only in a preview."""
+
+
+class Reloader:
+    """
+    Keeps the present configuration, and reloads it.
+
+    Args:
+        config: The configuration at the daemon's start.
+        read: Reads the configuration again. Raises ConfigError with a line for each problem.
+        ask: Sends requests to the node.
+        keeper: Changes the key ring.
+        report: Gets results and problems.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        read: Callable[[], Config],
+        ask: Ask,
+        keeper: Keeper,
+        report: Callable[[Report], None],
+    ) -> None:
+        self.running = config
+        self.restart: tuple[str, ...] = ()
+        """Options whose new value, seen by the last reload, needs a restart."""
+        self.on_change: Callable[[Config], None] = lambda _: None
+        """Called with the new configuration after each change."""
+        self._read = read
+        self._ask = ask
+        self._keeper = keeper
+        self._report = report
+        self._turn = asyncio.Lock()
+
+    async def pools_in_force(self) -> tuple[Pool, ...] | None:
+        """The pools of the cluster but automatic ones, sorted by name; None while there is no cluster."""
+        status, answer = await self._ask(GetStatus()), await self._ask(GetPools())
+        if not isinstance(status, Status) or not isinstance(answer, Pools) or not status.cluster_id:
+            return None
+        return tuple(use.pool for use in answer.pools if not is_automatic(use.pool))
+
+    async def reload(self, wait_s: float = WAIT_S) -> Reloaded | Refusal:
+        """
+        Reads the configuration, and applies the changes that need no restart.
+
+        Args:
+            wait_s: Seconds to wait for another reload, and then as many for the members to agree on all
+                pools. Pools without an agreement by then are refused.
+
+        Returns:
+            The result, or a refusal if the other reload did not end.
+
+        Raises:
+            ConfigError: one line for each problem. Nothing was changed.
+        """
+        try:
+            async with asyncio.timeout(wait_s):
+                await self._turn.acquire()
+        except TimeoutError:
+            return Refusal(Reason.OVERLOADED, "another reload is waiting for the members. Try again later")
+        try:
+            return await self._take_over(wait_s)
+        except ConfigError as error:
+            problems = str(error).splitlines()
+            self._report(Report.error("reload-refused", problems=len(problems), detail="; ".join(problems)))
+            raise
+        finally:
+            self._turn.release()
+
+    async def preview(self) -> Reloaded:
+        """
+        Returns what a reload would do, without changing anything.
+
+        It cannot predict whether the members agree, or whether addresses to remove are in use.
+
+        Raises:
+            ConfigError: one line for each problem that a reload would be refused for.
+        """
+        read = await asyncio.to_thread(self._read)
+        running = self.running
+        todo = await asyncio.to_thread(plan, running, read, await self.pools_in_force())
+        options = option_differences(running, read, (*todo.applied, *todo.restart))
+        applied = todo.applied
+        if running.keyring is not None and "keyring" not in todo.restart:
+            used, stored = _ids(await self._ask(GetKeyring())), await asyncio.to_thread(self._keeper.ids)
+            if used != stored:
+                applied += ("keyring",)
+                options += (Difference("keyring", list(used), list(stored)),)
+        pools = [*todo.others, *map(_expected, todo.steps)]
+        return Reloaded(applied, todo.restart, _sorted(pools), options)
+
+    async def _take_over(self, wait_s: float) -> Reloaded:
+        read = await asyncio.to_thread(self._read)
+        report_warnings(read, self._report)
+        in_force = await self.pools_in_force()
+        todo = await asyncio.to_thread(plan, self.running, read, in_force)
+        applied = todo.applied + await self._take_keys(todo)
+        taken = todo.applied if in_force is None else (*todo.applied, "pool")
+        # First, because the client may cancel this reload, and the next one must see the change.
+        if "join" in todo.applied:
+            await self._ask(SetJoin(read.join))
+        if "init" in todo.applied:
+            await self._ask(SetInit(read.seeds, read.consensus))
+        before, after = self.running, applied_to(self.running, read, taken)
+        # Stored now, so that a pool removed from the file is still known as removed if this reload is
+        # cancelled or refused.
+        self.running = with_former(after, before, [pool.name for pool in read.pools])
+        self.restart = todo.restart
+        self.on_change(self.running)
+        done = Reloaded(applied, todo.restart, await self._change_pools(todo, wait_s))
+        refused = [pool.name for pool in done.pools if pool.outcome == "refused"]
+        self.running = with_former(after, before, refused)
+        self._tell(done)
+        return done
+
+    async def _take_keys(self, todo: Plan) -> tuple[str, ...]:
+        """Returns `keyring` if its file has other keys than before."""
+        if self.running.keyring is None or "keyring" in todo.restart:
+            return ()
+        before = await self._ask(GetKeyring())
+        after = await self._keeper.reload()
+        if isinstance(after, Refusal):
+            raise ConfigError(after.detail)
+        return ("keyring",) if _ids(before) != _ids(after) else ()
+
+    async def _change_pools(self, todo: Plan, wait_s: float) -> tuple[PoolOutcome, ...]:
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + wait_s
+        outcomes = [*todo.others]
+        steps = todo.steps
+        fresh = [*takewhile(lambda step: step.base is None, steps)]
+        if len(fresh) > 1 and not isinstance(await self._create(fresh, wait_s), Refusal):
+            outcomes += [PoolOutcome(step.wanted.name, "created") for step in fresh]
+            steps = steps[len(fresh) :]
+        # If they cannot be created together, try each, to report which ones fail.
+        for index, step in enumerate(steps):
+            left_s = max(0.0, deadline - clock())
+            if index and not left_s:
+                late = "not-ready: no time was left. Reload again with a longer --timeout"
+                outcomes += [PoolOutcome(untried.wanted.name, "refused", late) for untried in steps[index:]]
+                break
+            outcomes.append(await self._change_pool(step, left_s))
+        return _sorted(outcomes)
+
+    async def _change_pool(self, step: PoolStep, wait_s: float) -> PoolOutcome:
+        """
+        Changes or creates one pool.
+
+        It is no error if other daemons make the same change at the same time.
+        """
+        name = step.wanted.name
+        if step.base is None:
+            answer = await self._create([step], wait_s)
+        else:
+            answer = await self._ask(ChangePool(name, step.base, step.wanted, wait_s=wait_s))
+        if isinstance(answer, Refusal):
+            return PoolOutcome(name, "refused", f"{answer.reason.value}: {answer.detail}")
+        return PoolOutcome(name, "created" if step.base is None else "changed")
+
+    async def _create(self, steps: Sequence[PoolStep], wait_s: float) -> Answer:
+        """Creates pools in one decision, all or none, and before that their networks."""
+        first, *others = [step.wanted for step in steps]
+        for network in sorted({pool.network for pool in (first, *others)} - {DEFAULT_NETWORK}):
+            answer = await self._ask(ChangeNetwork(network, exists=True, wait_s=wait_s))
+            if isinstance(answer, Refusal):
+                return answer
+        return await self._ask(ChangePool(first.name, None, first, wait_s=wait_s, beside=tuple(others)))
+
+    def _tell(self, done: Reloaded) -> None:
+        names: dict[str, list[str]] = {}
+        for pool in done.pools:
+            names.setdefault(pool.outcome, []).append(pool.name)
+            if pool.outcome == "refused":
+                self._report(Report.warning("pool-not-reloaded", pool=pool.name, why=pool.detail))
+        listed: Sequence[tuple[str, Sequence[str]]] = (
+            ("applied", done.applied),
+            ("restart", done.restart),
+            *((outcome, names.get(outcome, ())) for outcome in _LOGGED),
+        )
+        fields = tuple((key, ",".join(values)) for key, values in listed if values)
+        self._report(Report(Level.INFO, "reloaded", fields))
+
+
+def _expected(step: PoolStep) -> PoolOutcome:
+    """The probable result for a pool, without asking the members."""
+    name, differences = step.wanted.name, pool_differences(step.base, step.wanted)
+    if step.taken_by:
+        why = f"{Reason.CONFLICT.value}: pool {step.taken_by} has some of its addresses"
+        return PoolOutcome(name, "refused", why, differences)
+    return PoolOutcome(name, "created" if step.base is None else "changed", "", differences)
+
+
+def _sorted(outcomes: Iterable[PoolOutcome]) -> tuple[PoolOutcome, ...]:
+    return tuple(sorted(outcomes, key=lambda outcome: outcome.name))
+
+
+def report_warnings(config: Config, report: Callable[[Report], None]) -> None:
+    """Logs settings that are valid, but probably a mistake."""
+    for warning in config.warnings:
+        report(Report.warning("config-warning", detail=warning))
+
+
+def _ids(answer: Answer) -> tuple[str, ...]:
+    return tuple(key.id for key in answer.keys) if isinstance(answer, Keyring) else ()

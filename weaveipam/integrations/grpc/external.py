@@ -1,0 +1,166 @@
+"""Asks a gRPC server for the addresses of Services, as PureLB does for its external groups."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Sequence
+from urllib.parse import quote
+
+import grpc
+
+from ring.address import Family, format_address, parse_address
+from weaveipam.integrations.grpc import schemas
+from weaveipam.integrations.grpc.schemas import Message
+from weaveipam.integrations.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
+
+DEADLINE_S = 10.0
+"""Seconds for a call. PureLB gives its servers as many."""
+RECONNECT_S = 1.5
+"""Seconds that a call waits for a server that does not listen. The channel tries at least once meanwhile."""
+RETRY_S = 0.05
+DETAIL_CHARACTERS_MAX = 500
+"""A server's sentence ends up in events and conditions."""
+
+_OPTIONS = (
+    # By default, the channel would wait up to two minutes before it notices that the server is back.
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    # The default is the path of the socket, which some servers refuse.
+    ("grpc.default_authority", "localhost"),
+)
+_FAILED = {
+    grpc.StatusCode.ABORTED,
+    grpc.StatusCode.CANCELLED,
+    grpc.StatusCode.DATA_LOSS,
+    grpc.StatusCode.DEADLINE_EXCEEDED,
+    grpc.StatusCode.INTERNAL,
+    grpc.StatusCode.UNAVAILABLE,
+    grpc.StatusCode.UNKNOWN,
+}
+"""Codes after which the server may have carried out the request. All others are refusals."""
+
+
+class ExternalManager(Manager):
+    """One pool of a server. Keep it as long as you need the pool: grpcio leaks memory with each channel."""
+
+    def __init__(self, socket: str, pool: str, deadline_s: float = DEADLINE_S) -> None:
+        """
+        Connects at the first call, and again whenever the server has restarted.
+
+        Args:
+            socket: The path of the server's unix socket.
+            pool: The name of the service group.
+            deadline_s: For each call.
+        """
+        self._socket = socket
+        self._pool = pool
+        self._deadline_s = deadline_s
+        self._methods = schemas.purelb().methods
+        self._channel: grpc.aio.Channel | None = None
+
+    async def allocate(self, wanted: Wanted) -> Sequence[str]:
+        """The wanted addresses, in the order of the request. Others in the server's answer are left out."""
+        exact = _parse(wanted.addresses, "the Service asks for")
+        families = {"want_ipv4": Family.V4 in wanted.families, "want_ipv6": Family.V6 in wanted.families}
+        selector = {"explicit": {"ips": _texts(exact)}} if exact else {"families": families}
+        answer = await self._call(
+            "Allocate", service=wanted.service, sharing_key=wanted.sharing_key, **selector
+        )
+        given = _parse((entry.ip for entry in answer.ips), f"{self._server} has answered with")
+        if not given:
+            raise ManagerError(f"{self._server} has answered without an address. See its log")
+        if lacking := [address for address in exact if address not in given]:
+            raise self._lacks(given, _texts(lacking)[0])
+        if exact:
+            return _texts(exact)
+        first: dict[Family, int] = {}
+        for family, address in given:
+            first.setdefault(family, address)
+        for family in wanted.families:
+            if family not in first:
+                raise self._lacks(given, f"an IPv{family:d} address")
+        return _texts((family, first[family]) for family in wanted.families or first)
+
+    async def release(self, service: str, address: str | None = None) -> None:
+        """Releases one address of a Service. None: all of them."""
+        target = {"all": True} if address is None else {"ip": address}
+        await self._call("Release", service=service, **target)
+
+    async def usage(self) -> Usage:
+        """Counts the addresses."""
+        stats = await self._call("Stats")
+        return Usage(
+            used={Family.V4: stats.in_use_v4, Family.V6: stats.in_use_v6},
+            sizes={Family.V4: stats.size_v4, Family.V6: stats.size_v6} if stats.has_known_capacity else None,
+            ranges=tuple(stats.display_addresses),
+        )
+
+    async def close(self) -> None:
+        """Closes the channel."""
+        if self._channel is not None:
+            channel, self._channel = self._channel, None
+            await channel.close()
+
+    @property
+    def _server(self) -> str:
+        return f"the address manager at {self._socket}"
+
+    def _lacks(self, given: Sequence[tuple[Family, int]], what: str) -> ManagerError:
+        texts = ", ".join(_texts(given))[:DETAIL_CHARACTERS_MAX]
+        return ManagerError(
+            f"{self._server} has answered with {texts}, but the Service needs {what}. "
+            f"Check pool {self._pool} there, or change the Service"
+        )
+
+    async def _call(self, name: str, **fields: object) -> Message:
+        if self._channel is None:
+            self._channel = grpc.aio.insecure_channel(f"unix:{quote(self._socket)}", _OPTIONS)
+        channel, method = self._channel, self._methods[name]
+        call = channel.unary_unary(method.path, method.request.SerializeToString, method.response.FromString)
+        request = method.request(pool=self._pool, **fields)
+        began = time.monotonic()
+        while True:
+            try:
+                answer = await call(request, timeout=began + self._deadline_s - time.monotonic())
+            except grpc.aio.AioRpcError as error:
+                is_away = (
+                    error.code() == grpc.StatusCode.UNAVAILABLE
+                    and channel.get_state() != grpc.ChannelConnectivity.READY
+                )
+                if not is_away:
+                    raise self._error(error) from None
+                if time.monotonic() - began > RECONNECT_S:
+                    advice = "Start it, or correct the socket in the service group"
+                    raise AbsentError(f"no address manager answers at {self._socket}. {advice}") from None
+                await asyncio.sleep(RETRY_S)
+                continue
+            if answer is None:  # grpcio's result for bytes that it cannot decode
+                raise AbsentError(f"{self._server} has sent an invalid answer to {name}. See its log")
+            return answer
+
+    def _error(self, error: grpc.aio.AioRpcError) -> ManagerError:
+        code = error.code()
+        detail = (error.details() or "it gives no reason")[:DETAIL_CHARACTERS_MAX]
+        if code == grpc.StatusCode.DEADLINE_EXCEEDED:
+            return AbsentError(f"{self._server} did not answer within {self._deadline_s:g} s. See its log")
+        if code == grpc.StatusCode.RESOURCE_EXHAUSTED:
+            return FullError(f"{self._server} has no free address in pool {self._pool}: {detail}")
+        if code in _FAILED:
+            return AbsentError(f"{self._server} has failed ({code.name}): {detail}")
+        return ManagerError(f"{self._server} has refused ({code.name}): {detail}")
+
+
+def _parse(texts: Iterable[str], source: str) -> list[tuple[Family, int]]:
+    """Reads addresses. `source` begins the sentence about one that is invalid."""
+    addresses = []
+    for text in texts:
+        try:
+            addresses.append(parse_address(text))
+        except ValueError:
+            raise ManagerError(f"{source} {text[:DETAIL_CHARACTERS_MAX]!r}, which is no IP address") from None
+    return addresses
+
+
+def _texts(addresses: Iterable[tuple[Family, int]]) -> list[str]:
+    return [format_address(*address) for address in addresses]

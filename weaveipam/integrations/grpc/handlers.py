@@ -1,0 +1,193 @@
+"""Connects the functions of a service to gRPC: messages, deadlines, limits, status codes and the log."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import TypeAlias
+
+import grpc
+
+from weaveipam.client.asynchronous import RefusedError
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.integrations.grpc.schemas import DecodeError, Message, Method, Service
+from weaveipam.integrations.grpc.status import TYPES, code_of
+from weaveipam.integrations.nephio.errors import PlanError
+
+DETAIL_BYTES_MAX = 2000
+"""The sentence travels in a header, where a byte can take three. Clients drop headers of more than 8 KiB."""
+REQUEST_BYTES_MAX = 1 << 20
+"""As for HTTP."""
+CALLS_MAX = 600
+"""Calls at once, and as many streams. Nokia's server allows its clients the same."""
+TYPE_TRAILER = "weaveipam-type"
+"""Has the `type` that HTTP has in its problem document."""
+
+Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
+Fields: TypeAlias = Mapping[str, object]
+"""The fields of a response."""
+Call: TypeAlias = Callable[[Message], Awaitable[Fields]]
+"""Answers a request, or raises `RefusedError` or `PlanError`. It is cancelled if the client has gone."""
+Stream: TypeAlias = Callable[[Message], AsyncGenerator[Fields, None]]
+"""The same with many responses. If the client streams too, it is called for each request."""
+Authenticate: TypeAlias = Callable[[str], None]
+"""Takes the header `authorization`, which may be empty. Raises `RefusedError` if the client may not call."""
+Admit: TypeAlias = Callable[[str], Awaitable[None]]
+"""The same for the address and port of the client, as gRPC writes them."""
+
+_CONTEXT: ContextVar[Context] = ContextVar("context")
+
+
+def time_left_s() -> float | None:
+    """Seconds until the deadline of the present call. None: it has none."""
+    return _CONTEXT.get().time_remaining()
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """A service with a function for each method."""
+
+    service: Service
+    calls: Mapping[str, Call]
+    streams: Mapping[str, Stream] = field(default_factory=dict)
+    limited: bool = True
+    """Whether its calls count towards the limit. Streams always do."""
+
+
+class Load:
+    """The calls under way. Streams are counted apart, so that watchers never keep other clients out."""
+
+    def __init__(self, calls_max: int) -> None:
+        self._calls_max = calls_max
+        self._counts = {"calls": 0, "streams": 0}
+        self._streams: set[asyncio.Timeout] = set()
+
+    @contextmanager
+    def counted(self, kind: str) -> Iterator[None]:
+        """Counts one of the `calls` or `streams`, or raises `RefusedError` if there are too many."""
+        if self._counts[kind] >= self._calls_max:
+            detail = f"{self._calls_max} {kind} are under way. Try again later, or raise --max-calls."
+            raise RefusedError(Reason.OVERLOADED, detail)
+        self._counts[kind] += 1
+        try:
+            yield
+        finally:
+            self._counts[kind] -= 1
+
+    @asynccontextmanager
+    async def stream(self) -> AsyncIterator[None]:
+        """Counts a stream, and interrupts it with a `RefusedError` at `end_streams`."""
+        limit = asyncio.timeout(None)
+        try:
+            with self.counted("streams"):
+                async with limit:
+                    self._streams.add(limit)
+                    yield
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            raise RefusedError(Reason.NOT_READY, "`weaveipam grpc` is stopping. Call again.") from None
+        finally:
+            self._streams.discard(limit)
+
+    def end_streams(self) -> None:
+        """Ends all streams, which would otherwise delay the end of the process."""
+        while self._streams:
+            self._streams.pop().reschedule(0)
+
+
+@dataclass(frozen=True, slots=True)
+class Handlers:
+    """Makes the handlers for one socket or port."""
+
+    load: Load
+    report: Callable[[Report], None]
+    authenticate: Authenticate | None = None
+    admit: Admit | None = None
+
+    def of(self, served: Served) -> grpc.GenericRpcHandler:
+        """For `grpc.aio.server`."""
+        methods = {
+            name: self._stream(method, served.streams[name])
+            if name in served.streams
+            else self._unary(method, served.calls[name], limited=served.limited)
+            for name, method in served.service.methods.items()
+        }
+        return grpc.method_handlers_generic_handler(served.service.name, methods)
+
+    def _unary(self, method: Method, call: Call, *, limited: bool) -> grpc.RpcMethodHandler[bytes, bytes]:
+        async def handle(request: bytes, context: Context) -> bytes:
+            async with self._answering(method, context):
+                if not limited:
+                    return _encode(method, await call(_decode(method, request)))
+                with self.load.counted("calls"):
+                    return _encode(method, await call(_decode(method, request)))
+
+        return grpc.unary_unary_rpc_method_handler(handle)
+
+    def _stream(self, method: Method, stream: Stream) -> grpc.RpcMethodHandler[bytes, bytes]:
+        async def send(request: bytes, context: Context) -> None:
+            async with aclosing(stream(_decode(method, request))) as responses:
+                async for fields in responses:
+                    try:
+                        await context.write(_encode(method, fields))
+                    except grpc.aio.InternalError:  # the client has gone during the write
+                        return
+
+        async def handle_one(request: bytes, context: Context) -> None:
+            async with self._answering(method, context), self.load.stream():
+                await send(request, context)
+
+        async def handle_many(requests: AsyncIterator[bytes], context: Context) -> None:
+            async with self._answering(method, context), self.load.stream():
+                async for request in requests:
+                    await send(request, context)
+
+        if method.client_streams:
+            return grpc.stream_stream_rpc_method_handler(handle_many)
+        return grpc.unary_stream_rpc_method_handler(handle_one)
+
+    @asynccontextmanager
+    async def _answering(self, method: Method, context: Context) -> AsyncIterator[None]:
+        """Authenticates the client, and ends the call with a status if the block raises."""
+        _CONTEXT.set(context)
+        try:
+            if self.authenticate is not None:
+                headers = context.invocation_metadata() or ()
+                self.authenticate(next((str(text) for name, text in headers if name == "authorization"), ""))
+            if self.admit is not None:
+                await self.admit(context.peer())
+            yield
+        except (RefusedError, PlanError) as error:
+            reason = str(TYPES[error.reason] if isinstance(error, PlanError) else error.reason)
+            code = code_of(reason)
+            detail = str(error).encode(errors="replace")[:DETAIL_BYTES_MAX].decode(errors="ignore")
+            self.report(Report.warning("grpc-refused", method=method.path, code=code.name, detail=detail))
+        except Exception:  # noqa: BLE001 - one call fails, and the log says where
+            reason, detail = "internal", "weaveipam has failed. See the log of `weaveipam grpc`."
+            where = traceback.format_exc(limit=-2)
+            self.report(Report.error("grpc-failed", method=method.path, detail=where))
+        else:
+            return
+        await context.abort(code_of(reason), detail, ((TYPE_TRAILER, reason),))
+
+
+def _decode(method: Method, request: bytes) -> Message:
+    if len(request) > REQUEST_BYTES_MAX:
+        detail = f"the request has {len(request)} bytes. Send at most {REQUEST_BYTES_MAX}."
+        raise RefusedError(Reason.INVALID, detail)
+    try:
+        return method.request.FromString(request)
+    except DecodeError:
+        detail = f"the request is no {method.request.DESCRIPTOR.full_name}. Generate your client again."
+        raise RefusedError(Reason.INVALID, detail) from None
+
+
+def _encode(method: Method, fields: Fields) -> bytes:
+    encoded: bytes = method.response(**fields).SerializeToString()
+    return encoded

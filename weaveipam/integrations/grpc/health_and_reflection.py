@@ -1,0 +1,117 @@
+"""The two services that gRPC's tools expect of every server: health checks and reflection."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import AsyncGenerator, Collection, Sequence
+from dataclasses import replace
+
+from grpc import StatusCode
+
+from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.integrations.grpc import schemas
+from weaveipam.integrations.grpc.handlers import Fields, Served
+from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
+
+FRESH_S = 0.5
+"""All health checks within this time share one answer of the daemon."""
+ANSWER_S = 5.0
+"""A daemon that takes longer counts as not ready."""
+
+
+class Readiness:
+    """Whether the daemon can allocate."""
+
+    def __init__(self, daemon: Daemon) -> None:
+        self._daemon = daemon
+        self._asking = asyncio.Lock()
+        self._status, self._asked_at = "NOT_SERVING", -math.inf
+
+    async def status(self) -> str:
+        """`SERVING` or `NOT_SERVING`."""
+        async with self._asking:
+            if time.monotonic() - self._asked_at >= FRESH_S:
+                try:
+                    async with asyncio.timeout(ANSWER_S):
+                        await self._daemon.ask("GET", "/readyz")
+                    self._status = "SERVING"
+                except (RefusedError, TimeoutError):
+                    self._status = "NOT_SERVING"
+                self._asked_at = time.monotonic()
+            return self._status
+
+
+def with_standard(services: Sequence[Served], readiness: Readiness) -> list[Served]:
+    """These services, and health checks and reflection for them."""
+    names = [served.service.name for served in services]
+    health = _health(names, readiness)
+    reflection = _reflection([*names, health.service.name])
+    older = replace(reflection.service, name="grpc.reflection.v1alpha.ServerReflection")
+    return [*services, health, reflection, replace(reflection, service=older)]
+
+
+def _health(names: Collection[str], readiness: Readiness) -> Served:
+    async def status_of(name: str) -> str:
+        return await readiness.status() if not name or name in names else "SERVICE_UNKNOWN"
+
+    async def check(request: Message) -> Fields:
+        status = await status_of(request.service)
+        if status == "SERVICE_UNKNOWN":
+            detail = f"there is no service {request.service[:100]!r}. Name none, or {', '.join(names)}."
+            raise RefusedError(Reason.NOT_FOUND, detail)
+        return {"status": status}
+
+    async def watch(request: Message) -> AsyncGenerator[Fields, None]:
+        sent = None
+        while True:
+            status = await status_of(request.service)
+            if status != sent:
+                yield {"status": status}
+                sent = status
+            await asyncio.sleep(FRESH_S)
+
+    service = schemas.load("health.proto", "grpc.health.v1.Health")
+    return Served(service, {"Check": check}, {"Watch": watch}, limited=False)
+
+
+def _reflection(names: Sequence[str]) -> Served:
+    service = schemas.load("reflection.proto", "grpc.reflection.v1.ServerReflection")
+
+    async def info(request: Message) -> AsyncGenerator[Fields, None]:
+        try:
+            answer = _reflected(request, [*names, service.name])
+        except KeyError:
+            detail = "this server has no such file, symbol or extension"
+            answer = {
+                "error_response": {"error_code": StatusCode.NOT_FOUND.value[0], "error_message": detail}
+            }
+        yield {"valid_host": request.host, "original_request": request, **answer}
+
+    return Served(service, {}, {"ServerReflectionInfo": info})
+
+
+def _reflected(request: Message, names: Sequence[str]) -> Fields:
+    """The answer to a request. Raises KeyError if it names something unknown."""
+    match request.WhichOneof("message_request"):
+        case "list_services":
+            return {"list_services_response": {"service": [{"name": name} for name in names]}}
+        case "all_extension_numbers_of_type":  # our schemas have no extensions
+            name = DESCRIPTORS.FindMessageTypeByName(request.all_extension_numbers_of_type).full_name
+            return {"all_extension_numbers_response": {"base_type_name": name}}
+        case "file_by_filename":
+            file = request.file_by_filename
+        case "file_containing_symbol":
+            file = _file_of(request.file_containing_symbol)
+        case other:
+            raise KeyError(other)
+    return {"file_descriptor_response": {"file_descriptor_proto": schemas.described(file)}}
+
+
+def _file_of(symbol: str) -> str:
+    try:
+        return str(DESCRIPTORS.FindFileContainingSymbol(symbol).name)
+    except KeyError:  # the search above leaves out methods
+        return str(DESCRIPTORS.FindMethodByName(symbol).containing_service.file.name)

@@ -1,0 +1,138 @@
+"""The service `weaveipam.v1.IPAM`. It passes calls to the daemon's HTTP API, which checks them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.daemon.http.cluster import WAIT_S as MEMBERS_WAIT_S
+from weaveipam.integrations.grpc import schemas
+from weaveipam.integrations.grpc.documents import Document, document_of, fields_of
+from weaveipam.integrations.grpc.handlers import Fields, Served, time_left_s
+from weaveipam.integrations.grpc.schemas import Message
+from weaveipam.integrations.grpc.watch import Selection, Watchers
+
+WAIT_S_MAX = 60.0
+"""A request that waits occupies one of few connections to the daemon."""
+MARGIN_S = 0.5
+"""The daemon gives up this long before a deadline, so that the client gets its reason."""
+PAGE_CHARACTERS_MAX = 1 << 18
+"""Clients refuse messages of more than 4 MiB by default."""
+TEXT_BYTES_MAX = 2048
+"""Of a field that goes into a URL. No valid value is longer, and the daemon cannot read very long URLs."""
+
+_DUAL = 10
+_COUNTS = ("size", "used", "cooling", "free", "set_apart", "unreachable")
+
+
+def served(daemon: Daemon, watchers: Watchers) -> Served:
+    """The service, for a server."""
+    calls = _Calls(daemon, watchers)
+    unary = {
+        "Allocate": calls.allocate,
+        "Release": calls.release,
+        "Lookup": calls.lookup,
+        "ListPools": calls.pools,
+        "GetUsage": calls.usage,
+    }
+    return Served(schemas.ipam(), unary, {"List": calls.allocations, "Watch": calls.watch})
+
+
+class _Calls:
+    def __init__(self, daemon: Daemon, watchers: Watchers) -> None:
+        self._daemon = daemon
+        self._watchers = watchers
+
+    async def allocate(self, request: Message) -> Fields:
+        body, left_s = document_of(request), time_left_s()
+        if request.family == _DUAL:
+            body["family"] = "dual"
+        query = {} if left_s is None else {"wait": min(max(left_s - MARGIN_S, left_s / 2), WAIT_S_MAX)}
+        return _fields("Allocation", await self._ask("POST", "/v1/allocations", query, body))
+
+    async def release(self, request: Message) -> Fields:
+        query = _query(request, members=bool(request.node))
+        path = "/v1/cluster/allocations" if request.node else "/v1/allocations"
+        if "key" in query:
+            path += f"/{quote(query.pop('key'), safe='')}"
+        return _fields("ReleaseResponse", await self._ask("DELETE", path, query))
+
+    async def lookup(self, request: Message) -> Fields:
+        query = _query(request, members=request.cluster)
+        if "subject" not in query:
+            raise RefusedError(Reason.INVALID, "subject: missing. Name a key or an address.")
+        route = "/v1/cluster/lookup" if request.cluster else "/v1/lookup"
+        path = f"{route}/{quote(query.pop('subject'), safe='')}"
+        return _fields("LookupResponse", await self._ask("GET", path, query))
+
+    async def allocations(self, request: Message) -> AsyncGenerator[Fields, None]:
+        query = _query(request, members=True)
+        if not request.cluster and not request.node:
+            query["node"] = (await self._daemon.ask("GET", "/v1/status"))["name"]
+        for page in _pages(await self._ask("GET", "/v1/cluster/allocations", query)):
+            yield _fields("ListResponse", page)
+
+    async def watch(self, request: Message) -> AsyncGenerator[Fields, None]:
+        # Refuses a pool that does not exist, with the daemon's sentence. The label keeps the answer empty.
+        if request.pool:
+            name = (await self._daemon.ask("GET", "/v1/status"))["name"]
+            query = {"pool": _short("pool", request.pool), "node": name, "label": "weaveipam.io/none="}
+            await self._ask("GET", "/v1/cluster/allocations", query)
+        selection = Selection(request.pool, request.network, dict(request.labels))
+        async with aclosing(self._watchers.watch(selection)) as events:
+            async for kind, allocation in events:
+                yield _fields("WatchEvent", {"type": kind, "allocation": allocation})
+
+    async def pools(self, _request: Message) -> Fields:
+        pools = await self._daemon.ask("GET", "/v1/pools")
+        labelled = [{**pool, "labels": pool["definition"].get("labels")} for pool in pools]
+        return _fields("ListPoolsResponse", {"pools": labelled})
+
+    async def usage(self, request: Message) -> Fields:
+        answer = await self._ask("GET", "/v1/cluster/pools", _query(request, members=True))
+        for pool in answer["pools"]:
+            pool.update({name: str(pool[name]) for name in _COUNTS})
+        return _fields("GetUsageResponse", answer)
+
+    async def _ask(self, method: str, path: str, query: Document, body: object = None) -> Any:
+        target = f"{path}?{urlencode(query)}" if query else path
+        waits_s = query.get("wait", 0.0)
+        return await self._daemon.ask(method, target, body, waits_s=waits_s if waits_s > 0 else 0.0)
+
+
+def _query(request: Message, *, members: bool) -> Document:
+    """The fields of a request as parameters. If other members are asked, `wait` ends before the deadline."""
+    query: Document = {
+        name: _short(name, value) for name, value in document_of(request).items() if name != "cluster"
+    }
+    wait_s, left_s = query.pop("wait", MEMBERS_WAIT_S), time_left_s()
+    if members:
+        query["wait"] = min(wait_s, WAIT_S_MAX, WAIT_S_MAX if left_s is None else left_s / 2)
+    return query
+
+
+def _short(name: str, value: object) -> object:
+    if isinstance(value, str) and len(value.encode()) > TEXT_BYTES_MAX:
+        raise RefusedError(Reason.INVALID, f"{name}: too long, with {len(value.encode())} bytes")
+    return value
+
+
+def _pages(answer: Document) -> Iterator[Document]:
+    """At least one page. The last one has the members that did not answer."""
+    page: list[Document] = []
+    size = 0
+    for allocation in answer["allocations"]:
+        if size >= PAGE_CHARACTERS_MAX:
+            yield {"allocations": page}
+            page, size = [], 0
+        page.append(allocation)
+        size += len(str(allocation))
+    yield {"allocations": page, "unanswered": answer["unanswered"]}
+
+
+def _fields(message: str, document: Document) -> Fields:
+    return fields_of(f"weaveipam.v1.{message}", document)

@@ -1,0 +1,132 @@
+"""Durable allocations under keys of the whole cluster, which are found and released from any node."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ring.address import Family, format_address, format_range, parse_range
+from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.unanswered import advice_for, name_of
+from weaveipam.core.protocol.keys import cluster_name
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.state.sticky_names import name_address
+
+WAIT_S = "4"
+"""Seconds for other members. PureLB waits 10 s, and should get the daemon's reason before that."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """An allocation with one address."""
+
+    key: str
+    address: str
+    labels: Mapping[str, str]
+    node: str
+    """The daemon that has it."""
+
+
+class Keys:
+    """The allocations in the network of one pool. All methods raise `RefusedError`."""
+
+    def __init__(self, daemon: Daemon, pool: Mapping[str, Any], pools: Sequence[Mapping[str, Any]]) -> None:
+        self.pool: str = pool["name"]
+        self.ranges: Sequence[str] = pool["ranges"]
+        self._network: str = pool["network"]
+        self._daemon = daemon
+        self._pools = list(pools)
+
+    @classmethod
+    async def of(cls, daemon: Daemon, pool: str) -> Keys:
+        """Reads the pools. Refused as `no-such-pool` only by a daemon that is ready, and so knows all."""
+        status = await daemon.ask("GET", "/v1/status")
+        if not status["ready"]:
+            raise RefusedError(Reason.NOT_READY, f"the daemon is not ready: {status['why_not_ready']}")
+        pools = {table["name"]: table for table in status["pools"]}
+        if pool not in pools:
+            raise RefusedError(
+                Reason.NO_SUCH_POOL,
+                f"there is no pool {pool!r}.{did_you_mean(pool, pools)} "
+                "Create one with the name of the service group: weaveipam pool create",
+            )
+        return cls(daemon, pools[pool], status["pools"])
+
+    async def provide(self, name: str, addresses: str, **settings: object) -> str:
+        """Returns the name of the pool with this range. Creates it if needed, as `name` if that is free."""
+        if (found := self._pool_with(addresses)) is not None:
+            return found
+        taken = {pool["name"] for pool in self._pools}
+        name = name if self._network == DEFAULT_NETWORK else f"{name}-{self._network}"
+        names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
+        name = next(name for name in names if name not in taken)
+        table = {"name": name, "network": self._network, "ranges": [addresses], **settings}
+        try:
+            created = await self._daemon.ask("POST", "/v1/pools" + query_of(wait=WAIT_S), table)
+        except RefusedError as error:
+            self._pools = await self._daemon.ask("GET", "/v1/pools")
+            if (found := self._pool_with(addresses)) is not None:  # another call was quicker
+                return found
+            raise RefusedError(error.reason, f"cannot create the pool {name}: {error}") from None
+        self._pools.append(created["pool"])
+        return name
+
+    async def find(self, key: str) -> Entry | None:
+        """The allocation of a key. Only the daemon that may have it must answer."""
+        place = format_address(Family.V6, name_address(cluster_name(key)).start)
+        return await self._first(key=key, range=place)
+
+    async def holder(self, address: str) -> Entry | None:
+        """The allocation that has an address."""
+        return await self._first(range=address)
+
+    async def another(self, label: str, value: str, *, than: str) -> Entry | None:
+        """An allocation with a label, except that of a key. If there is none, owners of names must answer."""
+        return await self._first(
+            other_than=than, label=f"{label}={value}", range=format_range(Family.V6, NAMES)
+        )
+
+    async def allocate(self, key: str, labels: Mapping[str, str], **fields: object) -> str:
+        """Returns the address of a key, which can be new. `fields` are those of the HTTP request."""
+        body = {"key": key, "network": self._network, "labels": labels, "durable": True, "cluster_key": True}
+        answer = await self._daemon.ask("POST", "/v1/allocations" + query_of(wait=WAIT_S), body | fields)
+        return str(answer["addresses"][0]["address"])
+
+    async def release(self, entry: Entry) -> None:
+        """Releases an allocation at its daemon."""
+        query = query_of(node=entry.node, network=self._network, wait=WAIT_S)
+        _require_all(
+            await self._daemon.ask("DELETE", path_of("v1", "cluster", "allocations", entry.key) + query)
+        )
+
+    async def _first(self, *, key: str | None = None, other_than: str = "", **query: str) -> Entry | None:
+        target = "/v1/cluster/allocations" + query_of(network=self._network, wait=WAIT_S, **query)
+        answer = await self._daemon.ask("GET", target)
+        for row in answer["allocations"]:
+            if key in {None, row["key"]} and row["key"] != other_than:
+                return Entry(row["key"], row["addresses"][0]["address"], row["labels"], row["node"])
+        _require_all(answer)
+        return None
+
+    def _pool_with(self, addresses: str) -> str | None:
+        family, wanted = parse_range(addresses)
+        for pool in self._pools:
+            texts = pool["ranges"] if pool["network"] == self._network else ()
+            ranges = (parse_range(text) for text in texts if ":" in text)
+            if any(other is family and wanted.meet(own) for other, own in ranges):
+                return str(pool["name"])
+        return None
+
+
+def _require_all(answer: Mapping[str, Any]) -> None:
+    if names := [name_of(member) for member in answer["unanswered"]]:
+        raise RefusedError(
+            Reason.NOT_READY,
+            f"daemon {names[0]} does not answer, and may have an allocation of this Service; "
+            f"{advice_for(answer['unanswered'])}",
+        )

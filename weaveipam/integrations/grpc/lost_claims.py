@@ -1,0 +1,136 @@
+"""Tells the clients of Nokia's service which of their claims they must make again."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+import traceback
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from weaveipam.client.asynchronous import RefusedError
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.integrations.grpc.handlers import Fields
+from weaveipam.integrations.grpc.schemas import Message
+from weaveipam.integrations.grpc.watch import BEHIND_MAX
+from weaveipam.integrations.nephio.errors import PlanError
+from weaveipam.integrations.nephio.planner import Planner
+from weaveipam.integrations.nephio.values import Holding, InstanceName, Owner
+
+LOOK_S = 1.0
+"""Seconds between two checks whether a prefix has changed."""
+SWEEP_S = 30.0
+"""Seconds between two checks of all claims. They find expired claims, and addresses released by hand."""
+
+
+class _Answered(NamedTuple):
+    holding: Holding
+    header: Message
+
+
+class LostClaims:
+    """The claims that this process has answered, and the clients that watch them."""
+
+    def __init__(self, planner: Planner, *, expires: bool) -> None:
+        self._planner = planner
+        self._expires = expires
+        self._answered: dict[tuple[InstanceName, Owner], _Answered] = {}
+        self._watchers: dict[asyncio.Queue[Message], Message] = {}
+        """The headers that wait for each client, and the kind of owners that it watches."""
+        self._revision, self._swept_at = "", -math.inf
+        self._unchecked: set[InstanceName] = set()
+        """Instances whose check is due, or was refused."""
+        self._expiry_refusal: PlanError | None = None
+        """Of the last sweep."""
+
+    def note(self, holding: Holding, header: Message) -> None:
+        """Watches an answer from now on."""
+        copy = type(header).FromString(header.SerializeToString())  # the original keeps its whole request
+        self._answered[holding.instance, holding.owner] = _Answered(holding, copy)
+
+    @contextmanager
+    def deleting(self, instance: InstanceName, owner: Owner) -> Iterator[None]:
+        """Stops watching a claim that its owner deletes in the block, unless that fails."""
+        answered = self._answered.pop((instance, owner), None)
+        try:
+            yield
+        except BaseException:
+            if answered is not None:
+                self._answered.setdefault((instance, owner), answered)
+            raise
+
+    async def watch(self, kind: Message) -> AsyncGenerator[Fields, None]:
+        """
+        Yields a `WatchResponse` for each lost claim whose owner has this `GVK`. An empty one matches all.
+
+        Raises:
+            RefusedError: the client is too slow.
+        """
+        waiting: asyncio.Queue[Message] = asyncio.Queue(BEHIND_MAX)
+        self._watchers[waiting] = kind
+        try:
+            while waiting in self._watchers or not waiting.empty():
+                yield {"header": await waiting.get(), "statusCode": "Unknown"}
+        finally:
+            self._watchers.pop(waiting, None)
+        detail = f"this watch was {BEHIND_MAX} events behind. Watch again, and repeat all claims."
+        raise RefusedError(Reason.OVERLOADED, detail)
+
+    async def follow(self, report: Callable[[Report], None]) -> None:
+        """Finds lost claims until it is cancelled. It reports a failure once, and tries again."""
+        complaint = ""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            before, complaint = complaint, ""
+            try:
+                await self._look()
+            except (PlanError, RefusedError) as error:
+                complaint = str(error)
+            except Exception:  # noqa: BLE001 - the log says where, and the next check may succeed
+                complaint = traceback.format_exc(limit=-2)
+            if complaint not in {"", before}:
+                report(Report.warning("grpc-claims-unchecked", detail=complaint))
+
+    async def _look(self) -> None:
+        now = time.monotonic()
+        is_due = now - self._swept_at >= SWEEP_S
+        if is_due and self._expires:
+            try:
+                self._expiry_refusal = None
+                await self._planner.expire()
+            except PlanError as error:
+                self._expiry_refusal = error
+        if self._answered:
+            revision = await self._planner.revision()
+            if is_due or revision != self._revision:
+                self._unchecked = {instance for instance, _ in self._answered}
+                self._revision = revision
+        if is_due:
+            self._swept_at = now
+        refusal = self._expiry_refusal
+        for instance in sorted(self._unchecked):
+            try:
+                await self._tell_of_stale(instance)
+                self._unchecked.discard(instance)
+            except PlanError as error:  # a daemon that is away must not stop the other instances
+                refusal = refusal or error
+        if refusal is not None:
+            raise refusal.with_traceback(None)
+
+    async def _tell_of_stale(self, instance: InstanceName) -> None:
+        before = {names: answered for names, answered in self._answered.items() if names[0] == instance}
+        for holding in await self._planner.stale([answered.holding for answered in before.values()]):
+            names = (holding.instance, holding.owner)
+            if self._answered.get(names) is not before[names]:
+                continue  # claimed again or deleted meanwhile
+            header = self._answered.pop(names).header
+            for waiting, kind in list(self._watchers.items()):
+                if kind.kind and kind != header.ownerGvk:
+                    continue
+                if waiting.full():
+                    del self._watchers[waiting]
+                else:
+                    waiting.put_nowait(header)

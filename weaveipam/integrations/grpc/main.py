@@ -1,0 +1,156 @@
+"""The process `weaveipam grpc`: its services, where it listens, and its end."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import grpc
+
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.integrations.grpc import ipam, nephio, purelb
+from weaveipam.integrations.grpc.callers import Callers
+from weaveipam.integrations.grpc.handlers import (
+    CALLS_MAX,
+    REQUEST_BYTES_MAX,
+    Admit,
+    Authenticate,
+    Handlers,
+    Load,
+    Served,
+)
+from weaveipam.integrations.grpc.health_and_reflection import Readiness, with_standard
+from weaveipam.integrations.grpc.lost_claims import LostClaims
+from weaveipam.integrations.grpc.server import listen_tcp, listen_unix
+from weaveipam.integrations.grpc.tls import Credentials, TlsPort
+from weaveipam.integrations.grpc.watch import Watchers
+from weaveipam.integrations.nephio.planner import Planner
+
+GRACE_S = 10.0
+"""Seconds for calls under way when the process stops."""
+OPTIONS = (
+    # Otherwise a second server could take the same port, and get half of the connections.
+    ("grpc.so_reuseport", 0),
+    # Above our own limit, whose refusal is clearer.
+    ("grpc.max_receive_message_length", 2 * REQUEST_BYTES_MAX),
+    # Ends the streams of clients whose host is gone.
+    ("grpc.keepalive_time_ms", 60_000),
+    ("grpc.http2.max_pings_without_data", 0),
+    # Lets clients do the same.
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The options of the process."""
+
+    daemon: str
+    """The socket of the daemon's HTTP API."""
+    listen: Path | None = None
+    group: int | None = None
+    """Its members may connect to `listen`."""
+    tcp: TlsPort | None = None
+    insecure_nephio: Endpoint | None = None
+    """A port without TLS and authentication, for Nokia's service only."""
+    nephio_namespaces: Sequence[str] = ()
+    """Only pods of these namespaces may call at that port. Empty: anybody may."""
+    expire_claims: bool = False
+    """Whether claims of Nokia's service end at their `expiryTime`."""
+    calls_max: int = CALLS_MAX
+
+
+class _Servers:
+    """One server for each socket or port, because each has its own services and authentication."""
+
+    def __init__(self, readiness: Readiness, load: Load, report: Callable[[Report], None]) -> None:
+        self._readiness = readiness
+        self._load = load
+        self._report = report
+        self._started: list[grpc.aio.Server] = []
+
+    async def start(
+        self,
+        services: Sequence[Served],
+        listen: Callable[[grpc.aio.Server], None],
+        authenticate: Authenticate | None = None,
+        admit: Admit | None = None,
+    ) -> None:
+        handlers = Handlers(self._load, self._report, authenticate)
+        guarded = replace(handlers, admit=admit)  # not the health checks, because kubelet is no pod
+        made = [
+            (guarded if served in services else handlers).of(served)
+            for served in with_standard(services, self._readiness)
+        ]
+        server = grpc.aio.server(handlers=made, options=OPTIONS)
+        listen(server)
+        await server.start()
+        self._started.append(server)
+
+    async def aclose(self) -> None:
+        self._load.end_streams()
+        await asyncio.gather(*(server.stop(GRACE_S) for server in self._started))
+
+
+@asynccontextmanager
+async def running(settings: Settings, report: Callable[[Report], None]) -> AsyncIterator[None]:
+    """
+    Serves during the `with` block. The daemon does not have to run yet.
+
+    Raises:
+        ConfigError: it cannot listen, or cannot use the files of its port.
+    """
+    async with AsyncExitStack() as stack:
+        daemon = await stack.enter_async_context(aclosing(Daemon(settings.daemon)))
+        # Connections of their own, so that health checks and watches never wait behind calls.
+        aside = await stack.enter_async_context(aclosing(Daemon(settings.daemon)))
+        planner, expires = Planner(daemon), settings.expire_claims
+        lost = LostClaims(planner, expires=expires)
+        _beside(stack, lost.follow(report))
+        nokia = nephio.served(planner, lost, expires=expires)
+        services = [ipam.served(daemon, Watchers(aside)), purelb.served(daemon), nokia]
+        servers = _Servers(Readiness(aside), Load(settings.calls_max), report)
+        stack.push_async_callback(servers.aclose)
+        places = []
+        if (port := settings.tcp) is not None:
+            credentials = Credentials(port)
+            tls = credentials.for_server()
+            await servers.start(
+                services, lambda to: listen_tcp(to, port.endpoint, tls), credentials.authenticate
+            )
+            _beside(stack, credentials.follow(report))
+            places.append(str(port.endpoint))
+        if (plain := settings.insecure_nephio) is not None:
+            namespaces = settings.nephio_namespaces
+            admit = Callers(daemon, namespaces).admit if namespaces else None
+            await servers.start([nokia], lambda to: listen_tcp(to, plain, None), admit=admit)
+            if admit is None:
+                report(Report.warning("grpc-insecure", endpoint=str(plain)))
+            places.append(str(plain))
+        if (path := settings.listen) is not None:
+            await servers.start(services, lambda to: listen_unix(to, path, settings.group))
+            places.append(str(path))
+        for place in places:
+            report(Report.info("grpc-listening", socket=place))
+        yield
+
+
+def _beside(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
+    """Runs the work until the stack ends."""
+    stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack keeps the task
+
+
+async def run(settings: Settings, report: Callable[[Report], None]) -> None:
+    """Serves until SIGTERM or SIGINT. Raises as `running` does."""
+    stopping = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, stopping.set)
+    async with running(settings, report):
+        await stopping.wait()

@@ -1,0 +1,135 @@
+"""
+The service `resource.Resource` of Nokia's k8s-ipam, on the planner.
+
+Source: nokia/k8s-ipam, pkg/proxy. As there, the object in `spec` names a claim and its owner. The header
+only chooses the kind of resource, and the watchers that hear of the claim.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import AsyncGenerator
+from datetime import UTC, datetime
+
+from weaveipam.client.asynchronous import RefusedError
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import TTL_MAX_S
+from weaveipam.daemon.http.schema import InvalidError, parse_body
+from weaveipam.integrations.grpc import schemas
+from weaveipam.integrations.grpc.documents import Document
+from weaveipam.integrations.grpc.handlers import Fields, Served
+from weaveipam.integrations.grpc.lost_claims import LostClaims
+from weaveipam.integrations.grpc.schemas import Message
+from weaveipam.integrations.nephio.documents import read_claim, read_instance, read_names, read_query
+from weaveipam.integrations.nephio.planner import Planner
+from weaveipam.integrations.nephio.values import GROUP, VERSION, Holding, Instance
+
+NEVER = "never"
+
+
+def served(planner: Planner, lost: LostClaims, *, expires: bool) -> Served:
+    """
+    The service, for a server.
+
+    Args:
+        planner: Carries out the claims.
+        lost: Learns of all claims, and tells the watchers.
+        expires: Whether claims end at their `expiryTime`. Nokia's client sends one, but never refreshes.
+    """
+    calls = _Calls(planner, lost, expires=expires)
+    unary = {
+        "CreateIndex": calls.create_index,
+        "DeleteIndex": calls.delete_index,
+        "Claim": calls.claim,
+        "GetClaim": calls.get_claim,
+        "DeleteClaim": calls.delete_claim,
+    }
+    return Served(schemas.nephio(), unary, {"WatchClaim": calls.watch})
+
+
+class _Calls:
+    def __init__(self, planner: Planner, lost: LostClaims, *, expires: bool) -> None:
+        self._planner = planner
+        self._lost = lost
+        self._expires = expires
+
+    async def create_index(self, request: Message) -> Fields:
+        # Without its prefixes, as the client claims and deletes them one by one.
+        await self._planner.create_instance(Instance(read_instance(_object(request) | {"spec": {}}).name))
+        return {}
+
+    async def delete_index(self, request: Message) -> Fields:
+        await self._planner.delete_instance(read_instance(_object(request) | {"spec": {}}).name)
+        return {}
+
+    async def claim(self, request: Message) -> Fields:
+        document = _object(request)
+        ttl_s = _ttl_s(request.expiryTime) if self._expires else None
+        holding = await self._planner.claim(read_claim(document), ttl_s=ttl_s)
+        self._lost.note(holding, request.header)
+        return _response(request, document, holding)
+
+    async def get_claim(self, request: Message) -> Fields:
+        document = _object(request)
+        query = read_query(document)
+        holding = await self._planner.query(query)
+        if holding.owner == query.owner:  # otherwise this header would replace that of the owner
+            self._lost.note(holding, request.header)
+        return _response(request, document, holding)
+
+    async def delete_claim(self, request: Message) -> Fields:
+        names = read_names(_object(request))
+        with self._lost.deleting(*names):
+            await self._planner.delete_claim(*names)
+        return {}
+
+    def watch(self, request: Message) -> AsyncGenerator[Fields, None]:
+        _check_group(request.header)
+        return self._lost.watch(request.header.ownerGvk)
+
+
+def _check_group(header: Message) -> None:
+    """Nokia's server has VLANs and more, under other groups."""
+    named = f"{header.gvk.group}/{header.gvk.version}"
+    if named != f"{GROUP}/{VERSION}":
+        detail = f"header.gvk: this server has only {GROUP}/{VERSION}, not {named[:100]!r}."
+        raise RefusedError(Reason.INVALID, detail)
+
+
+def _object(request: Message) -> Document:
+    _check_group(request.header)
+    try:
+        return parse_body(request.spec.encode())
+    except InvalidError as error:
+        raise RefusedError(Reason.INVALID, f"spec: send the whole object as JSON ({error}).") from None
+
+
+def _ttl_s(expiry: str) -> int | None:
+    """Seconds until an `expiryTime`. None: never."""
+    if expiry.strip().lower() in {"", NEVER}:
+        return None
+    now = datetime.now(UTC)
+    try:
+        left_s = (datetime.fromisoformat(expiry.strip().upper()) - now).total_seconds()
+    except (ValueError, TypeError):  # TypeError: it has no time zone
+        detail = f'expiryTime: expected "never" or a time such as {now:%FT%TZ}, not {expiry[:100]!r}.'
+        raise RefusedError(Reason.INVALID, detail) from None
+    if left_s <= 0:
+        detail = f"expiryTime: {expiry} is over, as the server has {now:%FT%TZ}. Check the client's clock."
+        raise RefusedError(Reason.INVALID, detail)
+    return min(math.ceil(left_s), TTL_MAX_S)
+
+
+def _response(request: Message, document: Document, holding: Holding) -> Fields:
+    """The client decodes `status` as a whole IPClaim, and sends `header` and `spec` again to refresh."""
+    status = holding.status
+    if request.expiryTime not in {"", NEVER}:
+        status["expiryTime"] = request.expiryTime
+    return {
+        "header": request.header,
+        "spec": request.spec,
+        "status": json.dumps(document | {"status": status}),
+        "statusCode": "Valid",
+        "expiryTime": request.expiryTime,
+    }

@@ -1,0 +1,108 @@
+"""The service `purelb.ipam.v1.IPAM`: answers PureLB from the pools of the cluster."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from ring.address import Family, format_address, parse_address, parse_range
+from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.values import LABEL_BYTES_MAX
+from weaveipam.integrations.grpc import schemas
+from weaveipam.integrations.grpc.handlers import Fields, Served
+from weaveipam.integrations.grpc.keys import Keys
+from weaveipam.integrations.grpc.purelb_store import Holder, Holdings
+from weaveipam.integrations.grpc.schemas import Message
+
+UINT64_MAX = (1 << 64) - 1
+_SERVICE = re.compile(r"([^/\s]{1,63})/([^/\s]{1,253})")
+
+
+def served(daemon: Daemon) -> Served:
+    """The service, for a server."""
+    calls = _Calls(daemon)
+    return Served(
+        schemas.purelb(), {"Allocate": calls.allocate, "Release": calls.release, "Stats": calls.stats}
+    )
+
+
+class _Calls:
+    def __init__(self, daemon: Daemon) -> None:
+        self._daemon = daemon
+        self._holdings = Holdings()
+
+    async def allocate(self, request: Message) -> Fields:
+        service, wanted = _service(request.service), _wanted(request)
+        _check_sharing_key(request.sharing_key)
+        holder = Holder(await Keys.of(self._daemon, request.pool), *service)
+        if not wanted:
+            usual = min(parse_range(text)[0] for text in holder.keys.ranges)
+            wanted = dict.fromkeys(await self._holdings.addresses(holder) or [usual])
+        addresses = await self._holdings.allocate(holder, wanted, request.sharing_key)
+        return {"ips": [{"ip": address} for address in addresses]}
+
+    async def release(self, request: Message) -> Fields:
+        service = _service(request.service)
+        if request.HasField("ip"):
+            wanted = _exactly([request.ip])
+        elif request.all:
+            wanted = dict.fromkeys(Family)
+        else:
+            raise RefusedError(Reason.INVALID, "the request has no target. Set `ip`, or set `all` to true.")
+        try:
+            keys = await Keys.of(self._daemon, request.pool)
+        except RefusedError as error:
+            if error.reason != Reason.NO_SUCH_POOL:
+                raise
+            return {}  # PureLB asks all external groups, and serves no Service while one of them refuses
+        await self._holdings.release(Holder(keys, *service), wanted)
+        return {}
+
+    async def stats(self, request: Message) -> Fields:
+        keys = await Keys.of(self._daemon, request.pool)
+        fields: dict[str, object] = {"has_known_capacity": True, "display_addresses": keys.ranges}
+        for count in (await self._daemon.ask("GET", "/v1/cluster/pools"))["pools"]:
+            if count["name"] == keys.pool:
+                fields[f"in_use_v{count['family']}"] = min(count["used"], UINT64_MAX)
+                fields[f"size_v{count['family']}"] = min(count["size"], UINT64_MAX)
+        return fields
+
+
+def _service(text: str) -> tuple[str, str]:
+    """The namespace and the name."""
+    found = _SERVICE.fullmatch(text)
+    if found is None or not text.isprintable():
+        raise RefusedError(Reason.INVALID, f"service: expected NAMESPACE/NAME, not {text[:100]!r}")
+    return found[1], found[2]
+
+
+def _check_sharing_key(key: str) -> None:
+    """It is stored as a label."""
+    if not key.isprintable() or len(key.encode()) > LABEL_BYTES_MAX:
+        detail = f"sharing_key: expected one line of at most {LABEL_BYTES_MAX} bytes, not {key[:100]!r}"
+        raise RefusedError(Reason.INVALID, detail)
+
+
+def _wanted(request: Message) -> dict[Family, str | None]:
+    """The address that a request names for each family, or None for any. Empty: the server chooses."""
+    if request.HasField("explicit"):
+        if not request.explicit.ips:
+            raise RefusedError(Reason.INVALID, "explicit: name an address, or ask for families")
+        return _exactly(request.explicit.ips)
+    asked = {Family.V4: request.families.want_ipv4, Family.V6: request.families.want_ipv6}
+    return {family: None for family in Family if asked[family]}
+
+
+def _exactly(texts: Iterable[str]) -> dict[Family, str | None]:
+    wanted: dict[Family, str | None] = {}
+    for text in texts:
+        try:
+            family, number = parse_address(text.strip())
+        except ValueError:
+            raise RefusedError(Reason.INVALID, f"{text[:100]!r} is no IP address") from None
+        address = format_address(family, number)
+        if wanted.setdefault(family, address) != address:
+            detail = f"a Service has one address of each family. Ask for {wanted[family]} or for {address}."
+            raise RefusedError(Reason.INVALID, detail)
+    return wanted

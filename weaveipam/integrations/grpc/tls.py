@@ -1,0 +1,147 @@
+"""The certificates and the token of the TCP port. Their files can be replaced while the server runs."""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+import grpc
+
+from weaveipam.client.asynchronous import RefusedError
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.text import decode_text
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.errors import ConfigError
+from weaveipam.integrations.grpc.status import UNAUTHORIZED
+
+LOOK_S = 1.0
+"""Seconds between two reads of the files."""
+
+
+@dataclass(frozen=True, slots=True)
+class TlsPort:
+    """A port with TLS. It needs `client_ca` or `token`. With both, a client needs both."""
+
+    endpoint: Endpoint
+    certificate: Path
+    key: Path
+    client_ca: Path | None = None
+    token: Path | None = None
+
+
+class _Contents(NamedTuple):
+    certificate: bytes
+    key: bytes
+    client_ca: bytes | None
+    token: bytes | None
+
+
+class Credentials:
+    """The latest usable contents of a port's files."""
+
+    def __init__(self, port: TlsPort) -> None:
+        """
+        Reads the files.
+
+        Raises:
+            ConfigError: a file is missing or unusable, or clients would not have to authenticate.
+        """
+        if port.client_ca is None and port.token is None:
+            raise ConfigError("clients of --tcp must authenticate. Set --client-ca or --client-token")
+        self._port = port
+        self._contents = self._read()
+        self._check(self._contents)
+        self._offered = self._contents
+
+    def for_server(self) -> grpc.ServerCredentials:
+        """Each new connection gets the latest certificates."""
+        return grpc.dynamic_ssl_server_credentials(
+            _configuration(self._contents),
+            self._renewed,  # type: ignore[arg-type]  # the stubs lack the documented None
+            self._port.client_ca is not None,
+        )
+
+    def authenticate(self, authorization: str) -> None:
+        """Raises `RefusedError` if the port has a token, and this header does not have it."""
+        token = self._contents.token
+        if token is not None and not hmac.compare_digest(authorization.encode(), b"Bearer " + token):
+            detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
+            raise RefusedError(UNAUTHORIZED, detail)
+
+    async def follow(self, report: Callable[[Report], None]) -> None:
+        """Takes over new contents until it is cancelled. Unusable ones are reported once, and ignored."""
+        complaint = ""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            try:
+                contents = self._read()
+                if contents != self._contents:
+                    self._check(contents)
+                    self._contents = contents
+                    report(Report.info("grpc-credentials-renewed"))
+                complaint = ""
+            except ConfigError as error:
+                if str(error) != complaint:
+                    complaint = str(error)
+                    report(Report.warning("grpc-credentials-unusable", detail=complaint))
+
+    def _renewed(self) -> grpc.ServerCertificateConfiguration | None:
+        """Called by gRPC before each handshake, in one of its threads. None: nothing has changed."""
+        before, self._offered = self._offered, self._contents
+        return None if before is self._offered else _configuration(self._offered)
+
+    def _read(self) -> _Contents:
+        port = self._port
+        return _Contents(
+            _bytes_of(port.certificate, "--tls-cert"),
+            _bytes_of(port.key, "--tls-key"),
+            None if port.client_ca is None else _bytes_of(port.client_ca, "--client-ca"),
+            None if port.token is None else _token_of(port.token),
+        )
+
+    def _check(self, contents: _Contents) -> None:
+        """Finds unusable files. gRPC would only fail to listen, or fail all handshakes."""
+        port, context = self._port, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        try:
+            context.load_cert_chain(port.certificate, port.key, password="")
+        except OSError as error:
+            raise ConfigError(
+                f"{port.certificate} and {port.key} are not a certificate and its key ({error.strerror})."
+                " Give both as PEM, without a password"
+            ) from None
+        if port.client_ca is not None:
+            try:
+                context.load_verify_locations(port.client_ca)
+            except OSError:
+                raise ConfigError(
+                    f"--client-ca {port.client_ca} has no certificate. Give it as PEM"
+                ) from None
+        if self._read() != contents:
+            raise ConfigError("the files of --tcp changed while they were read. Try again")
+
+
+def _configuration(contents: _Contents) -> grpc.ServerCertificateConfiguration:
+    pair = (contents.key, contents.certificate)
+    return grpc.ssl_server_certificate_configuration([pair], contents.client_ca)
+
+
+def _bytes_of(path: Path, flag: str) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"cannot read {flag} {path}: {error.strerror}") from None
+
+
+def _token_of(path: Path) -> bytes:
+    try:
+        token = decode_text(_bytes_of(path, "--client-token")).strip()
+    except ValueError:
+        token = ""
+    if not (token and token.isascii() and token.isprintable()):
+        raise ConfigError(f"--client-token {path} has no token. Write one line of ASCII characters into it")
+    return token.encode()

@@ -1,0 +1,154 @@
+"""
+Reads the key-value pairs of one bucket of a BoltDB file.
+
+A file consists of pages of the same size: two meta pages, of which the one with the highest transaction
+counts, and B+ trees of branches and leaves.  A bucket is an entry of a leaf. Its value is the number of its
+root page, or, for a small bucket, the page itself.  Numbers are little-endian here. A big-endian machine
+would write its own order. The file does not show whether it was written while it was read, so stop its writer
+first.
+Source: `page.go`, `bucket.go` and `db.go` of boltdb/bolt 1.3.1, whose format bbolt still has.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from weaveipam.integrations.migration.entries import FormatError
+
+MAGIC = 0xED0CDAED
+VERSION = 2
+PAGE_SIZES = tuple(1 << bits for bits in range(10, 17))
+"""In bytes."""
+DEPTH_MAX = 32
+"""Most levels of a tree. A branch has at least two children."""
+
+_PAGE = struct.Struct("<QHHI")  # its number, kind, count of elements, count of further pages that it fills
+_META = struct.Struct("<IIIIQQQQQ")  # ..., page size, ..., root page, ..., transaction
+_CHECKSUM = struct.Struct("<Q")
+_BRANCH = struct.Struct("<IIQ")  # position of the key, its size, child page
+_LEAF = struct.Struct("<IIII")  # kind, position of the key, its size, the value's size
+_BUCKET = struct.Struct("<QQ")  # root page, sequence
+_IS_BRANCH, _IS_LEAF = 0x01, 0x02
+_HOLDS_BUCKET = 0x01
+
+
+class _Meta(NamedTuple):
+    transaction: int
+    page_bytes: int
+    root: int
+
+
+class _Item(NamedTuple):
+    kind: int
+    key: bytes
+    value: bytes
+
+
+def read_bucket(content: bytes, name: bytes) -> dict[bytes, bytes]:
+    """
+    The key-value pairs of a top-level bucket, without nested buckets.
+
+    Raises:
+        FormatError: this is not a BoltDB file, it is incomplete or damaged, or the bucket does not exist.
+    """
+    meta = _meta(content)
+    pages = _Pages(content, meta.page_bytes)
+    value = next((page.value for page in pages.items(meta.root) if page.key == name and page.kind), None)
+    if value is None or len(value) < _BUCKET.size:
+        raise FormatError(f"there is no bucket {name.decode(errors='backslashreplace')!r} in the file")
+    root, _ = _BUCKET.unpack_from(value)
+    found = pages.items(root) if root else _leaf(value[_BUCKET.size :], "the bucket's own page")
+    return {item.key: item.value for item in found if not item.kind & _HOLDS_BUCKET}
+
+
+class _Pages:
+    """The pages of a file. Each byte is read at most once, so a damaged file cannot cause endless work."""
+
+    def __init__(self, content: bytes, page_bytes: int) -> None:
+        self._content = content
+        self._page_bytes = page_bytes
+        self._left_bytes = len(content)
+
+    def items(self, number: int, depth: int = 0) -> Iterator[_Item]:
+        """The entries of all leaves below a page, ordered by key."""
+        where = f"page {number}"
+        start = number * self._page_bytes
+        if start + _PAGE.size > len(self._content):
+            raise FormatError(f"{where} is beyond the end of the file: the file is incomplete")
+        own_number, kind, count, further = _PAGE.unpack_from(self._content, start)
+        if own_number != number:
+            raise FormatError(
+                f"{where} has the number {own_number}. Copy the file again while Weave Net is stopped"
+            )
+        page = self._content[start : start + (1 + further) * self._page_bytes]
+        self._left_bytes -= len(page)
+        if self._left_bytes < 0 or depth > DEPTH_MAX:
+            raise FormatError(f"{where} is part of a tree that is larger than the file")
+        if kind & _IS_LEAF:
+            yield from _leaf(page, where)
+            return
+        if not kind & _IS_BRANCH:
+            raise FormatError(f"{where} is of kind {kind:#x}, where a branch or a leaf was expected")
+        for at in _elements(page, _BRANCH, count, where):
+            _, _, child = _BRANCH.unpack_from(page, at)
+            yield from self.items(child, depth + 1)
+
+
+def _leaf(page: bytes, where: str) -> Iterator[_Item]:
+    if len(page) < _PAGE.size:
+        raise FormatError(f"{where} is too short")
+    _, kind, count, _ = _PAGE.unpack_from(page)
+    left_bytes = len(page)
+    if not kind & _IS_LEAF:
+        raise FormatError(f"{where} is of kind {kind:#x}, where a leaf was expected")
+    for at in _elements(page, _LEAF, count, where):
+        holds, position, key_bytes, value_bytes = _LEAF.unpack_from(page, at)
+        start, middle = at + position, at + position + key_bytes
+        left_bytes -= key_bytes + value_bytes
+        if middle + value_bytes > len(page) or left_bytes < 0:
+            raise FormatError(f"{where} has elements that are longer than the page")
+        yield _Item(holds, page[start:middle], page[middle : middle + value_bytes])
+
+
+def _elements(page: bytes, form: struct.Struct, count: int, where: str) -> range:
+    """The positions of a page's elements."""
+    if _PAGE.size + count * form.size > len(page):
+        raise FormatError(f"{where} has {count} elements, more than fit")
+    return range(_PAGE.size, _PAGE.size + count * form.size, form.size)
+
+
+def _meta(content: bytes) -> _Meta:
+    """
+    The valid meta page.
+
+    The second one is searched for at every page size, because the first may be damaged.
+    """
+    places = (0, *PAGE_SIZES)
+    found = [meta for meta in (_meta_at(content, place) for place in places) if meta is not None]
+    if not found:
+        raise FormatError("not a BoltDB file, or its first two pages are damaged")
+    return max(found)
+
+
+def _meta_at(content: bytes, place: int) -> _Meta | None:
+    """The meta page at this position; None if there is none, or its checksum is wrong."""
+    start = place + _PAGE.size
+    if start + _META.size + _CHECKSUM.size > len(content):
+        return None
+    magic, version, page_bytes, _, root, _, _, _, transaction = _META.unpack_from(content, start)
+    (checksum,) = _CHECKSUM.unpack_from(content, start + _META.size)
+    if (magic, version, checksum) != (MAGIC, VERSION, _fnv1a(content[start : start + _META.size])):
+        return None
+    if place not in {0, page_bytes} or page_bytes not in PAGE_SIZES:
+        return None
+    return _Meta(transaction, page_bytes, root)
+
+
+def _fnv1a(content: bytes) -> int:
+    """The 64-bit FNV-1a hash.  Source: draft-eastlake-fnv, section 2."""
+    value = 0xCBF29CE484222325
+    for byte in content:
+        value = (value ^ byte) * 0x100000001B3 % (1 << 64)
+    return value

@@ -1,0 +1,254 @@
+"""
+Reads pools, reservations and addresses in use from Calico's objects.
+
+Calico stores the addresses of a pool in blocks. `allocations` of an `IPAMBlock` has an entry for each
+address: null, or the index of its owner in `attributes`.  `IPAMHandle` only lists the blocks of each owner,
+so it is not read.
+Source: `api/pkg/apis/projectcalico/v3`, `libcalico-go/lib/backend/model/block.go` and `design/ipam` of
+projectcalico/calico, and "Resource definitions" in its documentation.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from ring.address import Family, Range, format_address, subtract, union
+from weaveipam.core.protocol.wording import nearest
+from weaveipam.integrations.migration.cluster import (
+    Cluster,
+    Keys,
+    Object,
+    SourcePool,
+    apart,
+    items,
+    name_of,
+    sorted_by_kind,
+    subnet,
+    table,
+    texts,
+    within,
+)
+from weaveipam.integrations.migration.entries import Address, Attachment, Entry, Fault, FormatError, short
+from weaveipam.integrations.migration.fields import unknown_keys
+from weaveipam.integrations.migration.listing import PREFIX
+from weaveipam.integrations.migration.selectors import translate
+
+PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
+"""The API version of the stored objects, and that of `calicoctl` and of Calico's own API server."""
+KINDS = {
+    "IPPool": Keys(
+        (
+            "cidr",
+            "blockSize",
+            "disabled",
+            "allowedUses",
+            "assignmentMode",
+            "nodeSelector",
+            "namespaceSelector",
+            "natOutgoing",
+            "nat-outgoing",
+        ),
+        ("vxlanMode", "ipipMode", "ipip", "disableBGPExport"),
+    ),
+    "IPReservation": Keys(("reservedCIDRs",)),
+    "IPAMBlock": Keys(
+        ("cidr", "affinity", "allocations", "attributes"),
+        (
+            *("unallocated", "deleted", "strictAffinity", "affinityClaimTime"),
+            *("sequenceNumber", "sequenceNumberForAllocation"),
+        ),
+    ),
+}
+
+BLOCK_LENGTHS = {Family.V4: 26, Family.V6: 122}
+"""The prefix lengths of blocks in pools that do not name another one."""
+
+_SANDBOX = re.compile(r".+(?<!\.vmi)\.([0-9a-f]{64})")
+"""The handle of a pod: the name of the CNI network, and the container's id."""
+_HOST = "host:"
+_EDGES_MIN = 4
+"""A pool of fewer addresses has no gateway, and no addresses that are not for pods."""
+
+
+class _Use(NamedTuple):
+    """One address in use."""
+
+    where: str
+    address: Address
+    attribute: Object
+    node: str
+    """Empty if the address belongs to no node, as those of Services."""
+
+
+class _Addresses(NamedTuple):
+    """What pools must know of the addresses in them."""
+
+    reserved: list[tuple[Family, Range]]
+    blocks: list[tuple[Family, Range]]
+    """Calico gives out the addresses of these."""
+    used: set[Address]
+
+
+def read_calico(objects: Iterable[Object]) -> Cluster:
+    """
+    What the objects of Calico say. Objects of other kinds are ignored.
+
+    Raises:
+        FormatError: there is no pool and no block, or a name in an object is misspelt.
+    """
+    found, facts = sorted_by_kind(objects, PLACES, KINDS)
+    if not found["IPPool"] and not found["IPAMBlock"]:
+        raise FormatError("there is no IPPool and no IPAMBlock of Calico")
+    faults: list[Fault] = []
+    uses = [use for block in found["IPAMBlock"] for use in _uses(block, faults)]
+    kept = [(use.address[0], Range(use.address[1], use.address[1] + 1)) for use in uses if not use.node]
+    reserved = [*_reservations(found["IPReservation"], faults), *kept]
+    addresses = _Addresses(reserved, list(_blocks(found["IPAMBlock"])), {use.address for use in uses})
+    pools = [pool for item in found["IPPool"] for pool in _pools(item, addresses, faults)]
+    pools.sort(key=lambda pool: (pool.family, -pool.range.size, pool.range.start))
+    if kept:
+        facts["of no node"] = f"{len(kept)}, such as those of Services; reserved in their pools"
+    return Cluster(tuple(pools), tuple(_entry(use) for use in uses if use.node), tuple(faults), facts)
+
+
+def _reservations(found: Iterable[Object], faults: list[Fault]) -> Iterator[tuple[Family, Range]]:
+    for item in found:
+        try:
+            yield from [subnet(text) for text in items(table(item, "spec"), "reservedCIDRs")]
+        except FormatError as error:
+            faults.append(Fault(name_of(item), str(error)))
+
+
+def _blocks(found: Iterable[Object]) -> Iterator[tuple[Family, Range]]:
+    for block in found:
+        with suppress(FormatError):  # `_uses` reports it
+            yield subnet(table(block, "spec").get("cidr"))
+
+
+def _uses(block: Object, faults: list[Fault]) -> Iterator[_Use]:
+    """The addresses of a block that are in use."""
+    where = name_of(block)
+    try:
+        spec = table(block, "spec")
+        family, addresses = subnet(spec.get("cidr"))
+        attributes = items(spec, "attributes")
+        numbered = list(enumerate(items(spec, "allocations")[: addresses.size]))
+    except FormatError as error:
+        faults.append(Fault(where, str(error)))
+        return
+    affinity = str(spec.get("affinity") or "")
+    host = affinity.removeprefix(_HOST) if affinity.startswith(_HOST) else ""
+    for ordinal, index in numbered:
+        if index is None:
+            continue
+        address = (family, addresses.start + ordinal)
+        try:
+            attribute = _attribute(attributes, index)
+            if not any(key.lower() == "releasedat" for key in attribute):  # otherwise it is cooling
+                yield _Use(f"{where}, address {ordinal}", address, attribute, _node(attribute, host))
+        except FormatError as error:
+            faults.append(Fault(where, str(error), address))
+
+
+def _attribute(attributes: list[Any], index: object) -> Object:
+    if type(index) is not int or not 0 <= index < len(attributes):
+        raise FormatError(f"its owner has number {index!r}, and there are {len(attributes)}")
+    attribute = table({"attributes": attributes[index]}, "attributes")
+    unknown_keys(attribute, ("handle_id", "secondary"))
+    return attribute
+
+
+def _node(attribute: Object, host: str) -> str:
+    """The node that uses an address; empty for none."""
+    owner = table(attribute, "secondary")
+    # Old releases recorded no node. Then the pod is on the node that has the block.
+    return "" if owner.get("service") else str(owner.get("node") or host)
+
+
+def _entry(use: _Use) -> Entry:
+    # Calico's own import from host-local has left carriage returns.
+    handle = str(use.attribute.get("handle_id") or "").split("\r")[0]
+    owner = table(use.attribute, "secondary")
+    sandbox = _SANDBOX.fullmatch(handle)
+    holder = Attachment(sandbox[1]) if sandbox else PREFIX + (handle or format_address(*use.address))
+    labels = tuple((key, str(owner[key])) for key in ("namespace", "pod") if owner.get(key))
+    return Entry(use.where, use.address, holder, labels, use.node)
+
+
+def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[SourcePool]:
+    """The pool of an object, unless the object is wrong."""
+    try:
+        spec = table(found, "spec")
+        family, whole = subnet(spec.get("cidr"))
+        reserved, busy = within(known.reserved, family, whole), apart(known.blocks, family, whole)
+        used = union(Range(at, at + 1) for other, at in known.used if other is family and at in whole)
+        settings, notes = _settings(spec, in_use=bool(used))
+        length = spec.get("blockSize") or BLOCK_LENGTHS[family]
+        if type(length) is int and 0 <= family.bits - length < whole.size.bit_length():
+            settings["block_size"] = f"/{length}"
+        edges = (whole.start, whole.stop - 1) if whole.size >= _EDGES_MIN else ()
+        gateway = _free_gateway(whole, [*reserved, *used], busy) if edges else None
+        own = {
+            # Pods of Calico may have the first and the last address. New pods do not get them.
+            "set_aside": False,
+            "reserve": texts(family, (Range(at, at + 1) for at in edges)),
+            "gateway": "none" if gateway is None else format_address(family, gateway),
+        }
+        name = str(table(found, "metadata").get("name"))
+        yield SourcePool(name, family, whole, {**own, **settings}, reserved, busy, tuple(notes))
+    except FormatError as error:
+        faults.append(Fault(name_of(found), str(error)))
+
+
+def _free_gateway(whole: Range, taken: Sequence[Range], busy: Sequence[Range]) -> int | None:
+    """
+    The last address but one that can become the gateway, because Calico has none. None: all are taken.
+
+    If possible, it is in no block, where Calico could still give it to a pod.
+    """
+    inner = [Range(whole.start + 1, whole.stop - 1)]
+    free = subtract(inner, [*taken, *busy]) or subtract(inner, taken)
+    return free[-1].stop - 1 if free else None
+
+
+def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]:
+    """The settings of a pool here, and sentences about those that have no equivalent."""
+    settings: dict[str, Any] = {}
+    notes: list[str] = []
+    uses = items(spec, "allowedUses")
+    _check_choice("assignmentMode", spec.get("assignmentMode") or None, ("Automatic", "Manual"))
+    _check_choice("disabled", spec.get("disabled"), (True, False))
+    if misspelt := [use for use in uses if use != "Workload" and nearest(str(use), ["Workload"])]:
+        raise FormatError(f"allowedUses has {short(misspelt[0])}. Did you mean Workload?")
+    if spec.get("assignmentMode") == "Manual" or (uses and "Workload" not in uses):
+        settings["manual"] = True
+    for key, ours in (("nodeSelector", "node_selector"), ("namespaceSelector", "namespace_selector")):
+        text = str(spec.get(key) or "")
+        try:
+            selector = translate(text)
+        except ValueError as error:
+            notes.append(f"{key} {text!r} is left out, so only requests that name the pool get one: {error}")
+            selector = None
+        if selector is None:
+            settings["manual"] = True
+        elif selector:
+            settings[ours] = selector
+    _check_choice("natOutgoing", spec.get("natOutgoing"), (True, False))
+    if not (spec.get("natOutgoing") or spec.get("nat-outgoing")):
+        settings["masquerade"] = False
+    if spec.get("disabled") and in_use:
+        settings["manual"] = True
+        notes.append("it is disabled in Calico. After the import on all nodes, disable it here too")
+    elif spec.get("disabled"):
+        settings["disabled"] = True
+    return settings, notes
+
+
+def _check_choice(key: str, value: object, choices: Sequence[object]) -> None:
+    if value is not None and value not in choices:
+        written = " or ".join(json.dumps(choice) for choice in choices)
+        raise FormatError(f"{key} is {short(str(value))}, and must be {written}")

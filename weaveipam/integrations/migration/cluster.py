@@ -1,0 +1,149 @@
+"""The pools and addresses of an address manager that serves a whole cluster."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from ring.address import Family, Range, format_range, meeting, union
+from weaveipam.core.protocol.wording import nearest
+from weaveipam.integrations.migration.entries import Entry, Fault, FormatError, short
+from weaveipam.integrations.migration.fields import unknown_keys
+from weaveipam.integrations.migration.listing import read_address
+
+Object = Mapping[str, Any]
+"""A Kubernetes object, as decoded from JSON."""
+
+
+@dataclass(frozen=True, slots=True)
+class SourcePool:
+    """A pool of the other address manager."""
+
+    name: str
+    family: Family
+    range: Range
+    settings: Mapping[str, Any]
+    """Settings for a new pool, with the keys of the configuration file, except `name` and `ranges`."""
+    reserved: tuple[Range, ...] = ()
+    """Addresses that only a request for exactly that address may get. Sorted."""
+    busy: tuple[Range, ...] = ()
+    """
+    Addresses that the other address manager has given out, or may give out next. Sorted.
+
+    Neighbours are separate, so that an import finds those again that an earlier one has reserved.
+    """
+    notes: tuple[str, ...] = ()
+    """Sentences about settings that no pool here can have."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """The content of a source."""
+
+    pools: tuple[SourcePool, ...]
+    """Larger ones first."""
+    entries: tuple[Entry, ...]
+    """With their nodes."""
+    faults: tuple[Fault, ...] = ()
+    facts: Mapping[str, str] = field(default_factory=dict)
+    """As in `Findings`."""
+
+    def at(self, node: str) -> tuple[Entry, ...]:
+        """The addresses in use on a node."""
+        return tuple(entry for entry in self.entries if entry.node == node)
+
+    def elsewhere(self, node: str) -> Counter[str]:
+        """How many addresses are in use on each other node."""
+        return Counter(entry.node for entry in self.entries if entry.node != node)
+
+
+def name_of(found: Object) -> str:
+    """Kind and name of an object, for messages."""
+    return f"{found.get('kind')} {table(found, 'metadata').get('name', 'without a name')}"
+
+
+class Keys(NamedTuple):
+    """The keys in `spec` of one kind of object."""
+
+    read: tuple[str, ...]
+    harmless: tuple[str, ...] = ()
+    """They say nothing about addresses."""
+
+
+def sorted_by_kind(
+    objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, Keys]
+) -> tuple[dict[str, list[Object]], dict[str, str]]:
+    """
+    The objects of one address manager by their kind, and a fact that names their unknown keys, if any.
+
+    Raises:
+        FormatError: a kind, API version or key is misspelt. Without that object or key, an import would
+            create wrong pools, or leave addresses free that are in use.
+    """
+    found: dict[str, list[Object]] = {kind: [] for kind in kinds}
+    unknown: set[str] = set()
+    for item in objects:
+        try:
+            if _is_among(item, versions, kinds):
+                kind, spec = item["kind"], item.get("spec")
+                keys = unknown_keys(item, ("spec", "metadata"), ("apiVersion", "kind", "status"))
+                inner = unknown_keys(spec, *kinds[kind]) if isinstance(spec, Mapping) else ()
+                unknown.update(f"{short(key)} in {kind}" for key in (*keys, *inner))
+                found[kind].append(item)
+        except FormatError as error:
+            raise FormatError(f"{name_of(item)}: {error}") from None
+    return found, {"ignored_keys": ", ".join(sorted(unknown))} if unknown else {}
+
+
+def _is_among(item: Object, versions: Sequence[str], kinds: Collection[str]) -> bool:
+    kind, version = str(item.get("kind")), str(item.get("apiVersion") or "")
+    if version in versions:
+        if kind not in kinds and (meant := nearest(kind, kinds)):
+            raise FormatError(f"there is no kind {short(kind)}. Did you mean {meant}?")
+    elif kind in kinds and (not version or nearest(version, versions)):
+        raise FormatError(f"apiVersion is {short(version)}, and must be {' or '.join(versions)}")
+    return version in versions and kind in kinds
+
+
+def table(found: Object, key: str) -> Object:
+    """The table at a key; empty if there is none. Raises FormatError if there is something else."""
+    value = found.get(key)
+    if value is not None and not isinstance(value, Mapping):
+        raise FormatError(f"{key} is {short(str(value))}, and must be an object")
+    return value or {}
+
+
+def items(found: Object, key: str) -> list[Any]:
+    """The list at a key; empty if there is none. Raises FormatError if there is something else."""
+    value = found.get(key)
+    if value is not None and not isinstance(value, list):
+        raise FormatError(f"{key} is {short(str(value))}, and must be a list")
+    return value or []
+
+
+def subnet(text: object) -> tuple[Family, Range]:
+    """The addresses of a CIDR, whose host bits may be set, or of a single address. Raises FormatError."""
+    try:
+        family, address = read_address(str(text))
+    except ValueError as error:
+        raise FormatError(str(error)) from None
+    size = 1 << (family.bits - int(str(text).partition("/")[2] or family.bits))
+    return family, Range(address - address % size, address - address % size + size)
+
+
+def apart(addresses: Iterable[tuple[Family, Range]], family: Family, whole: Range) -> tuple[Range, ...]:
+    """The parts of ranges inside another one, sorted."""
+    found = (part.meet(whole) for other, part in addresses if other is family)
+    return tuple(sorted(part for part in found if part is not None))
+
+
+def within(addresses: Iterable[tuple[Family, Range]], family: Family, whole: Range) -> tuple[Range, ...]:
+    """The parts of ranges inside another one, sorted and joined."""
+    return meeting(union(found for other, found in addresses if other is family), whole)
+
+
+def texts(family: Family, ranges: Iterable[Range]) -> list[str]:
+    """Ranges as in a configuration file."""
+    return [format_range(family, found) for found in ranges]

@@ -1,0 +1,174 @@
+"""
+Decodes one value of Go's `encoding/gob` without knowing its type.
+
+A stream consists of messages, each with its size: definitions of types, which have negative numbers, and then
+the value with the number of its type.  An integer below 128 is one byte. Others are the negated number of
+bytes, followed by these, highest first.
+Source: the documentation of Go's package encoding/gob.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, TypeAlias
+
+from weaveipam.integrations.migration.entries import FormatError
+
+Value: TypeAlias = Any
+"""A bool, int, str, list, or dict. A structure is a dict of its fields."""
+
+DEPTH_MAX = 32
+"""Most levels of nested values."""
+
+_BOOL, _INT, _UINT, _STRING = 1, 2, 3, 6
+_WIRE_TYPE = 16  # the type of type definitions
+_FIRST_DEFINED = 64  # lower numbers belong to Go's own types
+_ONE_BYTE_STOP = 0x80
+_COUNT_BYTES_MAX = 8
+
+
+class _Slice(NamedTuple):
+    element: int
+
+
+class _Map(NamedTuple):
+    key: int
+    element: int
+
+
+class _Struct(NamedTuple):
+    fields: tuple[tuple[str, int], ...]
+
+
+_Type: TypeAlias = _Slice | _Map | _Struct
+
+# The types of definitions, which are values themselves. A stream never defines these.
+_KNOWN: Mapping[int, _Type] = {
+    _WIRE_TYPE: _Struct((("array", 17), ("slice", 19), ("struct", 20), ("map", 23))),
+    17: _Struct((("common", 18), ("element", _INT), ("length", _INT))),
+    18: _Struct((("name", _STRING), ("id", _INT))),
+    19: _Struct((("common", 18), ("element", _INT))),
+    20: _Struct((("common", 18), ("fields", 22))),
+    21: _Struct((("name", _STRING), ("id", _INT))),
+    22: _Slice(21),
+    23: _Struct((("common", 18), ("key", _INT), ("element", _INT))),
+}
+
+
+def decode(content: bytes) -> Value:
+    """
+    The first value of a stream.
+
+    Like the encoder, the result leaves out fields of structures that are zero.
+
+    Raises:
+        FormatError: the stream is invalid or incomplete, or has a type that is not supported (bytes, arrays,
+            floats, complex numbers, interfaces, and types with their own encoding).
+    """
+    return _Stream(content).value()
+
+
+@dataclass(slots=True)
+class _Stream:
+    content: bytes
+    at: int = 0
+    types: dict[int, _Type] = field(default_factory=lambda: dict(_KNOWN))
+
+    def value(self) -> Value:
+        while True:
+            size_bytes = self.unsigned()
+            end = self.at + size_bytes
+            if end > len(self.content):
+                raise self.wrong("a message is longer than the data")
+            kind = self.signed()
+            if kind >= 0:
+                if not isinstance(self.types.get(kind), _Struct) and self.unsigned() != 0:
+                    raise self.wrong("expected a zero before a value that is not a structure")
+                return self._of(kind)
+            if -kind < _FIRST_DEFINED:
+                raise self.wrong(f"type {-kind} cannot be defined in a stream")
+            self.types[-kind] = _type(self._of(_WIRE_TYPE), self)
+            if self.at != end:
+                raise self.wrong("a type's definition and its message differ in length")
+
+    def _of(self, kind: int, depth: int = 0) -> Value:
+        """Reads a value of a type."""
+        if depth > DEPTH_MAX:
+            raise self.wrong(f"values are nested more than {DEPTH_MAX} deep")
+        if kind in _BASIC:
+            return _BASIC[kind](self)
+        match self.types.get(kind):
+            case _Struct(fields):
+                return self._fields(fields, depth)
+            case _Slice(element):
+                return [self._of(element, depth + 1) for _ in range(self._count())]
+            case _Map(key, element) if key in _BASIC:
+                pairs = range(self._count())
+                return {_BASIC[key](self): self._of(element, depth + 1) for _ in pairs}
+        raise self.wrong(f"type {kind} is not defined, or not supported")
+
+    def _fields(self, fields: tuple[tuple[str, int], ...], depth: int) -> dict[str, Value]:
+        found: dict[str, Value] = {}
+        number = -1
+        while step := self.unsigned():
+            number += step
+            if number >= len(fields):
+                raise self.wrong(f"a structure of {len(fields)} fields has no field {number}")
+            name, kind = fields[number]
+            found[name] = self._of(kind, depth + 1)
+        return found
+
+    def _count(self) -> int:
+        """Reads the number of elements. Each needs at least one byte."""
+        count = self.unsigned()
+        if count > len(self.content) - self.at:
+            raise self.wrong(f"{count} elements do not fit into the data")
+        return count
+
+    def take(self, size_bytes: int) -> bytes:
+        taken = self.content[self.at : self.at + size_bytes]
+        if len(taken) < size_bytes:
+            raise self.wrong("the data ends too early")
+        self.at += size_bytes
+        return taken
+
+    def unsigned(self) -> int:
+        first = self.take(1)[0]
+        if first < _ONE_BYTE_STOP:
+            return first
+        count = 256 - first
+        if count > _COUNT_BYTES_MAX:
+            raise self.wrong(f"an integer of {count} bytes")
+        return int.from_bytes(self.take(count), "big")
+
+    def signed(self) -> int:
+        folded = self.unsigned()
+        return ~(folded >> 1) if folded & 1 else folded >> 1
+
+    def text(self) -> str:
+        return self.take(self.unsigned()).decode(errors="backslashreplace")
+
+    def wrong(self, problem: str) -> FormatError:
+        return FormatError(f"byte {self.at} of the value: {problem}")
+
+
+_BASIC: Mapping[int, Callable[[_Stream], Value]] = {
+    _BOOL: lambda stream: bool(stream.unsigned()),
+    _INT: _Stream.signed,
+    _UINT: _Stream.unsigned,
+    _STRING: _Stream.text,
+}
+
+
+def _type(definition: Mapping[str, Any], stream: _Stream) -> _Type:
+    """Converts a definition to a type."""
+    match definition:
+        case {"struct": dict(fields)}:
+            listed = fields.get("fields", [])
+            return _Struct(tuple((field.get("name", ""), field.get("id", 0)) for field in listed))
+        case {"slice": dict(fields)}:
+            return _Slice(fields.get("element", 0))
+        case {"map": dict(fields)}:
+            return _Map(fields.get("key", 0), fields.get("element", 0))
+    raise stream.wrong("expected a type that is a structure, slice or map")

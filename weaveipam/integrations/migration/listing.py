@@ -1,0 +1,226 @@
+"""
+Reads a plain list of addresses in use: one on each line, optionally with its key.
+
+Files of spreadsheets, with commas or semicolons and a line of headings, are accepted too.
+"""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Iterator
+from itertools import chain
+from typing import NamedTuple
+
+from ring.address import Family, format_address, parse_address
+from weaveipam.core.protocol.text import decode_text
+from weaveipam.core.protocol.values import ADDRESSES_MAX
+from weaveipam.integrations.migration.entries import Address, Entry, Fault, Findings, short
+from weaveipam.integrations.migration.headings import Columns, columns_of
+
+PREFIX = "imported/"
+"""Prefix of the keys for addresses without one."""
+
+_FIELDS_MAX = 2
+_LENGTHS = tuple(map(str, range(Family.V6.bits + 1)))
+_CELLS = re.compile(r"""(?:"[^"]*"|[^\s,;"]*)\s*([,;])|"[^"]*"$""")
+"""The first cell of a line in a spreadsheet's file, and the separator after it."""
+_SEPARATOR_LINE = re.compile(r'"?sep=.?"?\s*', re.IGNORECASE)
+"""Excel's line about the separator."""
+_BLANKS = re.compile(r"\s+(?!\s*ad?dr)|(?<![pP46\s])\s+", re.IGNORECASE)
+"""Blanks between headings, but not the one in `IP address`."""
+_DOTTED = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?:/[0-9]+)?")
+_NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
+
+
+class _Heading(NamedTuple):
+    where: str
+    columns: Columns
+    separator: str
+    """Empty: blanks."""
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether the lines below have more than an address and a key, which can be told apart."""
+        return len(self.columns.addresses) != 1 or bool(self.columns.ignored)
+
+
+def read_list(text: bytes, name: str) -> Findings:
+    """
+    The addresses of a list. Comments after `#` and empty lines are ignored.
+
+    A line is `ADDRESS`, `ADDRESS KEY` or `KEY ADDRESS`, separated by blanks, tabs, a comma or a semicolon. If
+    all host bits are zero, a prefix length means a block, and all its addresses are taken over. Otherwise it
+    is ignored.  Several lines can have the same key. Below a line of headings, a line can have several
+    addresses, and other columns. The fact `ignored_columns` names these.
+
+    Args:
+        text: In an encoding that `decode_text` supports.
+        name: Of the file, for messages.
+    """
+    try:
+        lines = enumerate(decode_text(text, lenient=True).split("\n"), 1)
+    except ValueError as error:
+        return Findings((), (Fault(name, str(error)),))
+    entries: list[Entry] = []
+    faults: list[Fault] = []
+    heading: _Heading | None = None
+    for number, line in lines:
+        where = f"{name}:{number}"
+        if line.lstrip().startswith("#") or _SEPARATOR_LINE.fullmatch(line):
+            continue
+        try:
+            if not entries and (found := _heading(where, line)):
+                heading = found
+            elif heading and heading.is_needed:
+                entries += _row(where, heading, line, (following for _, following in lines))
+            elif fields := _fields(line):
+                entries += _pair(where, fields)
+        except ValueError as error:
+            faults.append(Fault(where, str(error)))
+    if heading and not entries and not faults:  # this may not be a list, but for example JSON on one line
+        why = "no line below this one has an address; write ADDRESS KEY on each line"
+        faults.append(Fault(heading.where, why))
+    ignored = ", ".join(map(short, heading.columns.ignored)) if heading else ""
+    return Findings(tuple(entries), tuple(faults), {"ignored_columns": ignored} if ignored else {})
+
+
+def _heading(where: str, line: str) -> _Heading | None:
+    separator = max("\t;,", key=line.count)
+    if separator not in line.partition("#")[0].rstrip():
+        separator = ""
+    try:
+        cells = (
+            _cells(iter([line]), separator) if separator else _BLANKS.split(line.partition("#")[0].strip())
+        )
+    except ValueError:
+        return None
+    columns = columns_of(cells)
+    return columns and _Heading(where, columns, separator)
+
+
+def _cells(lines: Iterator[str], separator: str) -> list[str]:
+    """The cells of the first row. It takes further lines if a cell in quotes has several."""
+    rows = csv.reader(
+        (f"{line}\n" for line in lines), delimiter=separator, skipinitialspace=True, strict=True
+    )
+    try:
+        return [cell.strip() for cell in next(rows)]
+    except csv.Error as error:
+        what = f"this line and the next {rows.line_num - 1}" if rows.line_num > 1 else "the line"
+        raise ValueError(f"{what} cannot be read: {error}. Check the quotes") from None
+
+
+def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> list[Entry]:
+    """The addresses in a line of a table."""
+    columns = heading.columns
+    cells = _cells(chain([line], following), heading.separator) if heading.separator else _fields(line)
+    if not any(cells):
+        return []
+    if not heading.separator and len(cells) <= _FIELDS_MAX < len(columns.names):
+        # Blanks do not show which cells are empty, or which words of the heading belong together.
+        return _pair(where, cells)
+    if not columns.addresses:
+        raise ValueError(f"several headings in {heading.where} mention an address; name the right one ip")
+    if any(cells[len(columns.names) :]) and (heading.separator or len(columns.names) - 1 in columns.used):
+        raise ValueError(f"the line has more cells than {heading.where} has headings; check the quotes")
+    values: dict[int, str] = {}
+    for index, cell in enumerate(cells):
+        if index in columns.used:
+            value, comment, _ = cell.partition("#")
+            values[index] = value.strip()
+            if comment:
+                break
+    texts = [values[index] for index in columns.addresses if values.get(index)]
+    if not texts:
+        raise ValueError(
+            f"the line has no address in the column {short(columns.names[columns.addresses[0]])}"
+        )
+    return _entries(where, texts, "" if columns.key is None else values.get(columns.key, ""))
+
+
+def _fields(line: str) -> list[str]:
+    """The words of a line, without its comment."""
+    text = line.partition("#")[0].strip()
+    cells = _CELLS.match(text)
+    if cells is None:
+        return text.split()
+    try:
+        row = next(csv.reader([text], delimiter=cells[1] or ",", skipinitialspace=True))
+    except csv.Error as error:
+        raise ValueError(f"the line cannot be read: {error}") from None
+    fields = [cell.strip() for cell in row]
+    used = [index for index, field in enumerate(fields) if field]
+    return fields[used[0] : used[-1] + 1] if used else []
+
+
+def _is_address(text: str) -> bool:
+    try:
+        read_address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _pair(where: str, fields: list[str]) -> list[Entry]:
+    """The addresses of a line with an address and maybe a key, in any order."""
+    if len(fields) > _FIELDS_MAX:
+        raise ValueError(
+            f"expected an address and maybe a key, found {len(fields)} words; remove the others, "
+            f"or {_NAME_COLUMNS}"
+        )
+    if fields[1:] and not _is_address(fields[0]) and _is_address(fields[1]):
+        fields.reverse()  # the key came first
+    return _entries(where, fields[:1], fields[1] if fields[1:] else "")
+
+
+def _entries(where: str, texts: list[str], key: str) -> list[Entry]:
+    """An empty key means the default one."""
+    if any("\udc80" <= character <= "\udcff" for character in "".join([*texts, key])):
+        raise ValueError("the line is not UTF-8; save the file as UTF-8")
+    addresses = [address for text in texts for address in _block(text)]
+    is_own = key in {text.partition("/")[0] for text in texts} or key in texts
+    if not is_own and (_is_address(key) or _DOTTED.fullmatch(key)):
+        raise ValueError(
+            f"{short(key)} is a second address, and no key; give each address a line, or {_NAME_COLUMNS}"
+        )
+    return [Entry(where, address, key or PREFIX + format_address(*address)) for address in addresses]
+
+
+def _block(text: str) -> list[Address]:
+    """
+    The addresses that a text stands for: all of a block without host bits, otherwise one.
+
+    Raises:
+        ValueError: there is no address, or there are too many.
+    """
+    family, address = read_address(text)
+    length = int(text.partition("/")[2] or family.bits)
+    size = 1 << (family.bits - length)
+    if size == 1 or address % size:
+        return [(family, address)]
+    if size == 2:  # noqa: PLR2004 - both addresses of a link between two hosts can be used
+        raise ValueError(f"{text} may be one address or two; write those in use, without the /{length}")
+    if size > ADDRESSES_MAX:
+        raise ValueError(
+            f"{text} is a block of {size} addresses, and a key can have {ADDRESSES_MAX}; "
+            f"list those in use, or exclude it: weaveipam pool change POOL --exclude {text}"
+        )
+    return [(family, address + offset) for offset in range(size)]
+
+
+def read_address(text: str) -> Address:
+    """
+    An address, with or without a prefix length.
+
+    Raises:
+        ValueError: there is no address. The message contains only a short part of the text.
+    """
+    head, slash, length = text.partition("/")
+    try:
+        family, address = parse_address(head)
+    except ValueError:
+        raise ValueError(f"{short(text)} is not an address") from None
+    if slash and length not in _LENGTHS[: family.bits + 1]:
+        raise ValueError(f"{short(text)} has no prefix length after the slash")
+    return family, address

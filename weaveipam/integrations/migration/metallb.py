@@ -1,0 +1,285 @@
+"""
+Turns the pools and advertisements of MetalLB into pools for Services.
+
+Source: `api/v1beta1`, `internal/config/config.go` and `internal/allocator` of metallb/metallb.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+from ring.address import Family, Range, format_range, parse_range
+from weaveipam.core.protocol.selectors import Selector
+from weaveipam.integrations.migration.cluster import (
+    Keys,
+    Object,
+    items,
+    name_of,
+    sorted_by_kind,
+    subnet,
+    table,
+    texts,
+)
+from weaveipam.integrations.migration.entries import FormatError, short
+from weaveipam.integrations.migration.fields import unknown_keys
+from weaveipam.integrations.migration.label_selectors import joined, label_text, one_of, read_selectors
+
+VERSIONS = ("metallb.io/v1beta2", "metallb.io/v1beta1")
+POOL, LAYER_2, BGP = "IPAddressPool", "L2Advertisement", "BGPAdvertisement"
+_OF_BOTH = ("ipAddressPools", "ipAddressPoolSelectors", "nodeSelectors", "serviceSelectors")
+_OF_ROUTES = {
+    "aggregationLength": 32,
+    "aggregationLengthV6": 128,
+    "localPref": 0,
+    "communities": [],
+    "peers": [],
+}
+"""Keys of a BGPAdvertisement with their defaults."""
+_KINDS = {
+    POOL: Keys(("addresses", "autoAssign", "avoidBuggyIPs", "serviceAllocation")),
+    LAYER_2: Keys((*_OF_BOTH, "interfaces", "preferredNodeSelectors")),
+    BGP: Keys((*_OF_BOTH, *_OF_ROUTES)),
+}
+_OF_BGP = ("BGPPeer", "BFDProfile", "Community")
+KINDS = (*_KINDS, *_OF_BGP)
+_ALLOCATION = ("priority", "namespaces", "namespaceSelectors", "serviceSelectors")
+
+POOL_LABEL = "weaveipam.io/pool"
+"""A pool without `autoAssign` selects the Services with this label, which none has."""
+ANNOUNCER_LABEL = "weaveipam.io/announcer"
+"""A pool without an advertisement is announced by the nodes with this label, which none has."""
+BUGGY_BLOCKS_MAX = 4096
+"""Most blocks of 256 addresses in a range with `avoidBuggyIPs`. Each needs an excluded range."""
+_BLOCK = 256
+_NAMESPACE_LABEL = "kubernetes.io/metadata.name"
+_TO_BGP = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"
+
+
+class Gap(NamedTuple):
+    """Something that has no equivalent here."""
+
+    object: str
+    """Its kind and name."""
+    setting: str
+    """Empty: the whole object."""
+    detail: str
+    """The consequence, and what to do."""
+
+
+class Setup(NamedTuple):
+    """The result for all objects."""
+
+    pools: list[dict[str, Any]]
+    """Tables as in the configuration file, by name."""
+    gaps: list[Gap]
+    facts: Mapping[str, str]
+
+
+class _Advertisement(NamedTuple):
+    name: str
+    is_layer_2: bool
+    pools: Sequence[str]
+    pool_selectors: Sequence[Selector]
+    nodes: Sequence[Selector]
+    """At least one. Any of them may match."""
+    interfaces: frozenset[str]
+    """Empty: all."""
+
+    def covers(self, name: str, labels: Mapping[str, str]) -> bool:
+        is_selected = any(selector.matches(labels) for selector in self.pool_selectors)
+        return is_selected or name in self.pools or not (self.pools or self.pool_selectors)
+
+
+def read_metallb(objects: Sequence[Object]) -> Setup:
+    """
+    Reads the objects of MetalLB, and ignores others.
+
+    Raises:
+        FormatError: there is no pool, or an object is wrong. MetalLB refuses all of them then, too.
+    """
+    found, facts = sorted_by_kind(objects, VERSIONS, _KINDS)
+    pools = _by_name(found[POOL])
+    if not pools:
+        raise FormatError(f"there is no {POOL}. MetalLB has this kind since version 0.13")
+    gaps = list(_other_objects(objects))
+    advertisements = []
+    for item in (*_by_name(found[LAYER_2]).values(), *_by_name(found[BGP]).values()):
+        with _about(item):
+            advertisements.append(_advertisement(item))
+            gaps += _advertisement_gaps(item, pools)
+    tables = []
+    for name, item in pools.items():
+        with _about(item):
+            labels = table(table(item, "metadata"), "labels")
+            labels = {key: label_text(value) for key, value in labels.items()}
+            own = [each for each in advertisements if each.covers(name, labels)]
+            settings = {**_addresses(item), **_allocation(item, gaps), **_announcing(item, own, gaps)}
+        tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
+    return Setup(tables, list(dict.fromkeys(gaps)), facts)
+
+
+@contextmanager
+def _about(item: Object) -> Iterator[None]:
+    """Names an object in the errors of this context."""
+    try:
+        yield
+    except FormatError as error:
+        raise FormatError(f"{name_of(item)}: {error}") from None
+
+
+def _by_name(objects: Iterable[Object]) -> dict[str, Object]:
+    """Objects of one kind, sorted. Several files may have the same one."""
+    found: dict[str, Object] = {}
+    for item in objects:
+        with _about(item):
+            name = label_text(table(item, "metadata").get("name"))
+            if not name:
+                raise FormatError("metadata.name is missing")
+            if table(found.setdefault(name, item), "spec") != table(item, "spec"):
+                raise FormatError(
+                    "two different objects have this name. Leave out the one that is not in use"
+                )
+    return dict(sorted(found.items()))
+
+
+def _other_objects(objects: Iterable[Object]) -> Iterator[Gap]:
+    for item in objects:
+        if str(item.get("apiVersion")).startswith("metallb.io/"):
+            if item.get("kind") in _OF_BGP:
+                yield Gap(name_of(item), "", _TO_BGP)
+            elif item.get("kind") == "AddressPool":
+                yield Gap(name_of(item), "", f"this old kind is not read. Write it as an {POOL}")
+
+
+def _advertisement(item: Object) -> _Advertisement:
+    spec, is_layer_2 = table(item, "spec"), item["kind"] == LAYER_2
+    return _Advertisement(
+        name_of(item),
+        is_layer_2,
+        [label_text(name) for name in items(spec, "ipAddressPools")],
+        read_selectors(spec, "ipAddressPoolSelectors"),
+        read_selectors(spec, "nodeSelectors") or [Selector()],
+        frozenset(map(label_text, items(spec, "interfaces") if is_layer_2 else ())),
+    )
+
+
+def _advertisement_gaps(item: Object, pools: Mapping[str, Object]) -> Iterator[Gap]:
+    spec, name = table(item, "spec"), name_of(item)
+    if missing := [pool for pool in map(label_text, items(spec, "ipAddressPools")) if pool not in pools]:
+        yield Gap(name, "ipAddressPools", f"there is no {POOL} {', '.join(missing)}")
+    if spec.get("serviceSelectors"):
+        yield Gap(name, "serviceSelectors", "nodes announce all Services of its pools. Use separate pools")
+    if spec.get("preferredNodeSelectors"):
+        yield Gap(name, "preferredNodeSelectors", "nodes with a ready endpoint are preferred instead")
+    for key, default in _OF_ROUTES.items():
+        if spec.get(key) not in (None, default):
+            yield Gap(name, key, _TO_BGP)
+
+
+def _switch(spec: Object, key: str, *, default: bool) -> bool:
+    value = spec.get(key)
+    if value is not None and not isinstance(value, bool):
+        raise FormatError(f"{key} is {short(str(value))}, and must be true or false, without quotes")
+    return default if value is None else value
+
+
+def _addresses(item: Object) -> dict[str, Any]:
+    """A pool for Services sets no address aside by itself, like a pool of MetalLB."""
+    spec = table(item, "spec")
+    ranges = [_range(str(text)) for text in items(spec, "addresses")]
+    if not ranges:
+        raise FormatError("spec.addresses is empty")
+    avoids = _switch(spec, "avoidBuggyIPs", default=False)
+    buggy = [found for family, whole in ranges if avoids and family is Family.V4 for found in _buggy(whole)]
+    return {"ranges": [format_range(*each) for each in ranges], "exclude": texts(Family.V4, buggy)}
+
+
+def _range(text: str) -> tuple[Family, Range]:
+    """A CIDR with host bits stands for its whole network."""
+    try:
+        return parse_range(text) if "-" in text else subnet(text.strip())
+    except ValueError as error:
+        raise FormatError(f"addresses: {error}") from None
+
+
+def _buggy(whole: Range) -> list[Range]:
+    """The addresses that end in .255 or .0."""
+    if whole.size > BUGGY_BLOCKS_MAX * _BLOCK:
+        text = format_range(Family.V4, whole)
+        raise FormatError(f"{text} is too large for avoidBuggyIPs. Make it a /12 or smaller")
+    zeros = range(whole.start - whole.start % _BLOCK, whole.stop + 1, _BLOCK)
+    return [found for zero in zeros if (found := whole.meet(Range(max(zero - 1, 0), zero + 1)))]
+
+
+def _allocation(item: Object, gaps: list[Gap]) -> dict[str, Any]:
+    """The selectors for Services that name no pool."""
+    spec, name = table(item, "spec"), name_of(item)
+    allocation = table(spec, "serviceAllocation")
+    unknown = unknown_keys(allocation, _ALLOCATION)
+    gaps += [Gap(name, f"serviceAllocation.{key}", "this key is not known") for key in unknown]
+    listed = items(allocation, "namespaces")
+    namespaces = [one_of(_NAMESPACE_LABEL, listed)] if listed else []
+    namespaces += read_selectors(allocation, "namespaceSelectors")
+    services = read_selectors(allocation, "serviceSelectors")
+    if any(selectors and all(map(str, selectors)) for selectors in (namespaces, services)):
+        detail = "other Services get its addresses too, if they name the pool or one of its addresses"
+        gaps.append(Gap(name, "serviceAllocation", detail))
+    if not _switch(spec, "autoAssign", default=True):
+        return {"service_selector": POOL_LABEL}
+    if allocation.get("priority"):
+        detail = "pools with selectors are tried first, and in the order of their names"
+        gaps.append(Gap(name, "serviceAllocation.priority", detail))
+    return {
+        "namespace_selector": _one(namespaces, name, "serviceAllocation.namespaceSelectors", gaps),
+        "service_selector": _one(services, name, "serviceAllocation.serviceSelectors", gaps),
+    }
+
+
+def _announcing(item: Object, own: Sequence[_Advertisement], gaps: list[Gap]) -> dict[str, Any]:
+    """The mode, nodes and interfaces of a pool with these advertisements."""
+    name = name_of(item)
+    if not own:
+        detail = (
+            "it has no advertisement, so no node announces it. To change that: "
+            f"weaveipam pool change {item['metadata']['name']} --clear announcer_selector"
+        )
+        gaps.append(Gap(name, "", detail))
+        return {"services": "auto", "announcer_selector": ANNOUNCER_LABEL}
+    layer_2 = [each for each in own if each.is_layer_2]
+    gaps += [
+        Gap(
+            each.name, "", "nodes have its addresses on kube-lb0. Export them with a BGP daemon, such as BIRD"
+        )
+        for each in own
+        if not each.is_layer_2
+    ]
+    mode = "local" if len(layer_2) == len(own) else "auto" if layer_2 else "remote"
+    if mode == "auto":
+        detail = "it has both kinds of advertisement. Addresses in the nodes' networks get ARP, others BGP"
+        gaps.append(Gap(name, "", detail))
+    interfaces = {each.interfaces for each in layer_2}
+    if len(interfaces) > 1 and len({tuple(each.nodes) for each in layer_2}) > 1:
+        detail = "its advertisements differ. Each of their nodes may now use the interfaces of all of them"
+        gaps.append(Gap(name, "interfaces", detail))
+    names = sorted(frozenset().union(*interfaces)) if all(interfaces) else []
+    nodes = [selector for each in own for selector in each.nodes]
+    return {
+        "services": mode,
+        "announcer_selector": _one(nodes, name, "nodeSelectors", gaps),
+        "announcer_interfaces": [re.escape(text).replace("\\-", "-") for text in names],
+    }
+
+
+def _one(selectors: Sequence[Selector], name: str, setting: str, gaps: list[Gap]) -> str:
+    """The text of one selector in place of several."""
+    found, left_out = joined(selectors)
+    if left_out:
+        others = " or ".join(f"'{selector}'" for selector in left_out)
+        detail = (
+            f"a pool has one selector: '{found}'. Left out: {others}. Select a label that all of them have"
+        )
+        gaps.append(Gap(name, setting, detail))
+    return str(found)

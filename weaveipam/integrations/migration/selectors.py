@@ -1,0 +1,199 @@
+"""
+Translates selectors of Calico to those of Kubernetes.
+
+Calico's selectors are expressions with `&&`, `||`, `!` and parentheses. Those of Kubernetes are conditions
+that must all hold.
+Source: `libcalico-go/lib/selector` of projectcalico/calico, and "Selectors" in its documentation.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from weaveipam.core.protocol.selectors import Operator, Requirement, Selector, key_problem, value_problem
+
+_TOKEN = re.compile(
+    r"""\s*(?: (?P<sign>&&|\|\||==|!=|[!(){},]) | "(?P<double>[^"]*)" | '(?P<single>[^']*)'
+             | (?P<word>[\w./-]+) | (?P<end>\Z) )""",
+    re.ASCII | re.VERBOSE,
+)
+_TEXTUAL = {
+    "contains": "contains",
+    **dict.fromkeys(("starts", "startswith"), "starts with"),
+    **dict.fromkeys(("ends", "endswith"), "ends with"),
+}
+"""Comparisons with a part of a value."""
+_NONE = "selectors of Kubernetes have no"
+_OPPOSITE = {
+    Operator.IN: Operator.NOT_IN,
+    Operator.NOT_IN: Operator.IN,
+    Operator.EXISTS: Operator.ABSENT,
+    Operator.ABSENT: Operator.EXISTS,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Group:
+    """Expressions of which all must hold, or any. An empty group always holds if `every`, otherwise never."""
+
+    every: bool
+    parts: tuple[_Expression, ...] = ()
+
+
+_Expression = Requirement | _Group
+_ALWAYS, _NEVER = _Group(True), _Group(False)
+
+
+def translate(text: str) -> str | None:
+    """
+    The selector for `kubectl -l` that selects the same; empty: everything. None: it selects nothing.
+
+    >>> translate("zone in {'a', 'b'} && !has(gpu)")
+    '!gpu,zone in (a,b)'
+
+    Raises:
+        ValueError: Kubernetes has no such selector, or the text is no selector. The message says why.
+    """
+    parser = _Parser(text)
+    found = _all_of(parser.whole())
+    if found is None:
+        return None
+    for condition in found:
+        problems = [key_problem(condition.key), *map(value_problem, condition.values)]
+        if wrong := next(filter(None, problems), None):  # Calico allows any text
+            raise ValueError(wrong)
+    return str(Selector(tuple(sorted(set(found)))))
+
+
+def _all_of(expression: _Expression) -> tuple[Requirement, ...] | None:
+    """The conditions that together mean the same as an expression; None: it never holds."""
+    if isinstance(expression, Requirement):
+        if expression.operator in {Operator.IN, Operator.NOT_IN} and not expression.values:
+            return None if expression.operator is Operator.IN else ()
+        return (expression,)
+    parts = [_all_of(part) for part in expression.parts]
+    if expression.every:
+        return None if None in parts else tuple(found for part in parts for found in part or ())
+    possible = [part for part in parts if part is not None]
+    if not possible or () in possible:
+        return () if possible else None
+    return possible[0] if len(set(possible)) == 1 else (_either(possible),)
+
+
+def _either(parts: Sequence[tuple[Requirement, ...]]) -> Requirement:
+    """One condition for several of which one must hold. That exists only for the values of one label."""
+    single = [part[0] for part in parts if len(part) == 1 and part[0].operator is Operator.IN]
+    if len(single) < len(parts) or len({found.key for found in single}) > 1:
+        raise ValueError(f"{_NONE} || between different conditions")
+    values = {value for found in single for value in found.values}
+    return Requirement(single[0].key, Operator.IN, tuple(sorted(values)))
+
+
+def _negated(expression: _Expression) -> _Expression:
+    if isinstance(expression, Requirement):
+        return expression._replace(operator=_OPPOSITE[expression.operator])
+    return _Group(not expression.every, tuple(map(_negated, expression.parts)))
+
+
+class _Parser:
+    """A recursive descent parser."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+        self.at = 0
+
+    def whole(self) -> _Expression:
+        if self.take("end") is not None:
+            return _ALWAYS
+        found = self.group("||")
+        if self.take("end") is None:
+            raise self.unexpected()
+        return found
+
+    def group(self, sign: str) -> _Expression:
+        """Expressions between `||`, or between `&&`, which binds more tightly."""
+        parts = [self.part(sign)]
+        while self.sign(sign):
+            parts.append(self.part(sign))
+        return parts[0] if len(parts) == 1 else _Group(sign == "&&", tuple(parts))
+
+    def part(self, sign: str) -> _Expression:
+        return self.group("&&") if sign == "||" else self.single()
+
+    def single(self) -> _Expression:
+        if self.sign("!"):
+            return _negated(self.single())
+        if self.sign("("):
+            found = self.group("||")
+            self.expect(")")
+            return found
+        word = self.take("word")
+        if word is None:
+            raise self.unexpected()
+        if word in {"all", "has", "global"} and self.sign("("):
+            return self.function(word)
+        return self.compared(word)
+
+    def function(self, name: str) -> _Expression:
+        if name == "global":
+            raise ValueError(f"{_NONE} global()")
+        found: _Expression = _ALWAYS
+        if name == "has":
+            label = self.take("word")
+            if label is None:
+                raise self.unexpected()
+            found = Requirement(label, Operator.EXISTS)
+        self.expect(")")
+        return found
+
+    def compared(self, label: str) -> _Expression:
+        """The rest of a comparison after the label."""
+        for sign, operator in (("==", Operator.IN), ("!=", Operator.NOT_IN)):
+            if self.sign(sign):
+                return Requirement(label, operator, (self.string(),))
+        word = self.take("word")
+        if word in _TEXTUAL:
+            raise ValueError(f"{_NONE} {_TEXTUAL[word]!r}")
+        if word == "not" and self.take("word") == "in":
+            word = "notin"
+        if word not in {"in", "notin"}:
+            raise self.unexpected()
+        self.expect("{")
+        values: set[str] = set()
+        while not self.sign("}"):
+            values.add(self.string())
+            if not self.sign(","):
+                self.expect("}")
+                break
+        return Requirement(label, Operator.IN if word == "in" else Operator.NOT_IN, tuple(sorted(values)))
+
+    def string(self) -> str:
+        for quotes in ("double", "single"):
+            if (found := self.take(quotes)) is not None:
+                return found
+        raise self.unexpected()
+
+    def sign(self, sign: str) -> bool:
+        """Whether this sign comes next. Goes past it."""
+        found = _TOKEN.match(self.text, self.at)
+        if found is None or found["sign"] != sign:
+            return False
+        self.at = found.end()
+        return True
+
+    def expect(self, sign: str) -> None:
+        if not self.sign(sign):
+            raise self.unexpected()
+
+    def take(self, kind: str) -> str | None:
+        """The next token, if it is of this kind. Goes past it."""
+        found = _TOKEN.match(self.text, self.at)
+        if found is None or found[kind] is None:
+            return None
+        self.at = found.end()
+        return found[kind]
+
+    def unexpected(self) -> ValueError:
+        return ValueError(f"character {self.at + 1} is not part of a selector of Calico")

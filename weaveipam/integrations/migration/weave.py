@@ -1,0 +1,185 @@
+"""
+Reads which addresses Weave Net has given out, from its store or from the output of its daemon.
+
+It accepts four formats: the store `weave-netdata.db`; the JSON of `GET /ip`, which has complete container
+ids; the JSON of `weave report`, which has the range, but no addresses in use; and the lines of `weave ps`.
+Source: `db/boltdb.go`, `ipam/allocator.go`, `ipam/ring/ring.go`, `ipam/http.go`, `ipam/status.go` and the
+script `weave` of weaveworks/weave.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, TypeVar
+
+from ring.address import Family, Range, format_range, parse_address, parse_range
+from weaveipam.core.protocol.text import decode_text
+from weaveipam.integrations.migration import bolt, gob
+from weaveipam.integrations.migration.entries import Attachment, Entry, Fault, Findings, FormatError, short
+from weaveipam.integrations.migration.listing import PREFIX, read_address
+
+T = TypeVar("T")
+
+STORE_VERSION = 1
+"""The first byte of `version` in the store. Another value means another format."""
+
+_NOUNS: Mapping[type, str] = {dict: "an object", list: "a list", str: "a text"}
+_OWNED, _RING, _PEER = b"ownedAddresses", b"ring", b"peername"
+_MAC = re.compile(r"[0-9a-f]{2}(?::[0-9a-f]{2}){5}", re.ASCII)
+_STATUS_LINE = re.compile(r"\d+ IPs \(\s*[\d.]+% of total\)")
+
+
+def read_weave(content: bytes, name: str) -> Findings:
+    """
+    The addresses that one daemon of Weave Net has given out, and its range.
+
+    Args:
+        content: In any of the four formats.
+        name: Of the file, for messages.
+
+    Raises:
+        FormatError: the content has another format, or is damaged.
+    """
+    try:
+        if "\0" in decode_text(content[: bolt.PAGE_SIZES[0]], lenient=True):
+            return _read_store(content, name)
+        text = decode_text(content)
+        if text.lstrip().startswith("{"):
+            return _read_json(text, name)
+        return _read_lines(text, name)
+    except (ValueError, RecursionError) as error:
+        raise FormatError(f"{name}: {error}") from None
+
+
+def _read_store(content: bytes, name: str) -> Findings:
+    stored = bolt.read_bucket(content, b"top")
+    version = stored.get(b"version", b"")
+    if version[:1] != bytes([STORE_VERSION]):
+        raise FormatError(f"its version is {version.hex() or 'missing'}, and only {STORE_VERSION} is known")
+    values = {key: gob.decode(stored[key]) for key in (_OWNED, _RING, _PEER) if key in stored}
+    entries = tuple(
+        Entry(f"{name}: {short(str(ident))}", (Family.V4, _address(cidr)), _holder(str(ident)))
+        for ident, container in _fields(values.get(_OWNED)).items()
+        for cidr in _listed(_fields(container).get("Cidrs"))
+    )
+    return Findings(entries, (), _ring_facts(_fields(values.get(_RING)), values.get(_PEER, 0)))
+
+
+def _address(cidr: object) -> int:
+    return _whole(_fields(cidr).get("Addr", 0), Family.V4.size)
+
+
+def _ring_facts(ring: Mapping[Any, Any], peer: object) -> dict[str, str]:
+    """The range in the store; nothing for an empty ring."""
+    start, stop = (_whole(ring.get(key, 0), Family.V4.size + 1) for key in ("Start", "End"))
+    owners = [_whole(_fields(entry).get("Peer", 0), 1 << 64) for entry in _listed(ring.get("Entries"))]
+    if start >= stop or not owners:
+        return {}
+    mac = _whole(peer, 1 << 64).to_bytes(8, "big")[2:].hex(":")
+    return {"peer": mac, "peers": str(len(set(owners))), **_range_facts(Range(start, stop))}
+
+
+def _range_facts(addresses: Range) -> dict[str, str]:
+    text = format_range(Family.V4, addresses)
+    return {"range": text, "pool_option": f"--pool pods={text}"}
+
+
+def _read_json(text: str, name: str) -> Findings:
+    """Reads the answer of `GET /ip`, or the output of `weave report`."""
+    document = _fields(json.loads(text))
+    if isinstance(document.get("IPAM"), dict):
+        return Findings((), (), _report_facts(document["IPAM"]))
+    if "owned" not in document:
+        raise FormatError("expected the answer of GET /ip or `weave report`, with a field owned or IPAM")
+    found: list[tuple[str, Attachment | str, str]] = []
+    for entry in map(_fields, _listed(document["owned"])):
+        ident = _text(entry.get("containerid"))
+        if "addrs" not in entry:
+            raise FormatError(f"an entry of owned has no field addrs, only {short(', '.join(entry))}")
+        where, holder = f"{name}: {short(ident)}", _holder(ident)
+        found += [(where, holder, _text(text)) for text in _listed(entry.get("addrs"))]
+    return _read_texts(found)
+
+
+def _report_facts(ipam: Mapping[Any, Any]) -> dict[str, str]:
+    family, addresses = parse_range(_text(ipam.get("Range")))
+    if family is not Family.V4:
+        raise FormatError("the range is IPv6, which Weave Net does not support")
+    peers = {_text(_fields(entry).get("Peer")) for entry in _listed(ipam.get("Entries"))}
+    return {"peers": str(len(peers)), **_range_facts(addresses)}
+
+
+def _read_lines(text: str, name: str) -> Findings:
+    """
+    Reads the output of `weave ps`: an id, a hardware address, and optionally addresses in each line.
+
+    The ids are shortened, so they cannot be keys of attachments, and deleting the containers does not release
+    these addresses.
+    """
+    if _STATUS_LINE.search(text):
+        raise FormatError(
+            "`weave status ipam` only counts addresses. Use weave-netdata.db, or the "
+            "answer of curl http://127.0.0.1:6784/ip"
+        )
+    found: list[tuple[str, Attachment | str, str]] = []
+    for number, line in enumerate(text.split("\n"), 1):
+        fields = line.split()
+        if fields and not (fields[1:] and _MAC.fullmatch(fields[1])):
+            raise FormatError(
+                f"line {number}: expected a line of `weave ps`: an id, a hardware address, and addresses; "
+                "or use weave-netdata.db, or the answer of GET /ip"
+            )
+        found += [(f"{name}:{number}", PREFIX + fields[0], text) for text in fields[2:]]
+    return _read_texts(found)
+
+
+def _read_texts(found: Iterable[tuple[str, Attachment | str, str]]) -> Findings:
+    entries: list[Entry] = []
+    faults: list[Fault] = []
+    for where, holder, text in found:
+        try:
+            entries.append(Entry(where, read_address(text), holder))
+        except ValueError as error:
+            faults.append(Fault(where, str(error)))
+    return Findings(tuple(entries), tuple(faults))
+
+
+def _holder(ident: str) -> Attachment | str:
+    """
+    The holder of an address in Weave Net.
+
+    The bridge's own address has the id `weave:expose`. Addresses that were in use when Weave Net started have
+    themselves as the id. All others are ids of containers, whose interface is not recorded.
+    """
+    try:
+        parse_address(ident)
+    except ValueError:
+        return PREFIX + ident if ":" in ident else Attachment(ident)
+    return PREFIX + ident
+
+
+def _fields(value: object) -> Mapping[Any, Any]:
+    return _checked(value, dict)
+
+
+def _listed(value: object) -> list[Any]:
+    return _checked(value, list)
+
+
+def _text(value: object) -> str:
+    return _checked(value, str)
+
+
+def _checked(value: object, kind: type[T]) -> T:
+    """A value of this type; an empty one for None."""
+    if value is not None and not isinstance(value, kind):
+        raise FormatError(f"found {short(repr(value))} where {_NOUNS[kind]} was expected")
+    return kind() if value is None else value
+
+
+def _whole(value: object, stop: int) -> int:
+    if type(value) is not int or not 0 <= value < stop:
+        raise FormatError(f"{short(str(value))} where a number below {stop} was expected")
+    return value

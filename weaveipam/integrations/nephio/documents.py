@@ -1,0 +1,262 @@
+"""
+Reads NetworkInstance, IPPrefix and IPClaim documents, and checks them.
+
+Source: nokia/k8s-ipam, apis/resource/ipam/v1alpha1 and pkg/backend/ipam/validator_functions.go. That
+program ignores unknown fields. Here they are refused, because a typing error would choose another address.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from ipaddress import ip_interface
+from typing import Any
+
+from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.selectors import Operator, Requirement
+from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.integrations.nephio.errors import PlanError
+from weaveipam.integrations.nephio.fields import Fields, invalid
+from weaveipam.integrations.nephio.values import (
+    CLAIM,
+    DEFAULT_NAMESPACE,
+    GROUP,
+    INSTANCE,
+    PREFIX,
+    RETIRED_CLAIM,
+    RETIRED_GROUPS,
+    Claim,
+    Instance,
+    InstanceName,
+    Interface,
+    Owner,
+    Query,
+)
+
+FIRST_GROUP = RETIRED_GROUPS[0]
+"""Its documents have their labels in `metadata`, and claims name their instance in the selector."""
+INSTANCE_LABEL = "nephio.org/network-instance"
+OWNER_LABELS = ("nephio.org/owner-gvk", "nephio.org/owner-nsn-namespace", "nephio.org/owner-nsn-name")
+ACTION = "nephio.org/action"
+"""The annotation of an IPClaim that only looks up. Nephio does not read its value."""
+_METADATA = (
+    *("name", "namespace", "labels", "annotations", "generateName", "uid", "resourceVersion", "generation"),
+    *("creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "finalizers"),
+    *("ownerReferences", "managedFields", "selfLink", "clusterName"),
+)
+_REFERENCE = ("name", "namespace", "apiVersion", "kind", "uid", "resourceVersion", "fieldPath")
+_SPEC = (
+    *("kind", "networkInstance", "prefix", "createPrefix", "prefixLength", "addressFamily", "index"),
+    *("labels", "selector"),
+)
+_RETIRED_SPEC = ("networkInstanceRef", "network")
+_HINTS = ("prefix", "allocatedPrefix")
+_FAMILIES = {"ipv4": 4, "ipv6": 6}
+_BITS = {4: 32, 6: 128}
+
+
+def kind_of(document: object) -> str | None:
+    """`NetworkInstance`, `IPPrefix` or `IPClaim`, also for retired names. None: it is another document."""
+    if not isinstance(document, Mapping) or _group(document) not in {GROUP, *RETIRED_GROUPS}:
+        return None
+    kind = CLAIM if document.get("kind") == RETIRED_CLAIM else document.get("kind")
+    return str(kind) if kind in (INSTANCE, PREFIX, CLAIM) else None
+
+
+def read_instance(document: object) -> Instance:
+    """Reads a NetworkInstance. Raises PlanError, which names the wrong field."""
+    top = _top(document)
+    name = InstanceName(*_name(top))
+    aggregates: dict[Interface, Claim] = {}
+    for entry in top.part("spec").only("prefixes").parts("prefixes"):
+        prefix = entry.only("prefix", "labels").prefix("prefix")
+        if prefix is None:
+            raise entry.wrong("prefix", "is missing. Write a prefix such as 10.0.0.0/8")
+        if prefix in aggregates:
+            raise entry.wrong("prefix", f"repeats {prefix}. Remove one of the two")
+        _check_static(Kind.AGGREGATE, prefix, creates=True)
+        dashed = entry.text("prefix").replace("/", "-").replace(":", "-")
+        aggregates[prefix] = Claim(
+            instance=name,
+            owner=Owner.of(INSTANCE, name.namespace, f"{dashed}-{name.name}-aggregate"),
+            kind=Kind.AGGREGATE,
+            is_prefix=True,
+            static=prefix,
+            labels=entry.labels("labels"),
+            may_be_outermost=True,
+        )
+    return Instance(name, tuple(aggregates.values()))
+
+
+def read_names(document: object) -> tuple[InstanceName, Owner]:
+    """
+    The instance and the owner of an IPPrefix or IPClaim, even if the rest is wrong. Raises as `read_claim`.
+
+    The labels `nephio.org/owner-*` name the object for which a program claims, as in k8s-ipam.
+    """
+    top = Fields(document)
+    spec = top.part("spec")
+    labels = (top.part("metadata").part("labels"), spec.part("labels"))
+    kind, *made_for = (labels[0].text(key) or labels[1].text(key) for key in OWNER_LABELS)
+    if top.get("kind") == PREFIX:
+        kind = PREFIX
+    owner = Owner.of(kind, *_name(top), *made_for)
+    is_retired = spec.get("networkInstance") is None and _group(top.values) in RETIRED_GROUPS
+    field = "networkInstanceRef" if is_retired else "networkInstance"
+    if isinstance(spec.get(field), str):
+        namespace, name = "", spec.text(field)
+    else:
+        namespace, name = (spec.part(field).only(*_REFERENCE).text(key) for key in ("namespace", "name"))
+    name = name or spec.part("selector").part("matchLabels").text(INSTANCE_LABEL)
+    if not name:
+        raise spec.wrong("networkInstance.name", "is missing. Name a NetworkInstance")
+    return InstanceName(namespace or DEFAULT_NAMESPACE, name), owner
+
+
+def read_claim(document: object, owner: Owner | None = None) -> Claim:
+    """
+    Reads an IPPrefix, an IPClaim or an IPAllocation. A document without a `kind` is an IPClaim.
+
+    Args:
+        document: Decoded JSON or YAML.
+        owner: Replaces the owner that the document names.
+
+    Raises:
+        PlanError: names the wrong field.
+    """
+    top = _top(document)
+    spec, is_first = _spec(top), _group(top.values) == FIRST_GROUP
+    instance, named = read_names(document)
+    owner = owner or named
+    kind, static = Kind(spec.choice("kind", list(Kind)) or Kind.NETWORK), spec.prefix("prefix")
+    length = spec.number("prefixLength", _BITS[6])
+    creates = top.get("kind") == PREFIX or spec.switch("createPrefix") or (is_first and length is not None)
+    if static is None and top.get("kind") == PREFIX:
+        raise spec.wrong("prefix", "is missing. Write a prefix such as 10.0.1.1/24")
+    claim = Claim(
+        instance=instance,
+        owner=owner,
+        kind=kind,
+        is_prefix=creates,
+        family=_FAMILIES.get(spec.choice("addressFamily", list(_FAMILIES))),
+        labels=_first_labels(top) if is_first else spec.labels("labels"),
+        hint=_hint(top),
+        may_be_outermost=kind is Kind.AGGREGATE and (owner.kind == INSTANCE or is_first),
+    )
+    if static is not None:
+        return _static(claim, static, length)
+    claim = replace(claim, index=spec.number("index", 1 << _BITS[6]), selector=spec.selector("selector"))
+    return _dynamic(claim, length)
+
+
+def is_query(document: object) -> bool:
+    """Whether an IPClaim in a package only looks up. Raises PlanError."""
+    top = Fields(document)
+    return kind_of(document) == CLAIM and ACTION in top.part("metadata").part("annotations").values
+
+
+def read_query(document: object) -> Query:
+    """Reads an IPClaim that only looks up. It needs no length. Raises as `read_claim`."""
+    spec = _spec(_top(document))
+    instance, owner = read_names(document)
+    is_block = spec.choice("kind", list(Kind)) in {Kind.POOL, Kind.AGGREGATE}
+    return Query(
+        instance=instance,
+        owner=owner,
+        is_prefix=is_block or spec.switch("createPrefix"),
+        family=_FAMILIES.get(spec.choice("addressFamily", list(_FAMILIES))),
+        selector=spec.selector("selector"),
+    )
+
+
+def _top(document: object) -> Fields:
+    top = Fields(document).only("apiVersion", "kind", "metadata", "spec", "status")
+    top.part("metadata").only(*_METADATA)
+    return top
+
+
+def _spec(top: Fields) -> Fields:
+    return top.part("spec").only(*_SPEC, *(_RETIRED_SPEC if _group(top.values) in RETIRED_GROUPS else ()))
+
+
+def _static(claim: Claim, prefix: Interface, length: int | None) -> Claim:
+    _check_static(claim.kind, prefix, creates=claim.is_prefix)
+    if claim.family not in {None, prefix.version}:
+        raise invalid(f"The prefix {prefix} is not IPv{claim.family}. Remove spec.addressFamily.")
+    if length not in {None, prefix.network.prefixlen}:
+        raise invalid(f"The prefix {prefix} does not have the length {length}. Remove spec.prefixLength.")
+    is_prefix = claim.is_prefix or (claim.kind is not Kind.NETWORK and prefix.network.num_addresses > 1)
+    return replace(claim, static=prefix, family=prefix.version, is_prefix=is_prefix)
+
+
+def _check_static(kind: Kind, prefix: Interface, *, creates: bool) -> None:
+    if prefix.network.num_addresses == 1:
+        if kind is Kind.AGGREGATE:
+            raise invalid(f"An aggregate cannot be the single address {prefix}. Write a shorter prefix.")
+        if kind is Kind.NETWORK:
+            raise invalid(
+                f"A prefix of kind network cannot be the single address {prefix}. "
+                "Write the address with the length of its network, or use kind loopback."
+            )
+        if creates:
+            raise invalid(
+                f"The single address {prefix} cannot be created as a prefix. "
+                "Claim it with an IPClaim without createPrefix."
+            )
+    if kind is not Kind.NETWORK and prefix.ip != prefix.network.network_address:
+        raise invalid(
+            f"A prefix of kind {kind} cannot have host bits, as {prefix} has. Write {prefix.network}."
+        )
+
+
+def _dynamic(claim: Claim, length: int | None) -> Claim:
+    if claim.kind is Kind.AGGREGATE:
+        raise invalid("An aggregate cannot be claimed dynamically. Set spec.prefix, or use another kind.")
+    if length is None:
+        if claim.is_prefix:
+            raise invalid("A claim with createPrefix needs a length. Set spec.prefixLength or spec.prefix.")
+        if claim.kind is Kind.POOL:
+            raise invalid("A claim of kind pool needs a length. Set spec.createPrefix and spec.prefixLength.")
+        return claim
+    if not claim.is_prefix:
+        raise invalid(
+            "A claim with prefixLength creates a prefix. Set spec.createPrefix, or remove the length."
+        )
+    if Requirement("nephio.org/address-family", Operator.IN, ("ipv6",)) in claim.selector.requirements:
+        claim = replace(claim, family=claim.family or 6)  # Nephio names the family only in the selector
+    family = claim.family or (4 if length <= _BITS[4] else 6)
+    if length > _BITS[family]:
+        raise invalid(f"An IPv4 prefix cannot have the length {length}. Set spec.prefixLength to 32 or less.")
+    if length == _BITS[family]:
+        return replace(claim, is_prefix=False, family=family)
+    return replace(claim, length=length, family=claim.family or (6 if family == 6 else None))  # noqa: PLR2004 - IPv6
+
+
+def _name(top: Fields) -> tuple[str, str]:
+    about = top.part("metadata")
+    if not about.text("name"):
+        raise about.wrong("name", "is missing. Give the document a name")
+    return about.text("namespace") or DEFAULT_NAMESPACE, about.text("name")
+
+
+def _group(document: Mapping[str, Any]) -> str:
+    return str(document.get("apiVersion")).partition("/")[0]
+
+
+def _first_labels(top: Fields) -> dict[str, str]:
+    spec = top.part("spec")
+    network = {"nephio.org/network-name": spec.text("network")} if spec.text("network") else {}
+    return network | top.part("metadata").labels("labels") | spec.labels("labels")
+
+
+def _hint(top: Fields) -> Interface | None:
+    """The prefix in the status. A wrong one is ignored: the next status replaces it."""
+    written = top.get("status")
+    for key in written if isinstance(written, Mapping) else ():  # other programs can add their own fields
+        if key not in _HINTS and did_you_mean(str(key), _HINTS):
+            Fields({key: None}, "status").only(*_HINTS)
+    with suppress(PlanError, ValueError):
+        status = top.part("status")
+        return ip_interface(status.text("prefix") or status.text("allocatedPrefix"))
+    return None

@@ -1,0 +1,65 @@
+"""One run of `weaveipam fill`."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
+
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.integrations.nephio.errors import PlanError
+from weaveipam.integrations.nephio.fill.claims import Claiming
+from weaveipam.integrations.nephio.fill.dry_run import Rehearsal
+from weaveipam.integrations.nephio.fill.resources import Checkout
+from weaveipam.integrations.nephio.fill.status import write
+from weaveipam.integrations.nephio.fill.takeover import take_over
+from weaveipam.integrations.nephio.planner import Planner
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The options of the command."""
+
+    dry_run: bool
+    adopt: bool
+    release: bool
+    release_all: bool
+    from_k8s_ipam: bool
+
+
+async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
+    """
+    Carries out the resources, and writes the files. Outcomes and problems are in the checkout afterwards.
+
+    If a signal or an unavailable daemon ends the work, the files get what was allocated until then.
+    """
+    work = asyncio.current_task()
+    assert work is not None
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, work.cancel)
+    saves = not (settings.dry_run or settings.from_k8s_ipam)
+    again = "Repeat the command" + (", and add --adopt if it asks for that" if saves else "")
+    try:
+        await _work(checkout, socket, settings)
+    except PlanError as error:
+        checkout.problems.append(f"stopped: {str(error).removesuffix('.')}. {again}")
+    except asyncio.CancelledError:
+        checkout.problems.append(f"stopped by a signal. {again}")
+    finally:
+        if not settings.from_k8s_ipam:
+            write(checkout, save=saves)
+
+
+async def _work(checkout: Checkout, socket: str, settings: Settings) -> None:
+    async with AsyncExitStack() as stack:
+        planner = Planner(await stack.enter_async_context(aclosing(Daemon(socket))))
+        if settings.from_k8s_ipam:
+            await take_over(checkout, planner)
+            return
+        chosen = Rehearsal(planner, stack) if settings.dry_run else planner
+        claiming = Claiming(checkout, chosen, adopt=settings.adopt)
+        if settings.release or settings.release_all:
+            await claiming.release(everything=settings.release_all)
+        else:
+            await claiming.allocate()

@@ -1,0 +1,85 @@
+"""Writes the outcomes into the files: the status of each claim, and its condition in the Kptfile."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import Any
+
+from weaveipam.integrations.nephio.fill.conditions import (
+    RELEASED,
+    Condition,
+    condition,
+    condition_type,
+    with_conditions,
+)
+from weaveipam.integrations.nephio.fill.files import KPTFILE, File
+from weaveipam.integrations.nephio.fill.resources import Checkout, Resource
+from weaveipam.integrations.nephio.fill.text_edit import with_statuses
+from weaveipam.integrations.nephio.fill.tree import Node, TextError
+from weaveipam.integrations.nephio.values import RETIRED_CLAIM
+
+_OWN_FIELDS = ("prefix", "allocatedPrefix", "gateway")
+
+
+def write(checkout: Checkout, *, save: bool) -> None:
+    """Changes the texts of the files, and with `save` the files. Problems are added to the checkout."""
+    claims: dict[File, list[Resource]] = defaultdict(list)
+    for resource in checkout.resources:
+        if resource.is_claim:
+            claims[resource.file].append(resource)
+    packages = {
+        file.path.parent: file
+        for file, documents in checkout.documents.items()
+        if file.path is not None and file.path.name == KPTFILE and documents and documents[0].entries
+    }
+    conditions: dict[File, dict[str, Condition]] = defaultdict(dict)
+    for file, resources in claims.items():
+        statuses = {claim.node: _status(claim) for claim in resources if claim.fields is not None}
+        if not _change(checkout, file, statuses, save=save) or file.path is None:
+            continue
+        if package := next((packages[parent] for parent in file.path.parents if parent in packages), None):
+            conditions[package] |= _conditions(resources)
+    for file, found in conditions.items():
+        if found:
+            node = checkout.documents[file][0]
+            _change(checkout, file, {node: with_conditions(node.value.get("status"), found)}, save=save)
+
+
+def _status(claim: Resource) -> dict[str, Any]:
+    fields = dict(claim.fields or {})
+    if fields and claim.document["kind"] == RETIRED_CLAIM:
+        # The first injector wrote this field, and the definition of the kind has the other.
+        fields = {"allocatedPrefix": fields["prefix"]} | fields
+    old = claim.document.get("status")
+    if not isinstance(old, dict):
+        return fields
+    return {name: value for name, value in old.items() if name not in _OWN_FIELDS} | fields
+
+
+def _conditions(claims: list[Resource]) -> dict[str, Condition]:
+    return {
+        condition_type(claim.about("namespace"), claim.about("name")): (
+            RELEASED if claim.outcome == "released" else condition(claim.problem)
+        )
+        for claim in claims
+        if claim.outcome not in {"skipped", "unknown"} and claim.about("name")
+    }
+
+
+def _change(checkout: Checkout, file: File, statuses: Mapping[Node, Any], *, save: bool) -> bool:
+    """Returns whether the file has these statuses now."""
+    needed = {node: status for node, status in statuses.items() if status or node.value.get("status")}
+    try:
+        file.text = with_statuses(file.text, checkout.documents[file], needed)
+        if save:
+            file.save()
+    except TextError as error:
+        problem = f"{file.name}:{error.line}: {error}"
+    except OSError as error:
+        problem = f"{file.name}: cannot write it: {error.strerror}"
+    else:
+        return True
+    advice = ". Its claims are carried out. Correct this, and repeat the command with --adopt"
+    checkout.problems.append(problem + (advice if save else ""))
+    return False

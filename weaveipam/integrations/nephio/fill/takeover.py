@@ -1,0 +1,136 @@
+"""
+Takes over the prefixes and addresses that k8s-ipam has stored in its ConfigMaps.
+
+Nephio's network controller claims through gRPC and keeps no answer. So only these ConfigMaps know its
+addresses. Source: nokia/k8s-ipam, pkg/backend/ipam/storage_cm.go and applicator.go. The ConfigMap
+`ipam-INSTANCE` has a YAML text under the key `data`, which maps each CIDR to its labels.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from ipaddress import ip_interface, ip_network
+from typing import Any
+
+from weaveipam.core.protocol.nesting import Kind
+from weaveipam.integrations.nephio.documents import OWNER_LABELS, read_claim
+from weaveipam.integrations.nephio.errors import PlanError, Reason
+from weaveipam.integrations.nephio.fields import Fields
+from weaveipam.integrations.nephio.fill.resources import Checkout, Resource, listed
+from weaveipam.integrations.nephio.fill.tree import TextError, parse
+from weaveipam.integrations.nephio.names import subnet_name
+from weaveipam.integrations.nephio.placement import KIND_LABEL
+from weaveipam.integrations.nephio.plan import order
+from weaveipam.integrations.nephio.planner import Planner
+from weaveipam.integrations.nephio.values import CLAIM, GROUP, NAME_LABEL, VERSION, Block, Instance
+
+NAME_START = "ipam-"
+_NAMESPACE_LABEL = "nephio.org/nsn-namespace"
+_STORED = "route"
+"""The field of the status with the CIDR in the ConfigMap."""
+
+Routes = Mapping[Block, Mapping[str, Any]]
+
+
+def read_config_maps(checkout: Checkout) -> None:
+    """Replaces the resources with a claim for each owner in the ConfigMaps, outer ones first."""
+    checkout.resources = []
+    for file, documents in checkout.documents.items():
+        for node in (node for document in documents for node in listed(document)):
+            if not node.entries or node.value.get("kind") != "ConfigMap":
+                continue
+            try:
+                claims = list(_claims(Fields(node.value), checkout.namespace))
+            except (PlanError, TextError, ValueError) as error:
+                checkout.problems.append(
+                    f"{file.name}:{node.line}: this ConfigMap is not as k8s-ipam writes it: {error}"
+                )
+            else:
+                checkout.resources += [Resource(file, node, CLAIM, claim) for claim in claims]
+    if not checkout.resources and not checkout.problems:
+        checkout.problems.append(
+            f"the files contain no ConfigMap {NAME_START}INSTANCE with addresses. "
+            "Save them with: kubectl get configmaps --all-namespaces -o yaml"
+        )
+
+
+async def take_over(checkout: Checkout, planner: Planner) -> None:
+    """
+    Gives each claim exactly what k8s-ipam gave it, and sets its outcome. It changes no claim that exists.
+
+    Raises:
+        PlanError: a daemon is unavailable.
+    """
+    opened = set()
+    for resource in checkout.resources:
+        try:
+            claim = read_claim(resource.document)
+            if claim.instance not in opened:
+                await planner.create_instance(Instance(claim.instance))
+                opened.add(claim.instance)
+            had = await planner.lookup(claim.instance, claim.owner)
+            holding = had or await planner.claim(claim)
+        except PlanError as error:
+            if error.reason is Reason.UNAVAILABLE:
+                raise
+            resource.fail(str(error))
+            continue
+        given = ip_interface(holding.prefix)
+        stored = resource.document["status"][_STORED]
+        if ip_network(stored) == (given.network if claim.is_prefix else ip_network(given.ip)):
+            resource.outcome, resource.fields = "kept" if had else "allocated", holding.status
+        else:
+            resource.fail(
+                f"It has {holding.prefix} already, but k8s-ipam gave it {stored}. If its client has claimed "
+                "too early, stop the client, delete this claim or its instance, and repeat the command."
+            )
+
+
+def _claims(config_map: Fields, namespace: str) -> Iterator[dict[str, Any]]:
+    about, text = config_map.part("metadata"), config_map.part("data").get("data")
+    if not about.text("name").startswith(NAME_START) or not isinstance(text, str) or GROUP not in text:
+        return
+    instance = {
+        "namespace": about.text("namespace") or namespace,
+        "name": about.text("name").removeprefix(NAME_START),
+    }
+    tables = [Fields(document.value, "data.data") for document in parse(text)]
+    routes = {ip_network(cidr): table.part(cidr).values for table in tables for cidr in table.values}
+    owned: dict[tuple[str, ...], list[Block]] = defaultdict(list)
+    for block in sorted(routes, key=lambda block: (block.num_addresses == 1, block.prefixlen, order(block))):
+        labels = Fields(routes[block], str(block))
+        owned[tuple(map(labels.text, (_NAMESPACE_LABEL, NAME_LABEL, *OWNER_LABELS)))].append(block)
+    for (owner_namespace, name, *_), blocks in owned.items():
+        for block, spec in _specs(routes, blocks):
+            yield {
+                "apiVersion": f"{GROUP}/{VERSION}",
+                "kind": CLAIM,
+                "metadata": {"namespace": owner_namespace, "name": name},
+                "spec": {"networkInstance": instance, "kind": routes[block].get(KIND_LABEL), **spec},
+                "status": {_STORED: str(block)},
+            }
+
+
+def _specs(routes: Routes, blocks: list[Block]) -> Iterator[tuple[Block, dict[str, Any]]]:
+    """The claims for the routes of one owner. A second one is refused later, and so it is reported."""
+    first, *others = blocks
+    # A network also has routes for its first and last address, and for the host part of its prefix.
+    inner = [block for block in others if block.num_addresses == 1 and block[0] in first]
+    host = next((block for block in inner if block[0] not in {first[0], first[-1]}), first)
+    if first.num_addresses > 1:
+        yield first, {"prefix": f"{host[0]}/{first.prefixlen}", "createPrefix": True, "labels": routes[host]}
+    else:
+        yield first, _address(routes, first) | {"labels": routes[first]}
+    if rest := [block for block in others if block not in inner]:
+        yield from _specs(routes, rest)
+
+
+def _address(routes: Routes, address: Block) -> dict[str, Any]:
+    """A network address can be in an aggregate, where only an index can name it."""
+    around = (address.supernet(new_prefix=length) for length in reversed(range(address.prefixlen)))
+    parent = next((block for block in around if block in routes), None)
+    if parent is None or routes[address].get(KIND_LABEL) != Kind.NETWORK:
+        return {"prefix": str(address)}
+    labels = {KIND_LABEL: routes[parent].get(KIND_LABEL), "nephio.org/subnet": subnet_name(parent)}
+    return {"selector": {"matchLabels": labels}, "index": int(address[0]) - int(parent[0])}

@@ -1,0 +1,247 @@
+"""Decides where a claim may go, and whether what it has still fits. No I/O. Refusals are PlanErrors."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from ipaddress import ip_network
+
+from ring.address import Range, blocks, subtract
+from weaveipam.core.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PARENTS, Kind
+from weaveipam.core.protocol.selectors import Operator, Selector
+from weaveipam.integrations.nephio import names
+from weaveipam.integrations.nephio.errors import PlanError, Reason
+from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, order
+from weaveipam.integrations.nephio.values import GATEWAY_LABEL, NAME_LABEL, Block, Claim, Holding, Query
+
+KIND_LABEL = "nephio.org/prefix-kind"
+_GATEWAY = {GATEWAY_LABEL: "true", names.KIND: Kind.NETWORK.value}
+
+
+def check_prefix(plan: Plan, claim: Claim, block: Block) -> None:
+    """Refuses a new prefix that does not fit the prefixes around it and inside it."""
+    if any(block.overlaps(own) for own in (names.NAMES, names.RECORDS)):
+        detail = (
+            f"The prefix {block} overlaps 100::/63, which every instance uses itself. Choose another one."
+        )
+        raise PlanError(Reason.INVALID, detail)
+    if same := plan.at(block):
+        detail = f"The prefix {block} exists already, as the {same}. Choose another prefix"
+        way = (
+            ", or claim one address with an IPClaim without createPrefix" if same.kind is Kind.NETWORK else ""
+        )
+        raise PlanError(Reason.TAKEN, f"{detail}{way}.")
+    if not claim.may_be_outermost or plan.around(block):
+        _parent(plan, block, f"The {claim.kind} prefix {block}", PARENTS[claim.kind])
+    if claim.kind is not Kind.AGGREGATE and (inside := plan.inside(block)):
+        raise _in_the_way(claim.kind, block, inside[0])
+
+
+def check_addresses_inside(new: Prefix, addresses: Iterable[Address]) -> None:
+    """Refuses a new prefix that cannot become the parent of the addresses that are in its place."""
+    for address in addresses:
+        is_host = address.labels.get(names.KIND) == new.kind == Kind.NETWORK and not new.sets_aside(
+            address.ip
+        )
+        if address.owner is None or not (is_host or new.kind is Kind.AGGREGATE):
+            raise _in_the_way(new.kind, new.block, address)
+
+
+def parent_of_address(plan: Plan, kind: Kind, address: Ip, allowed: Sequence[Kind] = ()) -> Prefix:
+    """The prefix that gives out one particular address. `allowed` replaces the kinds that it may have."""
+    what = f"The {kind} address {address}"
+    parent = _parent(plan, ip_network(address), what, allowed or ADDRESS_PARENTS[kind])
+    if parent.sets_aside(address):
+        raise PlanError(Reason.TAKEN, f"{what} is reserved by the {parent}. Choose another address.")
+    return parent
+
+
+def _parent(plan: Plan, block: Block, what: str, allowed: Sequence[Kind]) -> Prefix:
+    around, kinds = plan.around(block), " or ".join(allowed)
+    if not around:
+        raise PlanError(
+            Reason.NO_PARENT,
+            f"{what} is in no prefix of the network instance {plan.instance}. "
+            "An aggregate prefix is required: add one to spec.prefixes of the NetworkInstance.",
+        )
+    if around[0].kind not in allowed:
+        raise PlanError(
+            Reason.NESTING,
+            f"{what} must be directly in a prefix of kind {kinds}, but it is in the {around[0]}. "
+            "Choose other addresses or another kind, or create such a prefix first.",
+        )
+    return around[0]
+
+
+def _in_the_way(kind: Kind, block: Block, child: Prefix | Address) -> PlanError:
+    return PlanError(
+        Reason.NESTING,
+        f"The {kind} prefix {block} cannot be created around the {child}, which was claimed before. "
+        "Delete that claim first, or choose another prefix.",
+    )
+
+
+def sources(plan: Plan, claim: Claim) -> list[Prefix]:
+    """
+    The prefixes that serve a dynamic claim, in the order in which they are tried.
+
+    They have one family and one kind. So a claim for a full network gets no address of the aggregate.
+    """
+    fitting = [
+        prefix
+        for prefix in plan.matching(claim.selector)
+        if prefix.kind in source_kinds(claim)
+        and claim.family in {None, prefix.block.version}
+        and (claim.length is None or prefix.block.prefixlen < claim.length)
+    ]
+
+    def rank(prefix: Prefix) -> tuple[int, int]:
+        return source_kinds(claim).index(prefix.kind), prefix.block.version
+
+    best = min(map(rank, fitting), default=None)
+    return [prefix for prefix in fitting if rank(prefix) == best]
+
+
+def source_kinds(claim: Claim) -> Sequence[Kind]:
+    """The kinds of prefixes that serve a dynamic claim, the preferred one first."""
+    if claim.is_prefix:
+        return PARENTS[claim.kind][::-1]
+    may_name_aggregate = any(
+        requirement.key == KIND_LABEL
+        or (requirement.key == NAME_LABEL and requirement.operator is Operator.IN)
+        for requirement in claim.selector.requirements
+    )
+    # An address of an aggregate has no gateway, and can be in the way of the network that the claim awaits.
+    if claim.kind is Kind.NETWORK and not may_name_aggregate:
+        return (Kind.NETWORK,)
+    return ADDRESS_SOURCES[claim.kind]
+
+
+def hint_kinds(plan: Plan, claim: Claim) -> Sequence[Kind]:
+    """The kinds that can give back an address. k8s-ipam also takes network addresses from aggregates."""
+    named = plan.at(claim.hint.network) if claim.hint else None
+    return ADDRESS_SOURCES[claim.kind] if named and named.kind is Kind.AGGREGATE else source_kinds(claim)
+
+
+def no_source(plan: Plan, claim: Claim) -> PlanError:
+    """The refusal of a dynamic claim that has no `sources`."""
+    selected = f" matches the selector {claim.selector}" if claim.selector.requirements else " exists"
+    if not plan.matching(claim.selector):
+        detail = f"No prefix of the network instance {plan.instance}{selected}"
+    else:
+        family = f"IPv{claim.family} " if claim.family else ""
+        shorter = f" that is shorter than /{claim.length}" if claim.length is not None else ""
+        detail = f"No {family}prefix of kind {' or '.join(source_kinds(claim))}{shorter}{selected}"
+    return PlanError(Reason.NO_PARENT, f"{detail}. Create such a prefix, or change the claim.")
+
+
+def no_room(claim: Claim, full: Sequence[Prefix]) -> PlanError:
+    """The refusal of a dynamic claim whose `sources` are full."""
+    wanted = "address" if claim.length is None else f"/{claim.length}"
+    others = f", nor in {len(full) - 1} more matching prefixes" if full[1:] else ""
+    detail = f"There is no free {wanted} in the {full[0]}{others}. Delete other claims, or add a prefix."
+    return PlanError(Reason.EXHAUSTED, detail)
+
+
+def indexed(source: Prefix, claim: Claim, index: int) -> Block:
+    """The address or block with a number in a prefix."""
+    bits = source.block.max_prefixlen
+    length = bits if claim.length is None else claim.length
+    count = 1 << (length - source.block.prefixlen)
+    if index >= count:
+        detail = f"The index {index} is beyond the {source}. Use an index from 0 to {count - 1}."
+        raise PlanError(Reason.EXHAUSTED, detail)
+    return ip_network((source.block[index << (bits - length)], length))
+
+
+def best_fit(space: Block, used: Iterable[Block], length: int, avoided: Iterable[Range] = ()) -> Block | None:
+    """The beginning of the smallest free CIDR that has room for a length. Of equal ones, the lowest."""
+    size = 1 << (space.max_prefixlen - length)
+    gaps = subtract((_range(space),), [*map(_range, used), *avoided])
+    free = [(part.size, part.start) for gap in gaps for part in blocks(gap) if part.size >= size]
+    return type(space)((min(free)[1], length)) if free else None
+
+
+def _range(block: Block) -> Range:
+    return Range(int(block[0]), int(block[0]) + block.num_addresses)
+
+
+def suits(plan: Plan, claim: Claim, block: Block) -> bool:
+    """Whether a claim may keep a block or an address, or get it back."""
+    if claim.static is not None:
+        return block == (claim.static.network if claim.is_prefix else ip_network(claim.static.ip))
+    length = block.max_prefixlen if claim.length is None else claim.length
+    if block.prefixlen != length or claim.family not in {None, block.version}:
+        return False
+    kinds = source_kinds(claim) if claim.is_prefix else ADDRESS_SOURCES[claim.kind]
+    selected = [
+        prefix
+        for prefix in plan.around(block)
+        if prefix.kind in kinds and claim.selector.matches(plan.labels_of(prefix))
+    ]
+    return any(
+        claim.index in {None, (int(block[0]) - int(prefix.block[0])) // block.num_addresses}
+        for prefix in selected
+    )
+
+
+def selected_addresses(plan: Plan, claim: Claim, statics: Iterable[Address]) -> list[Ip]:
+    """
+    The addresses of others that a claim selects by their labels, in order.
+
+    These are static addresses, and the addresses that networks keep for themselves.
+    """
+    others = (
+        address for address in statics if names.STATIC in address.labels and address.owner != claim.owner
+    )
+    return [
+        address.ip
+        for address in _selected(plan, claim, others)
+        if address.labels.get(names.KIND) == claim.kind
+    ]
+
+
+def _selected(plan: Plan, claim: Claim | Query, addresses: Iterable[Address]) -> list[Address]:
+    """An address also has the labels of its parent, but the selector must name one of its own."""
+    named = {requirement.key for requirement in claim.selector.requirements}
+    gateways = [
+        Address("", "", ip_network(prefix.own_gateway), _GATEWAY | names.owner_labels(prefix.owner))
+        for prefix in (plan.prefixes if GATEWAY_LABEL in named else ())
+        if prefix.own_gateway
+    ]
+    found = [
+        address
+        for address in (*addresses, *gateways)
+        if claim.family in {None, address.ip.version}
+        and not named.isdisjoint([*names.users_labels(address.labels), NAME_LABEL])
+        and (labels := plan.labels_of_address(address))
+        and claim.selector.matches(labels)
+    ]
+    return sorted(found, key=lambda address: order(ip_network(address.ip)))
+
+
+def is_selected(plan: Plan, selector: Selector, held: Prefix | Address) -> bool:
+    """Whether a selector matches a prefix or an address, or a prefix around it."""
+    own = plan.labels_of(held) if isinstance(held, Prefix) else plan.labels_of_address(held)
+    around = plan.around(held.block if isinstance(held, Prefix) else held.ip)
+    return any(selector.matches(labels) for labels in (own, *map(plan.labels_of, around)))
+
+
+def answer(plan: Plan, query: Query, addresses: Iterable[Address]) -> Holding | None:
+    """The lowest prefix or address that a query selects. An empty selector selects nothing."""
+    found: Sequence[Prefix | Address]
+    if query.is_prefix:
+        matching = plan.matching(query.selector) if query.selector.requirements else []
+        found = [prefix for prefix in matching if query.family in {None, prefix.block.version}]
+    else:
+        found = _selected(plan, query, addresses)
+    return next((plan.holding(held.owner, held) for held in found if held.owner), None)
+
+
+def no_answer(query: Query) -> PlanError:
+    """The refusal of a query that finds nothing."""
+    detail = f"{query.owner} has nothing in the network instance {query.instance}"
+    if query.selector.requirements:
+        detail += (
+            f", and no claimed {'prefix' if query.is_prefix else 'address'} has the labels {query.selector}"
+        )
+    return PlanError(Reason.NO_ANSWER, f"{detail}. Claim it first.")

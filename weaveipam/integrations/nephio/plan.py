@@ -1,0 +1,194 @@
+"""The prefixes and addresses of an instance, as the daemons have them. No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from typing import TypeAlias
+
+from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.selectors import Selector
+from weaveipam.integrations.nephio import names
+from weaveipam.integrations.nephio.values import GATEWAY_LABEL, Block, Holding, InstanceName, Owner
+
+Ip: TypeAlias = IPv4Address | IPv6Address
+
+SELECTORS_MAX = 1024
+"""Selectors whose prefixes a plan keeps."""
+
+
+@dataclass(frozen=True)
+class Prefix:
+    """A pool with a kind."""
+
+    pool: str
+    kind: Kind
+    block: Block
+    labels: Mapping[str, str]
+    """As stored."""
+
+    @cached_property
+    def owner(self) -> Owner:
+        """A pool that was made by hand gets an owner for messages."""
+        return names.owner_in(self.labels) or Owner("Pool", "", self.pool)
+
+    @property
+    def own_address(self) -> Ip | None:
+        """The address that a network keeps for itself: the host part of its prefix, or else its gateway."""
+        if self.kind is not Kind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
+            return None
+        host = int(self.labels.get(names.HOST, 0))
+        if 0 < host < self.block.num_addresses - 1:
+            return self.block[host]
+        return self.block[1] if self.labels.get(GATEWAY_LABEL) == "true" else None
+
+    @property
+    def own_gateway(self) -> Ip | None:
+        """Its own address, if that is the gateway."""
+        return self.own_address if self.labels.get(GATEWAY_LABEL) == "true" else None
+
+    @property
+    def gateway(self) -> Ip | None:
+        """Its own gateway, or else the one that a claim has."""
+        claimed = self.labels.get(names.GATEWAY)
+        return self.own_gateway or (None if claimed is None else self.block[int(claimed)])
+
+    def sets_aside(self, address: Ip) -> bool:
+        """Whether an address in it is that of the network, the broadcast address, or its own."""
+        if self.kind is not Kind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
+            return False
+        is_broadcast = isinstance(address, IPv4Address) and address == self.block[-1]
+        return is_broadcast or address in {self.block[0], self.own_address}
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.block} of {self.owner}"
+
+
+@dataclass(frozen=True)
+class Address:
+    """An allocation: an address, a reference to one, or what another client has in the instance."""
+
+    key: str
+    node: str
+    block: Block
+    labels: Mapping[str, str]
+    """As stored."""
+
+    @property
+    def owner(self) -> Owner | None:
+        """None: no planner has made it."""
+        return names.owner_in(self.labels)
+
+    @property
+    def is_reference(self) -> bool:
+        """Whether it only refers to the address of another owner."""
+        return names.REFERS in self.labels
+
+    @property
+    def ip(self) -> Ip:
+        """The address that its owner uses."""
+        return ip_address(self.labels[names.REFERS]) if self.is_reference else self.block[0]
+
+    def __str__(self) -> str:
+        return f"address {self.ip} of {self.owner or f'the key {self.key}'}"
+
+
+def covers(outer: Block, inner: Block) -> bool:
+    """Whether all addresses of one block are in another one."""
+    return inner.prefixlen >= outer.prefixlen and inner.network_address in outer
+
+
+def order(block: Block) -> tuple[int, int, int]:
+    """Sorts blocks by family and address, outer ones first."""
+    return block.version, int(block.network_address), block.prefixlen
+
+
+class Plan:
+    """The prefixes of one instance at one time."""
+
+    def __init__(self, instance: InstanceName, prefixes: Iterable[Prefix]) -> None:
+        self.instance = instance
+        self.prefixes = sorted(prefixes, key=lambda prefix: order(prefix.block))
+        self._by_pool = {prefix.pool: prefix for prefix in self.prefixes}
+        self._by_place = {order(prefix.block): prefix for prefix in self.prefixes}
+        self._lengths = sorted({prefix.block.prefixlen for prefix in self.prefixes}, reverse=True)
+        self._matching: dict[Selector, list[Prefix]] = {}
+
+    @cached_property
+    def digest(self) -> str:
+        """Differs if a prefix differs."""
+        return names.digest([(str(prefix), prefix.labels) for prefix in self.prefixes])
+
+    def of(self, owner: Owner) -> Prefix | None:
+        """The prefix of an owner."""
+        return self._by_pool.get(names.pool_of(self.instance, owner))
+
+    def at(self, block: Block) -> Prefix | None:
+        """The prefix with exactly these addresses."""
+        return self._by_place.get(order(block))
+
+    def around(self, place: Block | Ip) -> list[Prefix]:
+        """The larger prefixes that contain a block or an address, the parent first."""
+        block = ip_network(place)
+        blocks = (block.supernet(new_prefix=length) for length in self._lengths if length < block.prefixlen)
+        return [prefix for outer in blocks if (prefix := self.at(outer))]
+
+    def inside(self, block: Block) -> list[Prefix]:
+        """The smaller prefixes in a block, outer ones first."""
+        return [prefix for prefix in self.prefixes if prefix.block != block and covers(block, prefix.block)]
+
+    def is_filled(self, prefix: Prefix) -> bool:
+        """Whether all addresses of a prefix are in other prefixes."""
+        return self._given_away[prefix.pool] == prefix.block.num_addresses
+
+    @cached_property
+    def _given_away(self) -> Counter[str]:
+        """By pool, the number of addresses in the prefixes directly inside it."""
+        sizes: Counter[str] = Counter()
+        for prefix in self.prefixes:
+            for parent in self.around(prefix.block)[:1]:
+                sizes[parent.pool] += prefix.block.num_addresses
+        return sizes
+
+    def without(self, gone: Prefix) -> Plan:
+        """The plan after the deletion of a prefix and all that it contains."""
+        return Plan(self.instance, (other for other in self.prefixes if not covers(gone.block, other.block)))
+
+    def labels_of(self, prefix: Prefix) -> dict[str, str]:
+        """The labels that selectors see. That of the gateway belongs to one address, not to the prefix."""
+        labels = names.users_labels(prefix.labels)
+        labels.pop(GATEWAY_LABEL, None)
+        return labels | names.system_labels(self.instance, prefix.owner, prefix.kind, prefix.block)
+
+    def labels_of_address(self, address: Address) -> dict[str, str]:
+        """The labels that selectors see, with those of its parent. Empty if no planner has made it."""
+        around, owner, kind = self.around(address.ip), address.owner, address.labels.get(names.KIND, "")
+        if not around or owner is None or kind not in list(Kind):
+            return {}
+        system = names.system_labels(self.instance, owner, Kind(kind), around[0].block)
+        return self.labels_of(around[0]) | names.users_labels(address.labels) | system
+
+    def matching(self, selector: Selector) -> list[Prefix]:
+        """The prefixes with some labels, in the order of their addresses."""
+        if selector not in self._matching:
+            if len(self._matching) >= SELECTORS_MAX:
+                self._matching.clear()
+            found = [prefix for prefix in self.prefixes if selector.matches(self.labels_of(prefix))]
+            self._matching[selector] = found
+        return self._matching[selector]
+
+    def holding(self, owner: Owner, held: Prefix | Address) -> Holding:
+        """The answer for the owner of a prefix or an address."""
+        around = self.around(held.block if isinstance(held, Prefix) else held.ip)
+        if isinstance(held, Prefix):
+            text = f"{held.block[int(held.labels.get(names.HOST, 0))]}/{held.block.prefixlen}"
+            gateway = held.own_gateway
+        elif around and held.labels.get(names.KIND) == Kind.NETWORK:
+            text, gateway = f"{held.ip}/{around[0].block.prefixlen}", around[0].gateway
+        else:
+            text, gateway = f"{held.ip}/{held.ip.max_prefixlen}", None
+        surroundings = names.digest([(str(outer), names.users_labels(outer.labels)) for outer in around])
+        return Holding(self.instance, owner, text, str(gateway) if gateway else None, surroundings)

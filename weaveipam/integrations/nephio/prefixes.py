@@ -1,0 +1,113 @@
+"""Creates, changes and deletes the prefixes of claims."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from weaveipam.integrations.nephio import names, placement
+from weaveipam.integrations.nephio.errors import PlanError, Reason
+from weaveipam.integrations.nephio.plan import Plan, Prefix
+from weaveipam.integrations.nephio.store import Store
+from weaveipam.integrations.nephio.values import Block, Claim
+
+
+def fits(plan: Plan, claim: Claim, held: Prefix) -> bool:
+    """Whether a claim keeps its prefix."""
+    return claim.is_prefix and held.kind is claim.kind and placement.suits(plan, claim, held.block)
+
+
+def wanted(claim: Claim, block: Block, labels: Mapping[str, str], held: Prefix | None = None) -> Prefix:
+    """The prefix that a claim should have. `held` is the one with the same block that it has."""
+    stored = dict(labels)
+    if claim.static is not None and (host := int(claim.static.ip) - int(block[0])):
+        stored[names.HOST] = str(host)
+    if held is not None and names.GATEWAY in held.labels:
+        stored[names.GATEWAY] = held.labels[names.GATEWAY]
+    return Prefix(names.pool_of(claim.instance, claim.owner), claim.kind, block, stored)
+
+
+async def update(store: Store, plan: Plan, held: Prefix, new: Prefix) -> None:
+    """Changes the labels and the own address of a prefix. Everything inside it stays."""
+    own = new.own_address
+    if own is not None and own != held.own_address and (user := await store.user(plan.instance, own)):
+        detail = f"The {user} is in use. Delete that claim, or write the prefix with another host part."
+        raise PlanError(Reason.TAKEN, detail)
+    if new != held:
+        await store.put(plan.instance, new, exists=True)
+
+
+async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Prefix:
+    """Creates the prefix of a claim that has nothing."""
+    if claim.static is not None:
+        return await _create_at(store, plan, claim, wanted(claim, claim.static.network, labels))
+    if claim.hint is not None and placement.suits(plan, claim, claim.hint.network):
+        try:
+            return await _create_at(store, plan, claim, wanted(claim, claim.hint.network, labels))
+        except PlanError as error:
+            if error.reason is Reason.UNAVAILABLE:
+                raise
+    return await _create_at(store, plan, claim, wanted(claim, await _choose(store, plan, claim), labels))
+
+
+async def _choose(store: Store, plan: Plan, claim: Claim) -> Block:
+    assert claim.length is not None, "a dynamic prefix has a length"
+    sources = placement.sources(plan, claim)
+    if not sources:
+        raise placement.no_source(plan, claim)
+    if claim.index is not None:
+        return placement.indexed(sources[0], claim, claim.index)
+    doubtful = []
+    for source in sources:
+        listed = await store.addresses(plan.instance, source.block, pool=source.pool)
+        used = [inner.block for inner in plan.inside(source.block)]
+        used += [address.block for address in listed.found]
+        avoided = await store.out_of_reach(plan.instance, listed, source.block.version)
+        if block := placement.best_fit(source.block, used, claim.length, avoided):
+            return block
+        if avoided and placement.best_fit(source.block, used, claim.length):
+            doubtful.append(listed)
+    for listed in doubtful:
+        listed.complete()  # refused, as there may be room at a silent daemon
+    raise placement.no_room(claim, sources)
+
+
+async def _create_at(store: Store, plan: Plan, claim: Claim, new: Prefix) -> Prefix:
+    placement.check_prefix(plan, claim, new.block)
+    outer = plan.around(new.block)[:1]
+    found = (await store.addresses(plan.instance, new.block)).complete() if outer else []
+    moved = [address for address in found if plan.around(address.ip)[:1] == outer]
+    placement.check_addresses_inside(new, moved)
+    # The daemons create a pool only where no address is in use. Released ones are in cooldown meanwhile.
+    parents = outer
+    try:
+        await store.release(plan.instance, moved)
+        await store.put(plan.instance, new)
+        parents = [new]
+    finally:
+        for address in moved:
+            await store.allocate(plan.instance, address.key, address.labels, parents, address.ip)
+    return new
+
+
+async def restore(store: Store, plan: Plan, held: Prefix) -> None:
+    """Creates a deleted prefix again, without what it contained."""
+    labels = {name: value for name, value in held.labels.items() if name != names.GATEWAY}
+    await store.put(plan.instance, replace(held, labels=labels))
+
+
+async def delete(store: Store, plan: Plan, held: Prefix) -> None:
+    """Deletes a prefix with all prefixes and addresses in it, and the references to these."""
+    nested = [*reversed(plan.inside(held.block)), held]
+    inside = (await store.addresses(plan.instance, held.block)).complete()
+    records = await store.records(plan.instance)
+    can_be_selected = any(names.STATIC in address.labels for address in inside) or any(
+        prefix.own_gateway for prefix in nested
+    )
+    if records.unanswered and can_be_selected:
+        records = await store.claims(plan.instance)
+        records.complete()
+    references = [record for record in records.found if record.is_reference and record.ip in held.block]
+    await store.release(plan.instance, references + inside)
+    for prefix in nested:
+        await store.delete_pool(prefix.pool)

@@ -1,0 +1,70 @@
+"""Tries a changed claim before its owner gives anything up."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from ipaddress import ip_network
+
+from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.core.protocol.requests import Reason as Refusal
+from weaveipam.integrations.nephio import names, placement
+from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, covers
+from weaveipam.integrations.nephio.store import Listed, Store
+from weaveipam.integrations.nephio.values import Block, InstanceName
+
+
+class Preview(Store):
+    """
+    The store for a trial of `addresses.create` or `prefixes.create`, without what the owner would give up.
+
+    It changes nothing, and refuses what the daemons would refuse. It takes the addresses of a silent daemon
+    as free, so that this daemon stops no change.
+    """
+
+    def __init__(self, daemon: Daemon, plan: Plan, gone: Prefix | Address | None) -> None:
+        super().__init__(daemon)
+        self.remaining = plan.without(gone) if isinstance(gone, Prefix) else plan
+        self._gone = gone
+
+    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
+        """As in `Store`."""
+        listed = await super().addresses(instance, block, **filters)
+        return listed._replace(found=[address for address in listed.found if not self._is_gone(address)])
+
+    async def allocate(
+        self,
+        instance: InstanceName,
+        key: str,
+        labels: Mapping[str, str],
+        parents: Sequence[Prefix],
+        address: Ip | None = None,
+    ) -> Address:
+        """Only checks that the address is free, or that a parent has room. The result has no real address."""
+        if address is not None:
+            user = await self.user(instance, address, is_sure=False)
+            if user is not None and user.key != key:
+                raise RefusedError(Refusal.IN_USE, f"The {user} is in use.")
+        elif parents and not await self._has_room(parents):
+            raise RefusedError(Refusal.EXHAUSTED, f"The {parents[0]} is full.")
+        return Address(key, "", names.RECORDS, labels)
+
+    async def put(self, instance: InstanceName, prefix: Prefix, *, exists: bool = False) -> None:
+        """Does nothing."""
+
+    async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
+        """Does nothing."""
+
+    def _is_gone(self, address: Address) -> bool:
+        return self._gone is not None and covers(self._gone.block, address.block)
+
+    async def _has_room(self, parents: Sequence[Prefix]) -> bool:
+        for parent in parents:
+            block = parent.block
+            special = (block[0], block[-1], parent.own_address or block[0])
+            used = [ip_network(address) for address in special if parent.sets_aside(address)]
+            used += [inner.block for inner in self.remaining.inside(block)]
+            listed = await self.addresses(self.remaining.instance, block, pool=parent.pool)
+            used += [held.block for held in listed.found]
+            if placement.best_fit(block, used, block.max_prefixlen):
+                return True
+        return False

@@ -1,0 +1,295 @@
+"""A client for the REST API of NetBox. It only ever talks to the configured URL."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import ssl
+from collections.abc import Callable, Mapping, Sequence
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, NamedTuple, TypeAlias
+
+import aiohttp
+from yarl import URL
+
+from weaveipam.integrations.manager import AbsentError, ManagerError
+
+Record: TypeAlias = dict[str, Any]
+Filters: TypeAlias = Mapping[str, str | int | Sequence[str]]
+
+ADDRESSES = "ipam/ip-addresses/"
+PREFIXES = "ipam/prefixes/"
+RANGES = "ipam/ip-ranges/"
+VRFS = "ipam/vrfs/"
+TENANTS = "tenancy/tenants/"
+
+TIMEOUT_S = 30.0
+PAGE = 1000
+"""Records that a request asks for. NetBox sends fewer if its MAX_PAGE_SIZE is lower."""
+PAUSES_S = (0.1, 0.5, 2.0)
+"""Waits before a request is repeated."""
+DETAIL_CHARACTERS = 300
+_FIELDS = "id,address,prefix,start_address,end_address,name,slug,vrf,tenant,status,description,comments"
+_FIELDS += ",assigned_object_id,last_updated,custom_fields,is_pool,mark_utilized"
+"""All that we read. NetBox answers faster without the rest."""
+
+
+class DeniedError(ManagerError):
+    """NetBox does not accept the token, or the URL is wrong. No request will work."""
+
+
+class RejectedError(ManagerError):
+    """NetBox has refused one request, and changed nothing."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class Answer(NamedTuple):
+    """What NetBox has sent."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: Any
+    """Decoded JSON. None: it is empty, or no JSON."""
+
+
+def api_url(text: str) -> URL:
+    """
+    The root of the API, for a URL with or without `/api` and a last slash.
+
+    Raises:
+        ManagerError: this is not the URL of a web server.
+    """
+    try:
+        url = URL(text.strip())
+    except ValueError:
+        url = URL()
+    if url.user or url.password or url.query_string:
+        raise ManagerError("the URL of NetBox has a user, a password or a query. Remove them")
+    if url.scheme not in {"http", "https"} or not url.host:
+        raise ManagerError(f"{text!r} is no URL of NetBox. Write it as https://netbox.example.org")
+    return url.with_path(url.path.rstrip("/").removesuffix("/api") + "/api/")
+
+
+def token_reader(file: Path | None, environ: Mapping[str, str]) -> Callable[[], str]:
+    """Returns a function that reads the token: from the file at each call, otherwise from a variable."""
+
+    def read() -> str:
+        if file is None:
+            return environ.get("NETBOX_TOKEN") or environ.get("NETBOX_USER_TOKEN", "")
+        try:
+            return file.read_text("utf-8-sig", errors="replace")
+        except OSError as error:
+            raise DeniedError(f"cannot read the token for NetBox: {file}: {error.strerror}") from None
+
+    return read
+
+
+def authorization(token: str) -> str:
+    """The header for a token of version 1 or 2. Users may have copied the scheme with it."""
+    bare = re.sub(r"(?i)^(bearer|token)\s+", "", token.strip())
+    if not bare:
+        raise DeniedError("there is no token for NetBox. Put it into a file or into $NETBOX_TOKEN")
+    if not re.fullmatch(r"[!-~]+", bare):
+        raise DeniedError("the token for NetBox is damaged: it has spaces or unusual characters")
+    return f"Bearer {bare}" if bare.startswith("nbt_") else f"Token {bare}"
+
+
+class NetBox:
+    """
+    Sends requests to one NetBox.
+
+    All methods raise `AbsentError` if NetBox fails or does not answer, `DeniedError` and `RejectedError`.
+    """
+
+    def __init__(
+        self, url: str, token: Callable[[], str], ca_file: Path | None = None, timeout_s: float = TIMEOUT_S
+    ) -> None:
+        """
+        Does not connect yet.
+
+        Args:
+            url: As for `api_url`.
+            token: Called for each request, so that the token can be replaced.
+            ca_file: Certificates to trust instead of those of the system.
+            timeout_s: For each attempt of a request.
+
+        Raises:
+            ManagerError: the URL or the file is wrong.
+        """
+        self.url = api_url(url)
+        self._token = token
+        self._timeout_s = timeout_s
+        self._session: aiohttp.ClientSession | None = None
+        try:
+            self._tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+        except OSError as error:
+            raise ManagerError(f"cannot read certificates from {ca_file}: {error.strerror}") from None
+
+    async def aclose(self) -> None:
+        """Closes all connections."""
+        if self._session is not None:
+            await self._session.close()
+            self._session = None
+
+    async def records(self, path: str, filters: Filters, keep: Callable[[Record], bool]) -> list[Record]:
+        """
+        All matching records, by rising id.
+
+        Args:
+            path: Such as `ADDRESSES`.
+            filters: They only make the answer shorter, because NetBox ignores filters that it does not know.
+            keep: Decides whether a record matches.
+        """
+        found: list[Record] = []
+        last = 0
+        while True:
+            # Offsets skip records if others are deleted meanwhile, and `next` is wrong behind many proxies.
+            paging: Filters = {"ordering": "id", "id__gt": last, "limit": PAGE, "fields": _FIELDS}
+            page = (await self.ask("GET", path, {**filters, **paging})).body
+            if not isinstance(page, dict) or not isinstance(page.get("results"), list):
+                raise DeniedError(f"{self.url}{path} is no list of NetBox. Correct the URL")
+            for record in page["results"]:
+                if record["id"] <= last:
+                    raise DeniedError(f"{self.url}{path} ignores `ordering` or `id__gt`. Check its proxy")
+                last = record["id"]
+            found += filter(keep, page["results"])
+            if not page.get("next") or not page["results"]:
+                return found
+
+    async def id_of(self, path: str, field: str, value: str) -> int:
+        """The id of the only tenant or VRF with this value. Raises `RejectedError` for none or several."""
+        found = await self.records(path, {field: value}, lambda record: record[field] == value)
+        if len(found) != 1:
+            kind = "VRF" if path == VRFS else "tenant"
+            advice = "Rename all but one" if found else "Create it, or let the token view it"
+            message = f"NetBox has {len(found) or 'no'} {kind}{'s' * bool(found)} with the {field} {value!r}"
+            raise RejectedError(HTTPStatus.NOT_FOUND, f"{message}. {advice}")
+        return int(found[0]["id"])
+
+    async def change_if_same(self, path: str, record: Record, changes: Record) -> bool:
+        """Changes a record, unless it was changed or deleted since it was read. Returns whether it did."""
+        place = f"{path}{record['id']}/"
+        try:
+            current = await self.ask("GET", place)
+            if current.body["last_updated"] != record["last_updated"]:
+                return False
+            if etag := current.headers.get("ETag"):
+                await self.ask("PATCH", place, body=changes, headers={"If-Match": etag})
+            else:
+                # NetBox applies filters to single records too, and does so under its lock for addresses.
+                same = {"status": record["status"]["value"], "last_updated": record["last_updated"] or ()}
+                await self.ask("PATCH", place, same, changes)
+        except RejectedError as error:
+            if error.status in {HTTPStatus.PRECONDITION_FAILED, HTTPStatus.NOT_FOUND}:
+                return False
+            raise
+        return True
+
+    async def ask(
+        self,
+        method: str,
+        path: str,
+        query: Filters | None = None,
+        body: object = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> Answer:
+        """Sends a request. It is repeated after status 429, and a GET also after an error of the server."""
+        for pause_s in (*PAUSES_S, None):
+            answer = await self._send(method, path, query, body, headers or {})
+            failed = method == "GET" and answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+            if pause_s is None or not (failed or answer.status == HTTPStatus.TOO_MANY_REQUESTS):
+                break
+            asked = answer.headers.get("Retry-After", "")
+            wait_s = max(pause_s, float(asked) if asked.isdecimal() else 0)
+            if wait_s > self._timeout_s:
+                break
+            await asyncio.sleep(wait_s)
+        self._check(method, path, answer)
+        return answer
+
+    async def _send(
+        self, method: str, path: str, query: Filters | None, body: object, headers: Mapping[str, str]
+    ) -> Answer:
+        headers = {"Authorization": authorization(self._token()), "Accept": "application/json", **headers}
+        if self._session is None:
+            self._session = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(ssl=self._tls or True),
+                timeout=aiohttp.ClientTimeout(total=self._timeout_s),
+                cookie_jar=aiohttp.DummyCookieJar(),
+            )
+        try:
+            async with self._session.request(
+                method, self.url / path, params=query, json=body, headers=headers, allow_redirects=False
+            ) as response:
+                return Answer(response.status, response.headers, _decoded(await response.read()))
+        except aiohttp.ClientConnectorCertificateError as error:
+            why = f"the certificate of {self.url} is not trusted: {error.certificate_error}"
+            raise DeniedError(f"{why}. Name the file of your CA in ca_file or $SSL_CERT_FILE") from None
+        except TimeoutError:
+            raise AbsentError(f"NetBox at {self.url} did not answer within {self._timeout_s:g} s") from None
+        except aiohttp.ClientError as error:
+            # Not its repr, which has the headers of the request.
+            why = getattr(error, "strerror", None) or type(error).__name__
+            raise AbsentError(f"NetBox at {self.url} does not answer: {why}") from None
+
+    def _check(self, method: str, path: str, answer: Answer) -> None:
+        status = answer.status
+        if status < HTTPStatus.MULTIPLE_CHOICES:
+            if answer.body is None and status != HTTPStatus.NO_CONTENT:
+                raise DeniedError(f"{self.url} does not answer with JSON. Correct the URL of NetBox")
+            return
+        if status < HTTPStatus.BAD_REQUEST:
+            target = answer.headers.get("Location", "").partition("?")[0]
+            raise DeniedError(
+                f"NetBox at {self.url} redirects to {target!r}. If that is a login page, the token is wrong "
+                "or has expired. Otherwise correct the URL"
+            )
+        said = f"NetBox answers {method} {path} with status {status}{_detail(answer.body)}"
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
+            raise AbsentError(said)
+        if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
+            said += ". Check the token, its expiry and its permissions"
+            if method == "GET" or status == HTTPStatus.UNAUTHORIZED:
+                raise DeniedError(said)
+        if status == HTTPStatus.NOT_FOUND and answer.body is None:
+            raise DeniedError(f"{self.url}{path} does not exist. Correct the URL of NetBox")
+        if status == HTTPStatus.BAD_REQUEST and "custom field" in said.lower():
+            said += (
+                ". Check address_fields and prefix_fields in [netbox], or customFields of the service group"
+            )
+        raise RejectedError(status, said)
+
+
+def lacking_fields(record: Record, custom_fields: Mapping[str, Any]) -> Record:
+    """
+    The changes that give a record those of these custom fields that are empty in it.
+
+    NetBox refuses each change of a record that lacks a required field, even if the field is newer.
+    """
+    present = record.get("custom_fields") or {}
+    lacking = {name: value for name, value in custom_fields.items() if present.get(name) in (None, "", [])}
+    return {"custom_fields": lacking} if lacking else {}
+
+
+def new_fields(fields: Mapping[str, Any], tags: Sequence[str]) -> Record:
+    """The fields of each new record, with tags by their slugs."""
+    return {**fields, "status": "active", **({"tags": [{"slug": tag} for tag in tags]} if tags else {})}
+
+
+def _decoded(content: bytes) -> Any:
+    try:
+        return json.loads(content)
+    except ValueError:
+        return None
+
+
+def _detail(body: Any) -> str:
+    """NetBox's own reason after a colon, if it gives one."""
+    if isinstance(body, dict) and isinstance(body.get("detail"), str):
+        return f": {body['detail'][:DETAIL_CHARACTERS].rstrip('.')}"
+    return f": {json.dumps(body, ensure_ascii=False)[:DETAIL_CHARACTERS]}" if body else ""

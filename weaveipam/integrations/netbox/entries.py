@@ -1,0 +1,88 @@
+"""The records that NetBox should have for the allocations of a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import ip_address, ip_interface, ip_network
+from typing import NamedTuple, Self
+
+from weaveipam.config.netbox import NetBoxConfig
+from weaveipam.integrations.manager import SHARING_LABEL
+from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
+from weaveipam.integrations.netbox.cluster import Cluster
+from weaveipam.integrations.netbox.marks import Mark, vrf_of
+
+FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
+"""The field with the addresses, and the filter for it, for each kind of record."""
+_NO_HOSTS = ip_network("100::/63")
+"""The pools of names and of shares. Their addresses only number the entries."""
+
+
+class Place(NamedTuple):
+    """What only one record should have."""
+
+    path: str
+    vrf: str
+    address: str
+    """An address without a length, or a prefix."""
+
+    @classmethod
+    def of(cls, path: str, vrf: str, cidr: str) -> Self:
+        """The place of an address or prefix with its length, in any spelling."""
+        parsed = ip_interface(cidr)
+        return cls(path, vrf, str(parsed.ip if path == ADDRESSES else parsed))
+
+    @classmethod
+    def of_record(cls, path: str, record: Record) -> Self:
+        """The place of a record."""
+        return cls.of(path, vrf_of(record), record[FIELDS[path]])
+
+
+class Entry(NamedTuple):
+    """The fields of a record that the mirror keeps equal. Users may change all others."""
+
+    cidr: str
+    description: str
+
+    @classmethod
+    def of_record(cls, path: str, record: Record) -> Self:
+        """These fields of a record."""
+        return cls(str(ip_interface(record[FIELDS[path]])), record["description"])
+
+
+def read_entries(
+    cluster: Cluster, config: NetBoxConfig, mark: Mark, pools: list[str | None]
+) -> tuple[dict[Place, Entry], list[str]]:
+    """The entries for the allocations in pools (None: all), and members that did not answer. It blocks."""
+    entries: dict[Place, Entry] = {}
+    silent: set[str] = set()
+    for pool in pools:
+        for kind, item in cluster.allocations(pool):
+            if kind == "unanswered":
+                silent.add(item["name"])
+                continue
+            for place, entry in _entries(item, pool, config.vrf_of(item["network"]), mark):
+                # Two members may list an address. The choice must be the same in each round.
+                entries[place] = min(entry, entries.get(place, entry))
+    return entries, sorted(silent)
+
+
+def _entries(allocation: Record, pool: str | None, vrf: str, mark: Mark) -> Iterator[tuple[Place, Entry]]:
+    description = mark.describe(_user_of(allocation))
+    for given in allocation["addresses"]:
+        if pool in {None, given["pool"]} and ip_address(given["address"]) not in _NO_HOSTS:
+            is_block = "/" in given["range"]
+            cidr = given["range"] if is_block else f"{given['address']}/{given['prefix_length']}"
+            place = Place.of(PREFIXES if is_block else ADDRESSES, vrf, cidr)
+            yield place, Entry(str(ip_interface(cidr)), description)
+
+
+def _user_of(allocation: Record) -> str:
+    labels = allocation["labels"]
+    if SHARING_LABEL in labels:
+        return f"Services with the sharing key {labels[SHARING_LABEL]}"
+    if "namespace" in labels and "service" in labels:
+        return f"Service {labels['namespace']}/{labels['service']}"
+    if "namespace" in labels and "pod" in labels:
+        return f"Pod {labels['namespace']}/{labels['pod']} on {allocation['node']}"
+    return f"{allocation['key']} on {allocation['node']}"

@@ -1,0 +1,157 @@
+"""`weaveipam netbox sync`: runs the sources and the mirror beside each other, and reports their problems."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+
+from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.config.netbox import NetBoxConfig
+from weaveipam.core.protocol.reports import Report
+from weaveipam.integrations.manager import FullError, ManagerError
+from weaveipam.integrations.netbox.client import NetBox
+from weaveipam.integrations.netbox.cluster import Cluster, Difference
+from weaveipam.integrations.netbox.mirror import Mirror
+from weaveipam.integrations.netbox.source import Supply, read_pools
+from weaveipam.system.log import Log
+
+FAILURES = (ManagerError, RefusedError, UnreachableError)
+"""What NetBox and the daemon can cause."""
+PAUSE_S_MAX = 60.0
+"""The pause doubles after each failed round, up to this."""
+BLOCKS_MAX = 16
+"""Blocks that a source takes in one round."""
+IDLE_RATIO = 10
+"""The mirror pauses at least so many times as long as the members needed to list their allocations."""
+
+
+class Synchroniser:
+    """Keeps one cluster and NetBox in step."""
+
+    def __init__(self, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, log: Log) -> None:
+        """Does not ask anybody yet."""
+        self._config = config
+        self._netbox = netbox
+        self._cluster = cluster
+        self._log = log
+        self._identity = ""
+        self._supplies: list[Supply] = []
+        self._listing_s = 0.0
+        self.mirror = Mirror(config, netbox, cluster, "")
+        self.added: list[str] = []
+        """The ranges that pools have got."""
+        self.problems: dict[str, list[str]] = {"source": [], "mirror": []}
+        """Of the last round of each part."""
+
+    async def run(self) -> None:
+        """Runs until it is cancelled. A long backlog of the mirror does not delay the sources."""
+        async with asyncio.TaskGroup() as tasks:
+            if self._config.source:
+                tasks.create_task(self._repeat("source", self._supply))
+            if self._config.mirror:
+                tasks.create_task(self._repeat("mirror", self._reflect))
+
+    async def once(self) -> list[str]:
+        """Runs one round, and returns its problems. Raises one of `FAILURES` if the daemon is not ready."""
+        await self._identify()
+        if self._config.source:
+            await self._round("source", self._supply)
+        if self._config.mirror:
+            await self._round("mirror", self._reflect)
+        return list(dict.fromkeys(problem for part in self.problems.values() for problem in part))
+
+    async def differences(self) -> list[Difference]:
+        """Compares, and changes nothing. Raises one of `FAILURES`."""
+        await self._identify()
+        found: list[Difference] = []
+        pools = await read_pools(self._cluster)
+        for supply in self._supplies:
+            found += await supply.differences(pools)
+        if self._config.mirror:
+            await self.mirror.read_cluster()
+            await self.mirror.read_netbox()
+            found += await self.mirror.differences()
+            found += [Difference("no-pool", "", "", problem) for problem in self._unknown_pools()]
+        if pools.silent:
+            found.append(Difference("unanswered", "", "", f"{', '.join(pools.silent)} did not answer"))
+        return found
+
+    async def _repeat(self, part: str, work: Callable[[], Awaitable[list[str]]]) -> None:
+        pause_s = interval_s = self._config.interval
+        while True:
+            is_done = await self._round(part, work)
+            pause_s = interval_s if is_done else max(interval_s, min(2 * pause_s, PAUSE_S_MAX))
+            await asyncio.sleep(max(pause_s, IDLE_RATIO * self._listing_s if part == "mirror" else 0))
+
+    async def _round(self, part: str, work: Callable[[], Awaitable[list[str]]]) -> bool:
+        """Returns whether the round came to its end."""
+        try:
+            await self._identify()
+            problems, is_done = await work(), True
+        except FAILURES as error:
+            problems, is_done = [str(error)], False
+        if problems:
+            backlog = len(self.mirror.backlog()) if part == "mirror" else 0
+            why = "; ".join(problems)
+            self._log.update(part, Report.warning("netbox-problem", part=part, why=why, backlog=backlog))
+        elif self.problems[part]:
+            self._log.update(part, Report.info("netbox-recovered", part=part))
+        self.problems[part] = problems
+        return is_done
+
+    async def _identify(self) -> None:
+        """Begins again if the daemon belongs to another cluster now."""
+        identity = await self._cluster.identity()
+        if identity != self._identity:
+            self._identity = identity
+            name = self._config.cluster or identity
+            parts = (self._config, self._netbox, self._cluster, name)
+            self._supplies = [Supply(source, *parts) for source in self._config.source]
+            self.mirror = Mirror(*parts)
+
+    async def _supply(self) -> list[str]:
+        """Serves the sources in their order. So a pool uses a second prefix when its first one is full."""
+        problems: list[str] = []
+        full: dict[tuple[str, int], str] = {}
+        pools = await read_pools(self._cluster)
+        for supply in self._supplies:
+            source = supply.source
+            full.pop((source.pool, source.prefix.version), None)
+            try:
+                for _ in range(BLOCKS_MAX):
+                    added = await supply.step(pools)
+                    if added is None:
+                        break
+                    self.added += added
+                    for text in added:
+                        self._log(Report.info("netbox-block-added", pool=source.pool, range=text))
+                    pools = await read_pools(self._cluster)
+            except FullError as error:
+                full[source.pool, source.prefix.version] = str(error)
+            except FAILURES as error:
+                problems.append(str(error))
+                pools = await read_pools(self._cluster)  # the pool may have changed all the same
+        return [*dict.fromkeys(problems), *full.values()]
+
+    async def _reflect(self) -> list[str]:
+        mirror = self.mirror
+        began = time.monotonic()
+        await mirror.read_cluster()  # first, so that the backlog is known while NetBox is down
+        self._listing_s = 0.0 if mirror.hold else time.monotonic() - began
+        await mirror.read_netbox()
+        before = dict(mirror.written)
+        await mirror.write()
+        if mirror.written != before:
+            counts = {name: count - before[name] for name, count in mirror.written.items()}
+            self._log(Report.info("netbox-written", **counts))
+        problems = self._unknown_pools()
+        if mirror.hold and mirror.backlog():
+            problems.append(f"no record is deleted, because {mirror.hold}")
+        if blocked := mirror.blocked():
+            first = f"{blocked[0].address} is {blocked[0].kind}: {blocked[0].detail}"
+            problems.append(f"cannot write {len(blocked)} of the records. {first}")
+        return problems
+
+    def _unknown_pools(self) -> list[str]:
+        return [f"there is no pool {name} to mirror" for name in self.mirror.unknown_pools]

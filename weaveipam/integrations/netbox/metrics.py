@@ -1,0 +1,57 @@
+"""Shows the backlog and the problems of the synchroniser over HTTP."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+
+from aiohttp import web
+from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from weaveipam.integrations.netbox.main import Synchroniser
+
+
+class _Metrics(Collector):
+    def __init__(self, synchroniser: Synchroniser) -> None:
+        self._synchroniser = synchroniser
+
+    def collect(self) -> Iterator[Metric]:
+        mirror = self._synchroniser.mirror
+        yield GaugeMetricFamily("weaveipam_netbox_backlog", "Records to be written.", len(mirror.backlog()))
+        yield GaugeMetricFamily(
+            "weaveipam_netbox_blocked", "Records taken or refused.", len(mirror.blocked())
+        )
+        problems = GaugeMetricFamily("weaveipam_netbox_problems", "Of the last round.", labels=["part"])
+        for part, sentences in self._synchroniser.problems.items():
+            problems.add_metric([part], len(sentences))
+        yield problems
+        written = CounterMetricFamily("weaveipam_netbox_written", "Records written.", labels=["change"])
+        for change, count in mirror.written.items():
+            written.add_metric([change], count)
+        yield written
+
+
+@asynccontextmanager
+async def serving(synchroniser: Synchroniser, host: str, port: int) -> AsyncIterator[int]:
+    """Answers `GET /metrics` and `GET /healthz` in this context. Returns the port; 0 chooses a free one."""
+
+    async def metrics(_request: web.Request) -> web.Response:
+        body = generate_latest(_Metrics(synchroniser))
+        return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
+
+    async def healthz(_request: web.Request) -> web.Response:
+        # Always 200, because a restart does not help while NetBox is down.
+        backlog = len(synchroniser.mirror.backlog())
+        return web.json_response({"backlog": backlog, "problems": synchroniser.problems})
+
+    application = web.Application()
+    application.add_routes([web.get("/metrics", metrics), web.get("/healthz", healthz)])
+    runner = web.AppRunner(application, access_log=None)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, host or None, port).start()
+        yield runner.addresses[0][1]
+    finally:
+        await runner.cleanup()

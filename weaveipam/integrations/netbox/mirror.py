@@ -1,0 +1,223 @@
+"""
+Writes the allocations of the cluster to NetBox.
+
+There is no queue. Each round compares the allocations with a copy of our records, and the differences are the
+backlog. So a round without changes sends nothing to NetBox.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from http import HTTPStatus
+from typing import Any
+
+from weaveipam.config.netbox import NetBoxConfig
+from weaveipam.integrations.netbox.client import (
+    ADDRESSES,
+    TENANTS,
+    VRFS,
+    NetBox,
+    Record,
+    RejectedError,
+    lacking_fields,
+    new_fields,
+)
+from weaveipam.integrations.netbox.cluster import Cluster, Difference
+from weaveipam.integrations.netbox.entries import FIELDS, Entry, Place, read_entries
+from weaveipam.integrations.netbox.marks import Mark
+
+BATCH = 50
+"""Records in one request. So many IPv6 prefixes fit into the 4094 bytes that NetBox allows for a URL."""
+
+
+class Mirror:
+    """The records of one cluster. Methods raise the errors of `NetBox` and `Cluster`."""
+
+    def __init__(self, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, name: str) -> None:
+        """`name` is that of the cluster in marks."""
+        self._config = config
+        self._netbox = netbox
+        self._cluster = cluster
+        self._mark = Mark.of(name)
+        self._wanted: dict[Place, Entry] = {}
+        self._stored: dict[Place, dict[int, Entry]] = {}
+        """Our records in NetBox, by their id."""
+        self._stored_until = 0.0
+        self._blocked: dict[Place, Difference] = {}
+        """What cannot be written. It is tried again when all records are read again."""
+        self._interrupted: set[Place] = set()
+        self._ids: dict[tuple[str, str], int] = {}
+        self.hold = ""
+        """Why nothing may be deleted. Empty: the list of allocations is complete."""
+        self.unknown_pools: list[str] = []
+        self.written = dict.fromkeys(("created", "changed", "deleted"), 0)
+
+    async def read_cluster(self) -> None:
+        """Reads the allocations of all members."""
+        names = set(self._config.mirror)
+        present = names if "*" in names else names & set(await self._cluster.pools())
+        self.unknown_pools = sorted(names - present)
+        pools: list[str | None] = [None] if "*" in names else [*present]
+        wanted, silent = await asyncio.to_thread(read_entries, self._cluster, self._config, self._mark, pools)
+        hold = f"{', '.join(silent)} did not answer" if silent else ""
+        self._blocked = {
+            place: why for place, why in self._blocked.items() if wanted.get(place) == self._wanted.get(place)
+        }
+        self._wanted, self.hold = wanted, hold or "the owners of addresses are not known yet"
+        if not hold:
+            # A daemon that has just started may not know all members, but its ring has their addresses.
+            counts, _ = await self._cluster.counts()
+            if not any(count["unreachable"] for count in counts if names & {"*", count["name"]}):
+                self.hold = ""
+
+    async def read_netbox(self) -> None:
+        """Reads all of our records, if the copy is too old."""
+        if time.monotonic() < self._stored_until:
+            return
+        stored: dict[Place, dict[int, Entry]] = {}
+        for path in FIELDS:
+            for record in await self._netbox.records(path, self._mark.filters, self._mark.is_on):
+                place = Place.of_record(path, record)
+                stored.setdefault(place, {})[record["id"]] = Entry.of_record(path, record)
+        self._stored, self._blocked, self._ids = stored, {}, {}
+        self._stored_until = time.monotonic() + self._config.verify_interval
+
+    def backlog(self) -> list[Place]:
+        """The places that differ, and can be written."""
+        return [place for place in self._differing() if place not in self._blocked]
+
+    def blocked(self) -> list[Difference]:
+        """The places that NetBox has refused, or where it has a record of somebody else."""
+        return list(self._blocked.values())
+
+    async def differences(self) -> list[Difference]:
+        """All differences. It looks up the missing addresses in NetBox, and changes nothing."""
+        for batch in _batches(place for place in self.backlog() if place not in self._stored):
+            await self._read_again(batch)
+        return [self._blocked.get(place) or self._difference(place) for place in sorted(self._differing())]
+
+    async def write(self) -> None:
+        """Writes the backlog. Places at which the last attempt failed come last."""
+        backlog = [place for place in self.backlog() if place in self._wanted or not self.hold]
+        first = [place for place in backlog if place not in self._interrupted]
+        last = [place for place in backlog if place in self._interrupted]
+        for batch in (*_batches(first), *_batches(last)):
+            self._interrupted.update(batch)
+            # Requests for many records have no conditions, and an earlier answer may have been lost.
+            records = await self._read_again(batch)
+            await self._write([place for place in batch if place not in self._blocked], records)
+        self._interrupted.clear()
+
+    def _differing(self) -> Iterator[Place]:
+        for place, entry in self._wanted.items():
+            if list(self._stored.get(place, {}).values()) != [entry]:
+                yield place
+        yield from (place for place in self._stored if place not in self._wanted)
+
+    def _difference(self, place: Place) -> Difference:
+        wanted, stored = self._wanted.get(place), list(self._stored.get(place, {}).values())
+        if wanted is None:
+            kind, detail = ("held", self.hold) if self.hold else ("stale", stored[0].description)
+        elif not stored:
+            kind, detail = "missing", wanted.description
+        else:
+            kind, detail = "changed", f"{' '.join(wanted)}; NetBox has {', '.join(map(' '.join, stored))}"
+        return Difference(kind, place.address, place.vrf, detail)
+
+    async def _read_again(self, batch: Sequence[Place]) -> dict[int, Record]:
+        """Returns the records at these places, by their id."""
+        path = batch[0].path
+        records = await self._netbox.records(
+            path,
+            {FIELDS[path]: [place.address for place in batch]},
+            lambda record: Place.of_record(path, record) in batch,
+        )
+        for place in batch:
+            self._stored.pop(place, None)
+        self._keep(path, filter(self._mark.is_on, records))
+        for record in records:
+            place = Place.of_record(path, record)
+            if place in self._wanted and place not in self._stored:
+                why = f"{self._wanted[place].description}; NetBox has another: {record['description']!r}"
+                self._blocked[place] = Difference("taken", place.address, place.vrf, why)
+        return {record["id"]: record for record in records}
+
+    def _keep(self, path: str, records: Iterable[Record]) -> None:
+        for record in records:
+            place = Place.of_record(path, record)
+            self._stored.setdefault(place, {})[record["id"]] = Entry.of_record(path, record)
+
+    async def _write(self, batch: Sequence[Place], records: Mapping[int, Record]) -> None:
+        requests: dict[str, list[tuple[Place, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
+        for place in batch:
+            wanted, stored = self._wanted.get(place), self._stored.get(place, {})
+            ids = sorted(stored)
+            requests["DELETE"] += [(place, {"id": number}) for number in (ids[1:] if wanted else ids)]
+            if wanted is not None:
+                fields = {FIELDS[place.path]: wanted.cidr, "description": wanted.description}
+                if not ids:
+                    requests["POST"].append((place, fields))
+                elif stored[ids[0]] != wanted:
+                    lacking = lacking_fields(
+                        records[ids[0]], self._extra(place.path).get("custom_fields", {})
+                    )
+                    requests["PATCH"].append((place, {"id": ids[0], **fields, **lacking}))
+        for method, items in requests.items():
+            if items:
+                await self._send(method, items)
+        refused = [self._blocked[place] for place in batch if place in self._blocked]
+        if len(refused) == BATCH:  # probably the next batch fails too, so wait before it
+            raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
+
+    async def _send(self, method: str, items: Sequence[tuple[Place, Record]]) -> None:
+        """NetBox writes all records of a request or none, so a refused request is halved."""
+        path, vrf, _ = items[0][0]
+        try:
+            common = await self._fields_of_new(path, vrf) if method == "POST" else {}
+        except RejectedError as error:
+            self._refuse(items, error)
+            return
+        try:
+            answer = await self._netbox.ask(method, path, body=[{**common, **fields} for _, fields in items])
+        except RejectedError as error:
+            if len(items) == 1:
+                self._refuse(items, error)
+            else:
+                await self._send(method, items[: len(items) // 2])
+                await self._send(method, items[len(items) // 2 :])
+            return
+        self.written[{"POST": "created", "PATCH": "changed", "DELETE": "deleted"}[method]] += len(items)
+        self._keep(path, answer.body or ())
+        for place, fields in items if method == "DELETE" else ():
+            del self._stored[place][fields["id"]]
+            if not self._stored[place]:
+                del self._stored[place]
+
+    def _refuse(self, items: Sequence[tuple[Place, Record]], error: RejectedError) -> None:
+        for place, _ in items:
+            self._blocked[place] = Difference("refused", place.address, place.vrf, str(error))
+
+    def _extra(self, kind: str) -> Mapping[str, Any]:
+        return self._config.address_fields if kind == ADDRESSES else self._config.prefix_fields
+
+    async def _fields_of_new(self, kind: str, vrf: str) -> Record:
+        fields = new_fields(self._extra(kind), self._config.tags)
+        named = (("vrf", VRFS, "name", vrf), ("tenant", TENANTS, "slug", self._config.tenant))
+        for field, path, key, value in named:
+            if value:
+                if (path, value) not in self._ids:
+                    self._ids[path, value] = await self._netbox.id_of(path, key, value)
+                fields[field] = self._ids[path, value]
+        return fields
+
+
+def _batches(places: Iterable[Place]) -> Iterator[list[Place]]:
+    """Groups of places of the same kind and VRF."""
+    groups: dict[tuple[str, str], list[Place]] = {}
+    for place in places:
+        groups.setdefault((place.path, place.vrf), []).append(place)
+    for group in groups.values():
+        for start in range(0, len(group), BATCH):
+            yield group[start : start + BATCH]

@@ -1,0 +1,299 @@
+"""
+PureLB's scheme: the addresses of a tenant with the status `reserved` are free, and `active` ones are in use.
+
+An active address has our mark in its description. A note at the end of its comments has its Services, and the
+description that it gets back when it is released.
+
+An address can have several records, for example in two VRFs. It is free only if all of them are free, and all
+clusters take the oldest one. So their conditional changes meet at one record.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from ipaddress import ip_address, ip_interface
+from typing import Any
+
+from ring.address import Family
+from weaveipam.integrations.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
+from weaveipam.integrations.netbox.client import (
+    ADDRESSES,
+    Filters,
+    NetBox,
+    Record,
+    RejectedError,
+    lacking_fields,
+)
+from weaveipam.integrations.netbox.marks import Mark, has_any_mark, vrf_of
+
+ATTEMPTS = 5
+"""How often a record is read again, if others change it at the same time."""
+_NOTE = re.compile(r"\s*```weaveipam\r?\n(.*)\r?\n```")
+
+
+@dataclass(frozen=True, slots=True)
+class _Note:
+    services: Sequence[str] = ()
+    sharing_key: str = ""
+    description: str = ""
+    """What the record had before."""
+
+    def without(self, service: str) -> _Note:
+        return replace(self, services=[name for name in self.services if name != service])
+
+
+class ReservedAddresses(Manager):
+    """The addresses of one tenant."""
+
+    can_list = True
+
+    def __init__(
+        self,
+        url: str,
+        tenant: str,
+        token: Callable[[], str],
+        cluster: str,
+        *,
+        vrf: str | None = None,
+        custom_fields: Mapping[str, Any] | None = None,
+    ) -> None:
+        """
+        Does not connect yet.
+
+        Args:
+            url: Of NetBox, with or without `/api/`.
+            tenant: Its slug.
+            token: Called for each request.
+            cluster: Marks the addresses of this cluster.
+            vrf: The name of the only VRF whose addresses are given out. Empty: the global table. None: all.
+            custom_fields: Values for the fields that are empty in a record that is changed.
+
+        Raises:
+            ManagerError: the URL is wrong, or the tenant is empty.
+        """
+        self._netbox = NetBox(url, token)
+        self._tenant = tenant.strip()
+        if not self._tenant:
+            raise ManagerError("the tenant is empty. Name the slug of a tenant in NetBox")
+        self._vrf = vrf
+        self._custom_fields = custom_fields or {}
+        table = f" in VRF {vrf!r}" if vrf else "" if vrf is None else " in the global table"
+        self._name = f"tenant {self._tenant}{table}"
+        self._mark = Mark.of(cluster, "service")
+        self._lock = asyncio.Lock()
+
+    async def allocate(self, wanted: Wanted) -> Sequence[str]:
+        """All wanted addresses or none, in the order of the request. Takes the lowest reserved ones."""
+        choices: Sequence[str | Family] = [_normal(text) for text in wanted.addresses] or wanted.families
+        async with self._lock:
+            held = [
+                _host(record) for record in await self._held_by(wanted.service) if self._is_in_vrf(record)
+            ]
+            given: list[str] = []
+            try:
+                for choice in dict.fromkeys(choices):
+                    kept = next((host for host in held if choice in {host, _family(host)}), None)
+                    given.append(kept or await self._take(choice, wanted))
+            except AbsentError:
+                raise  # the next attempt finds the addresses by their notes
+            except ManagerError:
+                for host in set(given) - set(held):
+                    with contextlib.suppress(ManagerError):  # `holders` still lists it
+                        await self._release(wanted.service, host, unmarked=False)
+                raise
+            return given
+
+    async def release(self, service: str, address: str | None = None) -> None:
+        """Makes addresses reserved again. A named one may also be one that PureLB has made active."""
+        async with self._lock:
+            if address is not None:
+                await self._release(service, _normal(address), unmarked=True)
+                return
+            for record in await self._held_by(service):
+                await self._release(service, _host(record), unmarked=False)
+
+    async def usage(self) -> Usage:
+        """Counts active addresses as used, and reserved ones as free."""
+        hosts = self._by_host(await self._records({}, "reserved", "active"))
+        used = Counter(_family(host) for host, same in hosts.items() if "active" in map(_status, same))
+        sizes = Counter(map(_family, hosts))
+        return Usage(used=dict(used), sizes=dict(sizes), ranges=(f"NetBox {self._name}",))
+
+    async def holders(self) -> Mapping[str, Sequence[str]]:
+        """The addresses with the mark of this cluster, by Service."""
+        found: dict[str, list[str]] = {}
+        for record in await self._records(self._mark.filters, "active"):
+            for service in self._note(record).services:
+                found.setdefault(service, []).append(_host(record))
+        return found
+
+    async def close(self) -> None:
+        """Closes all connections."""
+        await self._netbox.aclose()
+
+    async def _take(self, choice: str | Family, wanted: Wanted) -> str:
+        for _ in range(ATTEMPTS):
+            for record in await self._candidates(choice, wanted):
+                note = self._note(record)
+                if not note.services:
+                    note = _Note((), wanted.sharing_key, self._own_description(record))
+                if await self._write(record, replace(note, services=[*note.services, wanted.service])):
+                    return _host(record)
+        raise self._contested()
+
+    async def _candidates(self, choice: str | Family, wanted: Wanted) -> list[Record]:
+        """The records that a Service may take, the lowest first. Raises if there is none."""
+        if isinstance(choice, Family):
+            hosts = self._by_host(await self._records({"family": int(choice)}, "reserved", "active"))
+            free = [
+                same[0]
+                for host, same in hosts.items()
+                if _family(host) is choice and all(map(_is_free, same))
+            ]
+            if not free:
+                raise FullError(
+                    f"{self._name} has no reserved IPv{int(choice)} address in NetBox. "
+                    f"Add addresses with this tenant and the status reserved{self._advice(hosts.values())}"
+                )
+            return sorted(free, key=lambda record: int(ip_address(_host(record))))
+        same = self._by_host(await self._at(choice)).get(choice)
+        if not same:
+            raise ManagerError(
+                f"{choice} is no reserved address of {self._name} in NetBox. Add it, or use another"
+            )
+        used = [record for record in same if not _is_free(record)]
+        key = wanted.sharing_key
+        if others := [record for record in used if not key or self._note(record).sharing_key != key]:
+            users = ", ".join(self._note(others[0]).services)
+            raise ManagerError(
+                f"{choice} is in use{f' by {users}' if users else ''}, as NetBox says{self._advice([same])}"
+            )
+        return (used or same)[:1]
+
+    def _is_in_vrf(self, record: Record) -> bool:
+        return self._vrf in {None, vrf_of(record)}
+
+    def _by_host(self, records: Iterable[Record]) -> dict[str, list[Record]]:
+        """The records of each address that may be given out, in their order."""
+        hosts: dict[str, list[Record]] = {}
+        for record in filter(self._is_in_vrf, records):
+            hosts.setdefault(_host(record), []).append(record)
+        return hosts
+
+    @staticmethod
+    def _advice(hosts: Iterable[Sequence[Record]]) -> str:
+        """A further sentence if an address is free in one VRF, and in use in another."""
+        for same in hosts:
+            used = {vrf_of(record) for record in same if not _is_free(record)}
+            if used and any(vrf_of(record) not in used for record in same):
+                return f". {_host(same[0])} is in several VRFs: if these are separate networks, set vrf"
+        return ""
+
+    async def _release(self, service: str, host: str, *, unmarked: bool) -> None:
+        for _ in range(ATTEMPTS):
+            active = [record for record in await self._at(host) if _status(record) == "active"]
+            near = list(filter(self._is_in_vrf, active))
+            # In all VRFs, because the setting may have changed since the Service got the address.
+            if own := [record for record in active if service in self._note(record).services]:
+                done = [await self._write(record, self._note(record).without(service)) for record in own]
+            elif unmarked and len(near) == 1 and _may_be_of_purelb(near[0]):
+                done = [await self._change(near[0], {"status": "reserved"})]
+            else:
+                return
+            if all(done):
+                return
+            unmarked = unmarked and not own
+        raise self._contested()
+
+    async def _write(self, record: Record, note: _Note) -> bool:
+        """Stores the Services of an address. Returns False if another client has changed it first."""
+        comments = _NOTE.sub("", record["comments"])
+        changes = {"status": "reserved", "description": note.description, "comments": comments}
+        if note.services:
+            # Comments are Markdown. In a code block, and without backticks, names stay text.
+            line = json.dumps(asdict(note)).replace("`", "\\u0060")
+            changes = {
+                "status": "active",
+                "description": self._mark.describe(", ".join(note.services)),
+                "comments": f"{comments}\n\n```weaveipam\n{line}\n```".lstrip(),
+            }
+        return await self._change(record, changes)
+
+    async def _change(self, record: Record, changes: Record) -> bool:
+        lacking = lacking_fields(record, self._custom_fields)
+        return await self._netbox.change_if_same(ADDRESSES, record, changes | lacking)
+
+    def _note(self, record: Record) -> _Note:
+        """The note of an address that this cluster uses; an empty one for all others."""
+        return _note_in(record) if self._mark.is_on(record) and _status(record) == "active" else _Note()
+
+    @staticmethod
+    def _own_description(record: Record) -> str:
+        """The description without a mark, which remains if a user has only changed the status."""
+        return _note_in(record).description if has_any_mark(record) else str(record["description"])
+
+    async def _held_by(self, service: str) -> list[Record]:
+        records = await self._records(self._mark.filters, "active")
+        return [record for record in records if service in self._note(record).services]
+
+    async def _at(self, host: str) -> list[Record]:
+        records = await self._records({"address": host}, "reserved", "active")
+        return [record for record in records if _host(record) == host]
+
+    async def _records(self, filters: Filters, *statuses: str) -> list[Record]:
+        def keep(record: Record) -> bool:
+            return (record["tenant"] or {}).get("slug") == self._tenant and _status(record) in statuses
+
+        try:
+            query = {**filters, "tenant": self._tenant, "status": statuses}
+            return await self._netbox.records(ADDRESSES, query, keep)
+        except RejectedError as error:
+            raise ManagerError(f"{error}. Check that {self._tenant!r} is the slug of a tenant") from None
+
+    def _contested(self) -> ManagerError:
+        return ManagerError(
+            f"cannot change the addresses of tenant {self._tenant} in NetBox: other clients change them at "
+            "the same time, or the token may only view them"
+        )
+
+
+def _note_in(record: Record) -> _Note:
+    found = _NOTE.search(record["comments"])
+    try:
+        return _Note(**json.loads(found[1])) if found else _Note()
+    except (ValueError, TypeError):  # a user has edited it
+        return _Note()
+
+
+def _is_free(record: Record) -> bool:
+    return _status(record) == "reserved" and not record.get("assigned_object_id")
+
+
+def _may_be_of_purelb(record: Record) -> bool:
+    """PureLB changes only the status: it neither marks an address nor assigns it to an interface."""
+    return not has_any_mark(record) and not record.get("assigned_object_id")
+
+
+def _status(record: Record) -> str:
+    return str(record["status"]["value"])
+
+
+def _host(record: Record) -> str:
+    return str(ip_interface(record["address"]).ip)
+
+
+def _family(host: str) -> Family:
+    return Family.V6 if ":" in host else Family.V4
+
+
+def _normal(text: str) -> str:
+    try:
+        return str(ip_address(text.strip()))
+    except ValueError:
+        raise ManagerError(f"{text!r} is no IP address") from None

@@ -1,0 +1,259 @@
+"""
+Gives a pool blocks from a prefix in NetBox.
+
+NetBox creates a block together with our mark. A marked block that is in no pool is added before another one
+is taken, so a crash between the two steps neither loses a block nor takes two.
+"""
+
+from __future__ import annotations
+
+import time
+from http import HTTPStatus
+from ipaddress import ip_interface, ip_network
+from typing import NamedTuple
+
+from ring.address import Family, Range, format_range, subtract, union
+from weaveipam.config.netbox import NetBoxConfig, Source
+from weaveipam.integrations.manager import FullError, ManagerError
+from weaveipam.integrations.netbox import blocks
+from weaveipam.integrations.netbox.client import (
+    ADDRESSES,
+    PREFIXES,
+    RANGES,
+    TENANTS,
+    NetBox,
+    Record,
+    RejectedError,
+    new_fields,
+)
+from weaveipam.integrations.netbox.cluster import Cluster, Difference
+from weaveipam.integrations.netbox.hidden import find_hidden
+from weaveipam.integrations.netbox.marks import Mark, vrf_of
+
+
+class Pools(NamedTuple):
+    """The pools of the cluster at one time."""
+
+    by_name: dict[str, Record]
+    counts: list[Record]
+    silent: list[str]
+    """Members that did not answer."""
+
+
+async def read_pools(cluster: Cluster) -> Pools:
+    """Reads the settings first, so that the counts are never older."""
+    return Pools(await cluster.pools(), *await cluster.counts())
+
+
+class Supply:
+    """One source. Methods raise the errors of `NetBox` and `Cluster`."""
+
+    def __init__(
+        self, source: Source, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, name: str
+    ) -> None:
+        """`name` is that of the cluster in marks."""
+        self.source = source
+        self._config = config
+        self._netbox = netbox
+        self._cluster = cluster
+        self._family = Family(source.prefix.version)
+        self._mark = Mark.of(name, "block")
+        self._mirrored = Mark.of(name)
+        self._description = self._mark.describe(f"pool {source.pool}")
+        self._settled: list[str] | None = None
+        """The ranges with which the pool had all of its blocks."""
+        self._settled_until = 0.0
+        self._taken: Record | None = None
+        """The last block, until it is known that the token can view it."""
+
+    async def step(self, pools: Pools) -> list[str] | None:
+        """
+        Adds blocks that the pool lacks, or takes one if it is low.
+
+        Returns:
+            The new ranges. None if there was nothing to do; otherwise call it again with new `pools`.
+
+        Raises:
+            FullError: the prefix has no free block.
+        """
+        pool = pools.by_name.get(self.source.pool)
+        is_low = self._is_low(pools)
+        if pool and not is_low and pool["ranges"] == self._settled and time.monotonic() < self._settled_until:
+            return None
+        self._settled = None
+        if pool and (why := blocks.obstacle(self.source, pool)):
+            raise ManagerError(why)
+        entries = await self._lacking(await self._held(pools), pools)
+        if not entries and not is_low:
+            self._settled = pool["ranges"] if pool else None
+            self._settled_until = time.monotonic() + self._config.verify_interval
+            return None
+        entries = entries or await self._lacking([await self._take(pools)], pools)
+        if entries:
+            await self._add(entries)
+        return [entry["range"] for entry in entries]
+
+    async def differences(self, pools: Pools) -> list[Difference]:
+        """Compares the pool with its blocks in NetBox, and changes nothing."""
+        name, vrf = self.source.pool, self._vrf(pools)
+        await self._parent(vrf)
+        held = await self._held(pools)
+        found = [
+            Difference("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
+            for entry in await self._lacking(held, pools)
+        ]
+        pool = pools.by_name.get(name)
+        if not found and self._is_low(pools):
+            why = f"pool {name} needs a block of /{self.source.block}"
+            why = (pool and blocks.obstacle(self.source, pool)) or why
+            found.append(Difference("low", str(self.source.prefix), vrf, why))
+        whole = blocks.range_of(self.source.prefix)
+        known = union(map(_range, held))
+        for piece in subtract(blocks.ranges_in(pool["ranges"] if pool else (), self._family), known):
+            if both := piece.meet(whole):
+                why = f"pool {name} has it, but NetBox has no such block of this pool"
+                found.append(Difference("unknown-block", format_range(self._family, both), vrf, why))
+        return found
+
+    def _is_low(self, pools: Pools) -> bool:
+        pool = pools.by_name.get(self.source.pool)
+        return pool is None or blocks.is_low(self.source, pool, pools.counts)
+
+    def _network(self, pools: Pools) -> str:
+        pool = pools.by_name.get(self.source.pool)
+        return str(pool["network"]) if pool else self.source.network
+
+    def _vrf(self, pools: Pools) -> str:
+        return self._config.vrf_of(self._network(pools))
+
+    async def _held(self, pools: Pools) -> list[Record]:
+        """The blocks of this pool in NetBox."""
+        vrf, whole = self._vrf(pools), blocks.range_of(self.source.prefix)
+        records = await self._netbox.records(
+            PREFIXES,
+            {"within": str(self.source.prefix), **self._mark.filters},
+            # Users may add words to the description.
+            lambda record: (
+                f"{record['description']} ".startswith(f"{self._description} ") and vrf_of(record) == vrf
+            ),
+        )
+        if self._taken and any(record["id"] == self._taken["id"] for record in records):
+            self._taken = None
+        return [
+            record
+            for record in records
+            if ip_network(record["prefix"]).version == self._family and whole.covers(_range(record))
+        ]
+
+    async def _lacking(self, held: list[Record], pools: Pools) -> list[Record]:
+        """Entries of `ranges` for the parts of these blocks that are in no pool."""
+        network = self._network(pools)
+        texts = (
+            text for pool in pools.by_name.values() if pool["network"] == network for text in pool["ranges"]
+        )
+        present = blocks.ranges_in(texts, self._family)
+        pool = pools.by_name.get(self.source.pool)
+        entries = []
+        for block in held:
+            if pieces := subtract((_range(block),), present):
+                foreign = await self._foreign(block, self._vrf(pools))
+                for piece in pieces:
+                    entries += blocks.entries_for(self.source, piece, foreign, pool)
+        return entries
+
+    async def _foreign(self, block: Record, vrf: str) -> tuple[Range, ...]:
+        """Addresses and ranges of others. NetBox calls a block free although it has them."""
+
+        def is_in_vrf(record: Record) -> bool:
+            return vrf_of(record) == vrf
+
+        records = await self._netbox.records(ADDRESSES, {"parent": block["prefix"]}, is_in_vrf)
+        # A range may begin outside of the block, and even outside of the prefix.
+        records += await self._netbox.records(RANGES, {"family": int(self._family)}, is_in_vrf)
+        hidden = await self._hidden(block, vrf, blocks.ranges_in(map(_addresses, records), self._family))
+        texts = (_addresses(record) for record in records if not self._mirrored.is_on(record))
+        return union([*blocks.ranges_in(texts, self._family), *hidden])
+
+    async def _hidden(self, block: Record, vrf: str, visible: tuple[Range, ...]) -> tuple[Range, ...]:
+        parent = await self._parent(vrf)
+        try:
+            hidden = await find_hidden(self._netbox, block, parent, visible)
+        except RejectedError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            raise _invisible(block) from None
+        if hidden.addresses and not hidden.is_complete:
+            first = format_range(self._family, hidden.addresses[0])
+            raise ManagerError(
+                f"NetBox hides {first} from the token, and maybe more addresses of block {block['prefix']}. "
+                f"Let the token view all IP addresses and IP ranges in {self.source.prefix}"
+            )
+        return hidden.addresses
+
+    async def _parent(self, vrf: str) -> Record:
+        prefix = self.source.prefix
+        found = await self._netbox.records(
+            PREFIXES,
+            {"prefix": str(prefix)},
+            lambda record: ip_network(record["prefix"]) == prefix and vrf_of(record) == vrf,
+        )
+        if not found:
+            table = f"VRF {vrf!r}" if vrf else "the global table"
+            raise ManagerError(f"NetBox has no prefix {prefix} in {table}. Create it, or correct vrfs")
+        return found[0]
+
+    async def _take(self, pools: Pools) -> Record:
+        parent = await self._parent(self._vrf(pools))
+        if self._taken is not None:  # without this check, each round would take another block
+            raise _invisible(self._taken)
+        body = new_fields(self._config.prefix_fields, self._config.tags)
+        body |= {"prefix_length": self.source.block, "description": self._description}
+        # The first and the last address are given out too, so `available-ips` must tell about them.
+        body["is_pool"] = self.source.subnet != "block"
+        if self._config.tenant:
+            body["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
+        try:
+            answer = await self._netbox.ask(
+                "POST", f"{PREFIXES}{parent['id']}/available-prefixes/", body=body
+            )
+        except RejectedError as error:
+            if error.status != HTTPStatus.CONFLICT:
+                raise
+            raise FullError(
+                f"prefix {self.source.prefix} has no free /{self.source.block} for pool {self.source.pool}. "
+                "Add another source, or set smaller blocks"
+            ) from None
+        self._taken = dict(answer.body)
+        return self._taken
+
+    async def _add(self, entries: list[Record]) -> None:
+        # Read again, because NetBox may have been slow, and a user may have changed the ranges meanwhile.
+        source = self.source
+        pool = (await self._cluster.pools()).get(source.pool)
+        if pool is None:
+            table = {"name": source.pool, "network": source.network, "manual": source.manual}
+            await self._cluster.create({**table, "ranges": entries})
+        else:
+            await self._cluster.set_ranges(source.pool, [*pool["definition"]["ranges"], *entries])
+
+
+def _invisible(block: Record) -> ManagerError:
+    return ManagerError(
+        f"the token cannot view the new block {block['prefix']}. Widen the constraints of its permission. "
+        "If you have deleted the block, start this command again"
+    )
+
+
+def _range(block: Record) -> Range:
+    return blocks.range_of(ip_network(block["prefix"]))
+
+
+def _addresses(record: Record) -> str:
+    """Those of an IP address or an IP range."""
+    if "address" in record:
+        return _host(record["address"])
+    return f"{_host(record['start_address'])}-{_host(record['end_address'])}"
+
+
+def _host(text: str) -> str:
+    return str(ip_interface(text).ip)

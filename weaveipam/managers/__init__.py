@@ -1,1 +1,0 @@
-"""Other address managers, from which Services get their addresses."""

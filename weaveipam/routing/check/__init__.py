@@ -1,0 +1,1 @@
+"""Inspects the network of this host, for `weaveipam check`."""

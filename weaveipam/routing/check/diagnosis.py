@@ -1,0 +1,288 @@
+"""
+Judges the facts about a host: which of them keep packets from pods, and which command helps. Without I/O.
+
+`weaveipam.routing.check.facts` reads them. A healthy host must have no finding, so a doubt counts as health.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.chains import FORWARD, POD_DEVICES
+from weaveipam.routing.check.verdicts import Device, Packet
+from weaveipam.routing.model import Address, Prefix
+from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES
+
+MAIN_TABLE = 254
+_ROUTING_DAEMONS = frozenset({11, 12, 186, 187, 188})
+"""Protocols of routes: zebra, bird, bgp, isis, ospf. Such routes can come from `routes.export_table`."""
+_POD = Device(f"{POD_DEVICES}0a1b2c3d", (1 << 31) - 1)
+_POD_PORT = 49732
+"""A port for which no firewall has a rule."""
+_PREFIXES_MAX = 8
+_NODES_MAX = 3
+
+
+class Lookup(NamedTuple):
+    """The kernel's answer to the question where it sends a packet."""
+
+    device: Device = Device()
+    """Empty if the packet is refused."""
+    mtu: int = 0
+    source: Address | None = None
+    route: Prefix | None = None
+    table: int = MAIN_TABLE
+    protocol: int = 0
+    is_local: bool = False
+    is_blocked: bool = False
+    """Whether a route or a rule refuses it that is of another type than our routes."""
+
+
+class Way(NamedTuple):
+    """How this host reaches an address of a pool."""
+
+    member: str
+    """The owner of the address."""
+    prefix: Prefix
+    """Of the pool."""
+    address: Address
+    to_address: Lookup
+    node: Address | None = None
+    """The address of the owner; None if that is this node."""
+    to_node: Lookup = Lookup()
+
+    @property
+    def is_tunnelled(self) -> bool:
+        """Whether packets go through the tunnel."""
+        return self.node is not None and self.to_address.device.name == DEVICE
+
+
+class Drop(NamedTuple):
+    """The place at which a firewall drops a packet."""
+
+    table: str
+    """A table of nftables with its family, or the name of a program of iptables."""
+    chain: str
+    manager: str = ""
+    """`firewalld` or `ufw`, if one of them makes the rules."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Facts:
+    """The state of a host."""
+
+    own: Address | None
+    """The address that this node uses between the nodes."""
+    has_own: bool = True
+    """Whether a device has this address."""
+    port: int
+    mtu: int
+    """Of the tunnel and of new pods."""
+    protocol: int
+    """Of our routes."""
+    forward_accept: bool = True
+    prefixes: Sequence[Prefix]
+    ways: Sequence[Way]
+    """To some addresses all over the pools."""
+    borrows: bool = False
+    """Whether pods here use IPv4 addresses that other nodes own."""
+    not_forwarding: Collection[str] = ()
+    """The devices of the ways, and `default`, that do not forward IPv4 although the host does."""
+    strict: Collection[str] = ()
+    """The devices of the ways whose reverse path filter is strict."""
+    drops: Mapping[Packet, Drop] = field(default_factory=dict)
+    """Those of `packets` that a firewall drops."""
+
+
+def diagnose(facts: Facts) -> list[Report]:
+    """The findings of a host."""
+    judges = (_forwarding, _reverse_paths, _other_routes, _mtu, _nat, _dropped_pods, _dropped_tunnel)
+    return list(dict.fromkeys(report for judge in judges for report in judge(facts)))
+
+
+def packets(facts: Facts) -> list[Packet]:
+    """The packets that the firewalls of this host must let pass."""
+    pairs = (*_of_pods(facts), *_of_nodes(facts))
+    return [*(packet for _, pair in pairs for packet in pair), *_of_tunnel(facts)]
+
+
+def _of_pods(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
+    """Pairs of packets with swapped addresses. A network policy for a single pod does not drop both."""
+    for prefix in sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]:
+        devices = {way.to_address.device for way in facts.ways if way.node and way.prefix == prefix} - {
+            Device()
+        }
+        passages = [passage for device in sorted(devices) for passage in ((device, _POD), (_POD, device))]
+        for incoming, outgoing in (*passages, (_POD, _POD)):
+            packet = Packet("forward", prefix[0], prefix[-1], "tcp", _POD_PORT, incoming, outgoing)
+            yield prefix, (packet, packet._replace(source=prefix[-1], destination=prefix[0]))
+
+
+def _of_nodes(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
+    """Without the tunnel, a node sends to pods from its own address."""
+    direct = {
+        way.prefix: way
+        for way in facts.ways
+        if way.to_address.device.name and way.node and not way.is_tunnelled
+    }
+    for prefix, way in direct.items():
+        if way.node is not None and way.node.version == prefix.version:
+            packet = Packet("forward", way.node, prefix[0], "tcp", _POD_PORT, way.to_address.device, _POD)
+            yield prefix, (packet, packet._replace(destination=prefix[-1]))
+
+
+def _of_tunnel(facts: Facts) -> Iterator[Packet]:
+    far = {way.node: way.to_node.device for way in facts.ways if way.node and way.is_tunnelled}
+    for node, device in list(far.items())[:_NODES_MAX]:
+        if facts.own is not None and facts.own.version == node.version and device.name:
+            yield Packet("input", node, facts.own, "udp", facts.port, incoming=device)
+            yield Packet("output", facts.own, node, "udp", facts.port, outgoing=device)
+
+
+def _forwarding(facts: Facts) -> Iterator[Report]:
+    for device in sorted(facts.not_forwarding):
+        what = "new pods" if device == "default" else f"the device {device}"
+        why = (
+            f"the kernel does not forward packets from {what}. Turn it on, also in /etc/sysctl.d or in the "
+            f"network's configuration: sysctl -w net.ipv4.conf.{device.replace('.', '/')}.forwarding=1"
+        )
+        yield Report.warning("forwarding-off", why=why)
+
+
+def _reverse_paths(facts: Facts) -> Iterator[Report]:
+    """Packets to a borrowed address come by way of its owner, and so on another device than answers leave."""
+    devices = {way.to_address.device.name for way in facts.ways if way.node and way.to_address.device.name}
+    if facts.borrows and len(devices) > 1 and facts.strict:
+        why = (
+            "pods here have addresses that other nodes own, so their packets take two ways, and the strict "
+            f"reverse path filter of {', '.join(sorted(facts.strict))} drops some. On all nodes, run: "
+            "sysctl -w net.ipv4.conf.all.rp_filter=2"
+        )
+        yield Report.warning("reverse-path-strict", why=why)
+
+
+def _other_routes(facts: Facts) -> Iterator[Report]:
+    causes: dict[Prefix, str] = {}
+    for way in facts.ways:
+        if cause := _other_route(way, facts.protocol):
+            causes.setdefault(way.prefix, cause)
+    for prefix, cause in causes.items():
+        yield Report.warning("route-overridden", why=f"packets to pods in {prefix} {cause}")
+
+
+def _other_route(way: Way, protocol: int) -> str:
+    """Where the packets go instead, and what to do; empty if they follow our routes."""
+    found, ip = way.to_address, {4: "ip", 6: "ip -6"}[way.prefix.version]
+    if found.is_blocked and way.node is not None:  # BGP daemons block the node's own ranges
+        return f"are refused by a foreign rule or route. To find it: {ip} rule; {ip} route show table all"
+    if found.route is None or found.is_local or found.protocol in {protocol, *_ROUTING_DAEMONS}:
+        return ""
+    if found.table != MAIN_TABLE:
+        return (
+            f"go to {found.device.name or 'another way'}, because table {found.table} comes before our "
+            f"routes and has a route to {found.route}. VPNs make such tables. Put a rule before it: "
+            f"{ip} rule add to {way.prefix} lookup main priority 100"
+        )
+    is_pod = found.route.num_addresses == 1
+    if way.node is None or is_pod or found.route.prefixlen < way.prefix.prefixlen:  # ours are not set yet
+        return ""
+    return (
+        f"on {way.member} go to {found.device.name or 'another way'}, because another program's route to "
+        f"{found.route} comes before ours. Stop that program, and run: {ip} route del {found.route} "
+        f"proto {found.protocol}"
+    )
+
+
+def _mtu(facts: Facts) -> Iterator[Report]:
+    room = [
+        (way.to_node.mtu - (OVERHEAD_BYTES[way.node.version] if way.is_tunnelled else 0), way.to_node)
+        for way in facts.ways
+        if way.node is not None and way.to_node.mtu and not way.to_node.is_local
+    ]
+    most, narrowest = min(room, key=lambda entry: entry[0], default=(facts.mtu, Lookup()))
+    if most < facts.mtu:
+        why = (
+            f"pods have the MTU {facts.mtu}, but the way to other nodes over {narrowest.device.name} has "
+            f"room for {most}. Set mtu = {most} in [routes] on all nodes, and create the pods again"
+        )
+        yield Report.warning("mtu-too-large", why=why)
+
+
+def _nat(facts: Facts) -> Iterator[Report]:
+    sources = [way.to_node.source for way in facts.ways if way.is_tunnelled and way.to_node.source]
+    if not facts.has_own and sources:
+        why = (
+            f"the tunnel sends from {facts.own}, which is no address of this host. If the node is behind "
+            f"NAT, forward UDP port {facts.port} to it, and run weaveipam routes with --node-address "
+            f"{sources[0]}. If not, correct the daemon's --advertise, or routes.node_address"
+        )
+        yield Report.warning("node-behind-nat", why=why)
+
+
+def _dropped_pods(facts: Facts) -> Iterator[Report]:
+    """If both kinds of packets are dropped, those of nodes are reported after those of pods pass."""
+    between = [(prefix, pair) for prefix, pair in _of_pods(facts) if facts.drops.keys() >= set(pair)]
+    for prefix, pair in between:
+        drop = facts.drops[pair[0]]
+        helps = _opening(drop, prefix, str(prefix), facts)
+        why = f"{_place(drop)} drops packets between pods in {prefix}. Let them pass: {helps}"
+        yield Report.warning("firewall-drops-pods", why=why)
+    for prefix, pair in () if between else _of_nodes(facts):
+        if facts.drops.keys() >= set(pair):
+            drop = facts.drops[pair[0]]
+            helps = _opening(drop, prefix, "NETWORK_OF_THE_NODES", facts)
+            why = (
+                f"{_place(drop)} drops packets from other nodes to pods in {prefix}, as those of the API "
+                f"server to webhooks. Let them pass: {helps}"
+            )
+            yield Report.warning("firewall-drops-pods", why=why)
+
+
+def _opening(drop: Drop, prefix: Prefix, senders: str, facts: Facts) -> str:
+    """The commands that let packets from and to a range pass. firewalld only knows their `senders`."""
+    if drop.manager == "firewalld":
+        return _firewalld(f"--zone=trusted --add-source={senders}")
+    if drop.manager == "ufw":
+        return f"ufw route allow from {prefix}; ufw route allow to {prefix}"
+    if not _is_iptables(drop):
+        rules = (f"{_family(prefix)} {side} {prefix} accept" for side in ("saddr", "daddr"))
+        return "; ".join(f"nft insert rule {drop.table} {drop.chain} {rule}" for rule in rules)
+    if facts.forward_accept:
+        return f"{drop.table} -I FORWARD -j {FORWARD}"
+    return "; ".join(f"{drop.table} -I FORWARD {side} {prefix} -j ACCEPT" for side in ("-s", "-d"))
+
+
+def _dropped_tunnel(facts: Facts) -> Iterator[Report]:
+    for packet in _of_tunnel(facts):
+        if (drop := facts.drops.get(packet)) is not None:
+            if drop.manager == "firewalld" and packet.hook == "input":
+                helps = _firewalld(f"--add-port={facts.port}/udp")
+            elif drop.manager == "ufw":
+                helps = f"ufw allow {'in' if packet.hook == 'input' else 'out'} {facts.port}/udp"
+            elif _is_iptables(drop):
+                helps = f"{drop.table} -I {packet.hook.upper()} -p udp --dport {facts.port} -j ACCEPT"
+            else:
+                helps = f"nft insert rule {drop.table} {drop.chain} udp dport {facts.port} accept"
+            side = "from" if packet.hook == "input" else "to"
+            why = f"{_place(drop)} drops the tunnel's packets {side} other nodes. Open its port: {helps}"
+            yield Report.warning("firewall-drops-tunnel", why=why)
+
+
+def _place(drop: Drop) -> str:
+    table = drop.table if _is_iptables(drop) else f"nftables table {drop.table}"
+    return f"{drop.manager or 'a firewall'} ({table}, chain {drop.chain})"
+
+
+def _is_iptables(drop: Drop) -> bool:
+    return " " not in drop.table
+
+
+def _family(prefix: Prefix) -> str:
+    return {4: "ip", 6: "ip6"}[prefix.version]
+
+
+def _firewalld(change: str) -> str:
+    return f"firewall-cmd --permanent {change} && firewall-cmd --reload"

@@ -1,0 +1,158 @@
+"""Reads the facts about this host that `weaveipam.routing.check.diagnosis` judges. It changes nothing."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address, ip_network
+from pathlib import Path
+from typing import Any
+
+from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_GETROUTE
+
+from ring.address import Family
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.routing.check.diagnosis import Drop, Facts, Lookup, Way
+from weaveipam.routing.check.iptables_rules import FilterTable
+from weaveipam.routing.check.nftables import Nftables
+from weaveipam.routing.check.verdicts import Device, Packet
+from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, in_use
+from weaveipam.routing.model import Address, Prefix, View
+from weaveipam.routing.netlink import FAMILIES, Netlink, Request
+
+WAYS_MAX = 16
+"""Addresses that are looked up in each family. So the cost does not grow with the cluster."""
+_SETTINGS = Path("/proc/sys/net/ipv4")
+_FIB_MATCH = {4: 0x3000, 6: 0x2000}
+"""Asks for the route itself, and not for the result of using it. IPv4 needs another flag for its table."""
+_LOCAL = 2
+_BLOCKED = frozenset({errno.EINVAL, errno.EACCES})
+"""The errors of `blackhole` and `prohibit`. Our own routes without a node are `unreachable`."""
+_ATTEMPTS = 3
+
+
+def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu: int) -> Facts:
+    """
+    All facts except those about firewalls. `prefixes` are routed, and `mtu` is that of pods.
+
+    Raises:
+        OSError: the kernel does not answer.
+    """
+    own = config.node_address or view.nodes.get(view.name)
+    with Netlink() as netlink:
+        has_own = own is None or look_up(netlink, own).is_local
+        source = own if has_own else None
+        ways = [way for family in Family for way in _ways(netlink, view, prefixes, family, source)]
+    remote = [way for way in ways if way.node is not None and isinstance(way.address, IPv4Address)]
+    devices = {way.to_address.device.name for way in remote} - {""}
+    forwards = _setting("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
+    return Facts(
+        own=own,
+        has_own=has_own,
+        port=config.port,
+        mtu=mtu,
+        protocol=config.protocol,
+        forward_accept=config.forward_accept,
+        prefixes=prefixes,
+        ways=ways,
+        borrows=any(piece.member == view.name and piece.family is Family.V4 for piece in view.lent),
+        not_forwarding=[
+            name for name in (*devices, "default") if forwards and _setting(f"conf/{name}/forwarding") == 0
+        ],
+        strict=[name for name in devices if _is_strict(name)],
+    )
+
+
+def _ways(
+    netlink: Netlink, view: View, prefixes: Sequence[Prefix], family: Family, own: Address | None
+) -> Iterator[Way]:
+    """The ways to addresses in ranges that are spread evenly over those of all nodes."""
+    pieces = [piece for piece in view.owned if piece.family is family and view.nodes.get(piece.member)]
+    for piece in pieces[:: len(pieces) // WAYS_MAX + 1]:
+        middle = (piece.range.start + piece.range.stop) // 2
+        address = IPv4Address(middle) if family is Family.V4 else IPv6Address(middle)
+        prefix = next((prefix for prefix in prefixes if address in prefix), None)
+        node = None if piece.member == view.name else view.nodes[piece.member]
+        if prefix is not None:
+            to_node = Lookup() if node is None else look_up(netlink, node, own)
+            yield Way(piece.member, prefix, address, look_up(netlink, address), node, to_node)
+
+
+def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -> Lookup:
+    """Asks the kernel where it sends this host's packets to an address, as `ip route get` does."""
+    fields = {"family": FAMILIES[address.version], "dst_len": address.max_prefixlen}
+    values = [("RTA_DST", str(address))]
+    if sender is not None and sender.version == address.version:  # rules can choose a table by it
+        fields["src_len"] = sender.max_prefixlen
+        values.append(("RTA_SRC", str(sender)))
+    request = Request(RTM_GETROUTE, fields, values)
+    try:
+        used = netlink.get(request)
+        route = netlink.get(request._replace(fields={**fields, "flags": _FIB_MATCH[address.version]}))
+    except OSError as error:
+        return Lookup(is_blocked=error.errno in _BLOCKED)
+    index = used and used.get_attr("RTA_OIF")
+    link = index and netlink.get(Request(RTM_GETLINK, {"index": index}))
+    if not link or used is None or route is None:
+        return Lookup()
+    source = used.get_attr("RTA_PREFSRC")
+    return Lookup(
+        device=Device(link.get_attr("IFLA_IFNAME"), link["index"]),
+        mtu=_route_mtu(route) or link.get_attr("IFLA_MTU"),
+        source=ip_address(source) if source else None,
+        route=ip_network((address, route["dst_len"]), strict=False),
+        table=route.get_attr("RTA_TABLE") or route["table"],
+        protocol=route["proto"],
+        is_local=used["type"] == _LOCAL,
+    )
+
+
+def _route_mtu(route: Any) -> int | None:
+    metrics = route.get_attr("RTA_METRICS")
+    return None if metrics is None else metrics.get_attr("RTAX_MTU")
+
+
+def _is_strict(device: str) -> bool:
+    """The kernel uses the higher of the two values."""
+    return max(_setting(f"conf/{name}/rp_filter") or 0 for name in ("all", device)) == 1
+
+
+def _setting(name: str) -> int | None:
+    with suppress(OSError, ValueError):
+        return int((_SETTINGS / name).read_text())
+    return None
+
+
+def read_drops(nftables: Nftables, packets: Collection[Packet], *, afresh: bool) -> dict[Packet, Drop]:
+    """The packets that a firewall of this host drops, as far as it can be read. See `Nftables.drops`."""
+    drops: dict[Packet, Drop] = {}
+    for _ in range(_ATTEMPTS):
+        with suppress(OSError):
+            for packet, (table, chain) in nftables.drops(list(packets), afresh=afresh).items():
+                drops[packet] = Drop(table, chain, "firewalld" if table.endswith(" firewalld") else "")
+            break
+    variants = in_use()
+    for iptables in variants:
+        for version in {packet.source.version for packet in packets}:
+            rules = _filter_table(iptables, version)
+            program = PROGRAMS[version] + (f"-{iptables.variant}" if len(variants) > 1 else "")
+            for packet in packets:
+                if packet.source.version == version and (chain := rules.dropping_chain(packet) or ""):
+                    drops[packet] = Drop(program, chain, _manager(rules, chain))
+    return drops
+
+
+def _filter_table(iptables: Iptables, version: int) -> FilterTable:
+    """`iptables-save -t filter` would read all of kube-proxy's rules in `nat` too."""
+    with suppress(IptablesError):
+        return FilterTable(iptables.run(version, ["-t", "filter", "-S"]) or "")
+    return FilterTable("")
+
+
+def _manager(rules: FilterTable, chain: str) -> str:
+    """The program that makes the rules. ufw has none that drop in FORWARD itself."""
+    if rules.has("INPUT_ZONES"):
+        return "firewalld"
+    has_ufw = rules.has("ufw-user-input") or rules.has("ufw6-user-input")
+    return "ufw" if has_ufw and (chain.startswith("ufw") or chain in {"INPUT", "OUTPUT"}) else ""

@@ -1,0 +1,125 @@
+"""Answers the daemon's requests for the state of this node's network: see `weaveipam.daemon.inspector`."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from weaveipam.client.blocking import Client
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.check.diagnosis import diagnose, packets
+from weaveipam.routing.check.facts import read_drops, read_facts
+from weaveipam.routing.check.findings import findings_of
+from weaveipam.routing.check.losses import Result, judge
+from weaveipam.routing.check.nftables import Nftables
+from weaveipam.routing.check.probe import Prober
+from weaveipam.routing.model import Prefix, View
+from weaveipam.system.log import Log
+
+LOOK_S = 60.0
+"""Seconds between two looks at the host while nobody runs a check."""
+LOOK_AGAIN_S = 15.0
+"""The same while the host has findings."""
+_PROBE_FIELDS = Result._fields[:-2]
+
+
+class Routed(NamedTuple):
+    """The result of a comparison whose routes and rules are set."""
+
+    view: View
+    prefixes: Sequence[Prefix]
+    mtu: int
+
+
+class Inspection:
+    """Looks at the host and sends probes, in the threads of the requests."""
+
+    def __init__(
+        self,
+        config: RoutesConfig,
+        log: Log,
+        repair: Callable[[], None],
+        others: Callable[[], Sequence[Report]],
+    ) -> None:
+        """
+        Looks at nothing yet.
+
+        Args:
+            config: The configuration.
+            log: Gets the findings, and has those of the other parts.
+            repair: Returns when routes and rules were compared once more.
+            others: Returns further findings about the host.
+        """
+        self._config = config
+        self._log = log
+        self._repair = repair
+        self._others = others
+        self._nftables = Nftables()
+        self._prober = Prober(Client(config.socket))
+        self._looking = threading.Lock()
+        self._telling = threading.Lock()
+        self._look_at = -math.inf
+        self._has_tunnel = False
+        self._results: Sequence[Result] = ()
+        self.routed: Routed | None = None
+        """Set this after each comparison."""
+
+    def answer(self, request: Any) -> Mapping[str, object]:
+        """Does as much as the request's `depth` says, and returns the whole state."""
+        depth, addresses = request["depth"], []
+        if depth == "host":
+            self._repair()
+        if (routed := self.routed) is not None:
+            try:
+                self._inspect(routed, depth, request.get("targets", ()))
+                addresses = [str(address) for address in self._prober.addresses(routed.prefixes).values()]
+            except Exception as error:  # noqa: BLE001 - other programs' rules must not end the routes
+                why = f"cannot inspect the network: {error!r}. If this goes on, report it"
+                self._tell("host", [Report.warning("inspection-failed", why=why)])
+                self._look_at = time.monotonic() + LOOK_AGAIN_S
+        return {
+            "findings": findings_of(report for report in self._log.standing() if self._matters(report)),
+            "settings": self._settings(),
+            "addresses": addresses,
+            "probes": [dict(zip(_PROBE_FIELDS, result, strict=False)) for result in self._results],
+        }
+
+    def _inspect(self, routed: Routed, depth: str, targets: Sequence[Any]) -> None:
+        if depth == "addresses":
+            self._prober.prepare(routed.view, routed.prefixes)
+        elif depth == "packets":
+            self._results = self._prober.probe(*routed, targets)
+            self._tell("probes", list(judge(self._results, self._config.port)))
+        elif depth == "host" or time.monotonic() >= self._look_at:
+            with self._looking:
+                self._look(routed, afresh=depth == "host")
+
+    def _look(self, routed: Routed, *, afresh: bool) -> None:
+        facts = read_facts(self._config, *routed)
+        facts = replace(facts, drops=read_drops(self._nftables, packets(facts), afresh=afresh))
+        reports = [*diagnose(facts), *self._others()]
+        self._has_tunnel = any(way.is_tunnelled for way in facts.ways)
+        self._look_at = time.monotonic() + (LOOK_AGAIN_S if reports else LOOK_S)
+        self._tell("host", reports)
+
+    def _tell(self, group: str, reports: Sequence[Report]) -> None:
+        with self._telling:
+            self._log.update_all(group, {str(report): report for report in reports})
+
+    def _settings(self) -> list[tuple[str, str]]:
+        """The values that all nodes must have in common, as far as this node uses them."""
+        config = self._config
+        settings: dict[str, object] = {"mode": config.mode}
+        if self._has_tunnel:
+            settings |= {"vni": config.vni, "port": config.port}
+        return [(name, str(value)) for name, value in settings.items()]
+
+    def _matters(self, report: Report) -> bool:
+        """False for a pool that does not exist, if `*` routes others. The manifests name `pods` beside it."""
+        is_missing = str(dict(report.fields).get("why")).startswith("there is no pool")
+        return not (is_missing and "*" in self._config.pools and self.routed and self.routed.prefixes)

@@ -1,0 +1,106 @@
+"""Applies the rules in the output of `iptables -S` to a packet. Without I/O."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from functools import partial
+from ipaddress import ip_network
+
+from weaveipam.routing.check.verdicts import Action, Packet, Step, dropping_chain
+
+_ACTIONS: dict[str, Action] = {"ACCEPT": "accept", "DROP": "drop", "REJECT": "drop", "RETURN": "return"}
+_WITHOUT_VERDICT = frozenset({"", "LOG", "NFLOG", "MARK", "CONNMARK", "TCPMSS", "AUDIT", "SET"})
+_MODULES = frozenset({"tcp", "udp", "multiport", "comment", "conntrack", "state", "addrtype", "mark"})
+"""Matches that depend on their options alone."""
+_KUBE_PROXY_MARK = "0x4000/0x4000"
+"""Only packets to Services have it."""
+
+
+class FilterTable:
+    """The table `filter` of one family. Only the chains that a packet enters are parsed."""
+
+    def __init__(self, listed: str) -> None:
+        self._rules: dict[str, list[str]] = {}
+        self._policies: dict[str, str] = {}
+        for line in listed.splitlines():
+            if line.startswith(("-P ", "-N ")):
+                name, _, policy = line[3:].partition(" ")
+                self._policies[name] = policy
+            elif line.startswith("-A "):
+                name, _, rule = line[3:].partition(" ")
+                self._rules.setdefault(name, []).append(rule)
+
+    def has(self, chain: str) -> bool:
+        """Whether a chain exists."""
+        return chain in self._policies
+
+    def dropping_chain(self, packet: Packet) -> str | None:
+        """The chain that drops or rejects a packet; None if it may pass."""
+        base = packet.hook.upper()
+        return dropping_chain(
+            partial(self._steps, packet), base, policy_drops=self._policies.get(base) == "DROP"
+        )
+
+    def _steps(self, packet: Packet, chain: str) -> Iterator[Step]:
+        for rule in self._rules.get(chain, ()):
+            try:
+                step = self._step(packet, shlex.split(rule) if '"' in rule else rule.split())
+            except (ValueError, IndexError):
+                step = Step("accept", is_certain=False)
+            if step is not None:
+                yield step
+
+    def _step(self, packet: Packet, words: Sequence[str]) -> Step | None:
+        is_certain, target, how = True, "", "-j"
+        for is_negated, option, value in _options(words):
+            if option in {"-j", "-g"}:
+                how, target = option, value
+                break
+            matches = _matches(packet, option, value)
+            if matches is is_negated:
+                return None
+            is_certain &= matches is not None
+        if self.has(target):
+            return Step("jump" if how == "-j" else "goto", is_certain, target)
+        # Other targets, such as NFQUEUE, may accept.
+        return None if target in _WITHOUT_VERDICT else Step(_ACTIONS.get(target, "accept"), is_certain)
+
+
+def _options(words: Sequence[str]) -> Iterator[tuple[bool, str, str]]:
+    """Each option of a rule: whether `!` is before it, its name, and the word after it."""
+    for at, word in enumerate(words):
+        if word.startswith("-") and (at == 0 or words[at - 1] != "--comment"):
+            yield at > 0 and words[at - 1] == "!", word, words[at + 1] if at + 1 < len(words) else ""
+
+
+def _matches(packet: Packet, option: str, value: str) -> bool | None:  # noqa: C901 - a case for each option
+    """None: it is not known."""
+    match option:
+        case "-s" | "-d":
+            return (packet.source if option == "-s" else packet.destination) in ip_network(value)
+        case "-i" | "-o":
+            name = (packet.incoming if option == "-i" else packet.outgoing).name
+            return name.startswith(value[:-1]) if value.endswith("+") else name == value
+        case "-p":
+            return None if value.isdigit() else value in {packet.protocol, "all"}
+        case "--dport" | "--dports":
+            return _has_port(value, packet.port)
+        case "--sport" | "--sports":
+            return _has_port(value, packet.source_port)
+        case "--ctstate" | "--state":
+            return "NEW" in value.split(",")
+        case "--dst-type":
+            return ("LOCAL" if packet.hook == "input" else "UNICAST") in value.split(",")
+        case "--mark":
+            return False if value == _KUBE_PROXY_MARK else None
+        case "--comment":
+            return True
+        case "-m":
+            return value in _MODULES or None
+    return None
+
+
+def _has_port(ports: str, port: int) -> bool:
+    spans = (span.split(":") for span in ports.split(","))
+    return any(int(span[0]) <= port <= int(span[-1]) for span in spans)

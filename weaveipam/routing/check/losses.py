@@ -1,0 +1,70 @@
+"""Judges the results of probes: what their losses mean, and what helps. Without I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.tunnel import DEVICE
+
+COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500, 8896, 9000)
+"""Of VPNs, clouds and DSL. If large packets are lost, these are tried."""
+
+
+class Result(NamedTuple):
+    """The packets to one node in one family. All but the last two fields are those of `Probe`."""
+
+    node: str
+    family: int
+    size_bytes: int = 0
+    small_us: int | None = None
+    full_us: int | None = None
+    skipped: str = ""
+    device: str = ""
+    """By which the packets leave. Empty: there is no route."""
+    passing_bytes: int = 0
+    """The largest size that passes, if the full one does not. 0: none of those that were tried."""
+
+
+def judge(results: Sequence[Result], port: int) -> Iterator[Report]:
+    """The findings. `port` is that of the tunnel."""
+    lost = [result for result in results if not result.skipped and result.full_us is None]
+    silent = [result for result in lost if result.small_us is None]
+    if unrouted := [result for result in silent if not result.device]:
+        why = (
+            f"this host has no route to the pods of {_nodes(unrouted)}. Mode direct only reaches neighbours, "
+            'and IPv6 pods only if the nodes know each other by IPv6. Set mode = "auto" in [routes] on '
+            "all nodes"
+        )
+        yield Report.warning("packets-lost", why=why)
+    if through := [result for result in silent if result.device == DEVICE]:
+        why = (
+            f"no packet through the tunnel is answered by {_nodes(through)}. Allow UDP port {port} between "
+            "the nodes in both directions, in all firewalls and security groups, and forward it if a node is "
+            f"behind NAT. Hosts must accept ping from the pools. To see how far packets get: tcpdump -ni any "
+            f"udp port {port}"
+        )
+        yield Report.warning("packets-lost", why=why)
+    if direct := [result for result in silent if result.device not in {"", DEVICE}]:
+        why = (
+            f"no packet between addresses of pods is answered by {_nodes(direct)}. Most clouds drop packets "
+            'with unknown source addresses. Turn that check off, or set mode = "vxlan" in [routes] on all '
+            "nodes. Hosts must accept ping from the pools"
+        )
+        yield Report.warning("packets-lost", why=why)
+    if large := [result for result in lost if result.small_us is not None]:
+        passing = min(result.passing_bytes for result in large)
+        helps = f"Packets of {passing} bytes pass, so set mtu = {passing}" if passing else "Set a lower mtu"
+        why = (
+            f"small packets reach {_nodes(large)}, but those of {large[0].size_bytes} bytes are lost, so "
+            f"connections hang. {helps} in [routes] on all nodes, and create the pods again"
+        )
+        yield Report.warning("large-packets-lost", why=why)
+
+
+def _nodes(results: Sequence[Result]) -> str:
+    families: dict[str, list[str]] = {}
+    for result in results:
+        families.setdefault(result.node, []).append(f"IPv{result.family}")
+    return ", ".join(f"{node} ({' and '.join(some)})" for node, some in families.items())

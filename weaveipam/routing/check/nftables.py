@@ -1,0 +1,185 @@
+"""
+Reads the firewall tables of nftables with netlink, because the image has no program `nft`.
+
+It reads only the chains that a packet enters, and asks the kernel for single elements of sets. So the size of
+kube-proxy's rules does not matter.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from weaveipam.routing.check.nftables_rules import FAMILIES, Expression, number, steps, text
+from weaveipam.routing.check.verdicts import Hook, Packet, dropping_chain
+from weaveipam.routing.netlink import HEADER, attributes, parsed
+
+_NETLINK_NETFILTER, _SUBSYSTEM = 12, 10 << 8
+_GET_TABLE, _GET_CHAIN, _GET_RULE, _GET_SET, _GET_ELEMENT = 1, 4, 7, 10, 13
+_REQUEST, _DUMP, _INTERRUPTED, _NESTED = 0x1, 0x300, 0x10, 0x8000
+_ERROR, _DONE = 2, 3
+_GENERAL = struct.Struct("=BBH")
+"""`nfgenmsg`: family, version, resource."""
+_ATTRIBUTE = struct.Struct("=HH")
+_INET = 1
+_FAMILY_NAMES: Mapping[int, str] = {_INET: "inet", 2: "ip", 10: "ip6"}
+_HOOKS: Mapping[int, Hook] = {1: "input", 2: "forward", 3: "output"}
+_DORMANT = 1
+_SKIPPED = frozenset({"nat", "mangle", "raw", "kube-proxy"})
+"""Tables that may be large or change often, and are no firewalls."""
+_ANSWER_BYTES_MAX = 1 << 16
+_TIMEOUT_S = 10.0
+
+
+class _Name(NamedTuple):
+    family: int
+    table: str
+
+
+class Nftables:
+    """The tables of this host."""
+
+    def __init__(self) -> None:
+        self._tables: Mapping[_Name, bytes] = {}
+        """With the handle of each and its number of objects, when `_bases` was read."""
+        self._bases: list[tuple[_Name, str]] = []
+        """The chains that the kernel calls."""
+
+    def drops(self, packets: Sequence[Packet], *, afresh: bool) -> dict[Packet, tuple[str, str]]:
+        """
+        The table, as `inet firewalld`, and the chain that drop or reject each packet. Others are left out.
+
+        Args:
+            packets: Those to try.
+            afresh: Whether to list all chains, also if the tables seem to be as before. The kernel cannot
+                list those of one table, and kube-proxy can have 100,000.
+
+        Raises:
+            OSError: the kernel has no nftables, or the rules changed while they were read.
+        """
+        found: dict[Packet, tuple[str, str]] = {}
+        with _Connection() as connection:
+            self._list(connection, afresh=afresh)
+            for name, base in self._bases:
+                table = _Table(connection, name)
+                chain = table.ask(_GET_CHAIN, _name(3, base))[0]
+                hook, policy_drops = _hook(chain), not number(chain.get(5, b"\1"))
+                for packet in packets:
+                    if packet.hook == hook and name.family in {_INET, FAMILIES[packet.source.version]}:
+                        culprit = dropping_chain(
+                            partial(steps, table, packet), base, policy_drops=policy_drops
+                        )
+                        if culprit is not None:
+                            found.setdefault(packet, (f"{_FAMILY_NAMES[name.family]} {name.table}", culprit))
+        return found
+
+    def _list(self, connection: _Connection, *, afresh: bool) -> None:
+        tables = {
+            _Name(family, text(table[1])): table.get(3, b"") + table.get(4, b"")
+            for family, table in connection.ask(_GET_TABLE, 0, b"", _DUMP)
+            if family in _FAMILY_NAMES and text(table[1]) not in _SKIPPED and not number(table[2]) & _DORMANT
+        }
+        if afresh or tables != self._tables:
+            self._bases = [
+                (name, text(chain[3]))
+                for family in sorted({name.family for name in tables})
+                for _, chain in connection.ask(_GET_CHAIN, family, b"", _DUMP)
+                if _hook(chain) is not None and (name := _Name(family, text(chain[1]))) in tables
+            ]
+            self._tables = tables
+
+
+def _hook(chain: Mapping[int, bytes]) -> Hook | None:
+    """None: only other chains call it, or it is no filter."""
+    return _HOOKS.get(number(attributes(chain[4], 0)[1])) if chain.get(7) == b"filter\0" else None
+
+
+class _Connection(socket.socket):
+    def __init__(self) -> None:
+        super().__init__(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+        self.settimeout(_TIMEOUT_S)
+
+    def ask(
+        self, kind: int, family: int, body: bytes, flags: int = 0
+    ) -> Iterator[tuple[int, dict[int, bytes]]]:
+        """The family and the attributes of each answer. Read all of them before the next request."""
+        body = _GENERAL.pack(family, 0, 0) + body
+        self.send(HEADER.pack(HEADER.size + len(body), _SUBSYSTEM | kind, _REQUEST | flags, 0, 0) + body)
+        while True:
+            for answer, answer_flags, _, _, payload in parsed(self.recv(_ANSWER_BYTES_MAX)):
+                code = -struct.unpack_from("=i", payload)[0] if answer in {_ERROR, _DONE} else 0
+                # Chains that kube-proxy adds meanwhile do not matter, but a rule that is missed does.
+                if kind == _GET_RULE and answer_flags & _INTERRUPTED:
+                    code = errno.EAGAIN
+                if code:
+                    raise OSError(code, os.strerror(code))
+                if answer in {_ERROR, _DONE}:
+                    return
+                yield payload[0], attributes(payload, _GENERAL.size)
+            if not flags:
+                return
+
+
+class _Table:
+    """As `nftables_rules.Table`."""
+
+    def __init__(self, connection: _Connection, name: _Name) -> None:
+        self._connection = connection
+        self._name = name
+        self._rules: dict[str, list[list[Expression]]] = {}
+        self._key_bytes: dict[str, int] = {}
+        self._elements: dict[tuple[str, bytes], bytes | None] = {}
+
+    def ask(self, kind: int, body: bytes, flags: int = 0) -> list[dict[int, bytes]]:
+        answers = self._connection.ask(kind, self._name.family, _name(1, self._name.table) + body, flags)
+        return [values for _, values in answers]
+
+    def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
+        if chain not in self._rules:
+            self._rules[chain] = [
+                [
+                    Expression(text(part[1]), attributes(part.get(2, b""), 0))
+                    for part in _items(rule.get(4, b""))
+                ]
+                for rule in self.ask(_GET_RULE, _name(2, chain), _DUMP)
+            ]
+        return self._rules[chain]
+
+    def key_bytes(self, name: str) -> int:
+        if name not in self._key_bytes:
+            self._key_bytes[name] = number(self.ask(_GET_SET, _name(2, name))[0][5])
+        return self._key_bytes[name]
+
+    def element(self, name: str, key: bytes) -> bytes | None:
+        if (name, key) not in self._elements:
+            elements = _attribute(1, key)
+            for outer in (1, 1, 3):  # the key, of an element, in a list
+                elements = _attribute(_NESTED | outer, elements)
+            try:
+                (element,) = _items(self.ask(_GET_ELEMENT, _name(2, name) + elements)[0][3])
+                self._elements[name, key] = element.get(2, b"")
+            except FileNotFoundError:
+                self._elements[name, key] = None
+        return self._elements[name, key]
+
+
+def _attribute(kind: int, value: bytes) -> bytes:
+    return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
+
+
+def _name(kind: int, name: str) -> bytes:
+    return _attribute(kind, name.encode(errors="surrogateescape") + b"\0")
+
+
+def _items(nested: bytes) -> Iterator[dict[int, bytes]]:
+    """The attributes of each item of a list."""
+    start = 0
+    while start < len(nested):
+        length = _ATTRIBUTE.unpack_from(nested, start)[0]
+        yield attributes(nested[start : start + length], _ATTRIBUTE.size)
+        start += length + -length % 4

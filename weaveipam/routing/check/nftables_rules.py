@@ -1,0 +1,205 @@
+"""
+Applies the rules of nftables to a packet. Without I/O.
+
+A rule is a list of expressions, which load values into registers and compare them. The numbers are those of
+`linux/netfilter/nf_tables.h`. A byte whose value is not known is None.
+"""
+
+from __future__ import annotations
+
+import operator
+import socket
+import struct
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol, TypeAlias
+
+from weaveipam.routing.check.verdicts import Action, Packet, Step
+from weaveipam.routing.netlink import attributes
+
+Bytes: TypeAlias = Sequence[int | None]
+
+FAMILIES: Mapping[int, int] = {4: 2, 6: 10}
+"""`NFPROTO_...`, by version of IP."""
+_ACTIONS: Mapping[int, Action] = {0: "drop", 1: "accept", -3: "jump", -4: "goto", -5: "return"}
+_COMPARISONS = (operator.eq, operator.ne, operator.lt, operator.le, operator.gt, operator.ge)
+_PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}
+_WITHOUT_EFFECT = frozenset({"counter", "log", "notrack", "flow_offload"})
+_CONDITIONS = frozenset({"limit", "quota", "match", "dynset", "connlimit", "objref", "last"})
+"""Expressions that may end a rule, for reasons that are not known here."""
+_LOADS = frozenset({"fib", "rt", "exthdr", "hash", "numgen", "socket", "xfrm", "byteorder", "osf"})
+"""Expressions that load values which are not known here."""
+_REGISTER_BYTES, _REGISTERS_BYTES = 16, 80
+_FIRST_SHORT_REGISTER = 8
+_CONNECTION: Mapping[int, bytes] = {0: struct.pack("=I", 8), 2: bytes(4)}
+"""By `NFT_CT_...`: the state `new`, and a status without NAT."""
+_UNKNOWN: Bytes = (None,) * _REGISTER_BYTES
+
+
+class Expression(NamedTuple):
+    """A part of a rule."""
+
+    name: str
+    values: Mapping[int, bytes]
+    """Its attributes, by number."""
+
+
+class Table(Protocol):
+    """The content of a table."""
+
+    def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
+        """The rules of a chain."""
+
+    def key_bytes(self, name: str) -> int:
+        """The length of the keys of a set."""
+
+    def element(self, name: str, key: bytes) -> bytes | None:
+        """The value of a key in a map, as an attribute; empty in a set. None: the key is not in it."""
+
+
+def steps(table: Table, packet: Packet, chain: str) -> Iterator[Step]:
+    """The verdicts of the rules of a chain that match a packet, or may."""
+    for rule in table.rules(chain):
+        if (step := _Run(table, packet).step(rule)) is not None:
+            yield step
+
+
+def number(value: bytes) -> int:
+    """The value of a numeric attribute."""
+    return int.from_bytes(value, "big", signed=True)
+
+
+def text(value: bytes) -> str:
+    """The value of an attribute that is a name."""
+    return value.rstrip(b"\0").decode(errors="surrogateescape")
+
+
+class _Run:
+    """One packet in one rule. Each method for an expression returns whether the rule goes on, or None."""
+
+    def __init__(self, table: Table, packet: Packet) -> None:
+        self._table = table
+        self._packet = packet
+        self._registers: list[int | None] = [None] * _REGISTERS_BYTES
+        self._verdict: Step | None = None
+
+    def step(self, rule: Sequence[Expression]) -> Step | None:
+        methods: Mapping[str, Callable[[Mapping[int, bytes]], bool | None]] = {
+            "meta": self._meta,
+            "ct": self._connection,
+            "payload": self._payload,
+            "bitwise": self._bitwise,
+            "cmp": self._compare,
+            "range": self._range,
+            "lookup": self._lookup,
+            "immediate": self._immediate,
+        }
+        is_certain = True
+        for name, values in rule:
+            goes_on = methods[name](values) if name in methods else self._other(name)
+            if goes_on is False:
+                return None
+            is_certain &= goes_on is not None
+            if self._verdict is not None:
+                return self._verdict._replace(is_certain=is_certain)
+        return None
+
+    def _other(self, name: str) -> bool | None:
+        if name in _LOADS:
+            self._registers = [None] * _REGISTERS_BYTES
+        elif name in _CONDITIONS:
+            return None
+        elif name not in _WITHOUT_EFFECT:  # others, such as `queue`, may accept
+            self._verdict = Step("drop" if name == "reject" else "accept")
+        return True
+
+    def _meta(self, values: Mapping[int, bytes]) -> bool:
+        packet = self._packet
+        version = packet.source.version
+        known = {
+            1: b"\x08\x00" if version == min(FAMILIES) else b"\x86\xdd",
+            4: struct.pack("=I", packet.incoming.number),
+            5: struct.pack("=I", packet.outgoing.number),
+            6: packet.incoming.name.encode(errors="surrogateescape").ljust(_REGISTER_BYTES, b"\0"),
+            7: packet.outgoing.name.encode(errors="surrogateescape").ljust(_REGISTER_BYTES, b"\0"),
+            15: bytes((FAMILIES[version],)),
+            16: bytes((_PROTOCOLS[packet.protocol],)),
+        }
+        return self._store(values.get(1), known.get(number(values[2]), _UNKNOWN))
+
+    def _connection(self, values: Mapping[int, bytes]) -> bool:
+        return self._store(values.get(1), _CONNECTION.get(number(values[2]), _UNKNOWN))
+
+    def _payload(self, values: Mapping[int, bytes]) -> bool:
+        packet, start, size = self._packet, number(values[3]), number(values[4])
+        protocol, addresses = _PROTOCOLS[packet.protocol], packet.source.packed + packet.destination.packed
+        network: dict[int, Bytes] = {
+            4: (*_UNKNOWN[:9], protocol, None, None, *addresses),
+            6: (*_UNKNOWN[:6], protocol, None, *addresses),
+        }
+        headers = {1: network[packet.source.version], 2: struct.pack("!HH", packet.source_port, packet.port)}
+        found = headers.get(number(values[2]), ())[start : start + size]
+        return self._store(values.get(1), [*found, *[None] * (size - len(found))])
+
+    def _bitwise(self, values: Mapping[int, bytes]) -> bool:
+        size = number(values[3])
+        source = self._load(values[1], size)
+        if source is None or number(values.get(6, b"")):  # not a mask, but a shift
+            return self._store(values[2], [None] * size)
+        parts = zip(source, _data(values[4]), _data(values[5]), strict=True)
+        return self._store(values[2], [byte & mask ^ flip for byte, mask, flip in parts])
+
+    def _compare(self, values: Mapping[int, bytes]) -> bool | None:
+        wanted = _data(values[3])
+        found = self._load(values[1], len(wanted))
+        return None if found is None else bool(_COMPARISONS[number(values[2])](found, wanted))
+
+    def _range(self, values: Mapping[int, bytes]) -> bool | None:
+        first, last = _data(values[3]), _data(values[4])
+        found = self._load(values[1], len(first))
+        return None if found is None else (first <= found <= last) != bool(number(values[2]))
+
+    def _lookup(self, values: Mapping[int, bytes]) -> bool | None:
+        name, target = text(values[1]), values.get(3)
+        key = self._load(values[2], self._table.key_bytes(name))
+        if key is None:
+            if target is not None and not number(target):
+                self._verdict = Step("accept")  # the map may have any verdict
+            self._store(target, _UNKNOWN)
+            return None
+        element = self._table.element(name, key)
+        if element and target is not None:
+            return self._immediate({1: target, 2: element})
+        return (element is not None) != bool(number(values.get(5, b"")) & 1)
+
+    def _immediate(self, values: Mapping[int, bytes]) -> bool:
+        if number(values[1]):
+            return self._store(values[1], _data(values[2]))
+        verdict = attributes(attributes(values[2], 0)[2], 0)
+        action = _ACTIONS.get(number(verdict[1]))
+        if action is not None:
+            self._verdict = Step(action, chain=text(verdict.get(2, b"")))
+        return action is not None
+
+    def _store(self, register: bytes | None, value: Bytes) -> bool:
+        """Without a register, the expression changes the packet, which is ignored."""
+        if register is not None:
+            start, padded = _offset(register), [*value, *[0] * (-len(value) % 4)]
+            self._registers[start : start + len(padded)] = padded
+        return True
+
+    def _load(self, register: bytes, size: int) -> bytes | None:
+        start = _offset(register)
+        known = [byte for byte in self._registers[start : start + size] if byte is not None]
+        return bytes(known) if len(known) == size else None
+
+
+def _offset(register: bytes) -> int:
+    """Registers have two numberings: in steps of 16 bytes, and of 4 bytes."""
+    index = number(register)
+    if index < _FIRST_SHORT_REGISTER:
+        return index * _REGISTER_BYTES
+    return _REGISTER_BYTES + 4 * (index - _FIRST_SHORT_REGISTER)
+
+
+def _data(value: bytes) -> bytes:
+    return attributes(value, 0)[1]

@@ -1,0 +1,166 @@
+"""
+Sends the packets of `weaveipam check --network`, between addresses that the nodes take from the pools.
+
+Such packets take the way of those of pods. A node with a tunnel has these addresses already. Any other takes
+them for a short time, and puts them on `lo`. Both the kernel and the daemon end them by themselves.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+import time
+from collections.abc import Mapping, Sequence
+from ipaddress import ip_address
+from typing import Any
+
+from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
+from pyroute2.netlink.rtnl import RTM_NEWADDR
+
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.core.protocol.keys import node_key
+from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
+from weaveipam.routing.check.facts import look_up
+from weaveipam.routing.check.losses import COMMON_MTUS, Result
+from weaveipam.routing.model import Address, Prefix, View
+from weaveipam.routing.netlink import FAMILIES, Netlink, Request
+from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel_addresses
+
+LIFETIME_S = 40
+"""Of an address on `lo`. It is allocated for twice as long."""
+ANSWER_S = 3.0
+"""Seconds after which packets count as lost. Routes to a new address need some of this time."""
+_SIZES_S = 0.6
+_ALLOCATE_S = 2
+_HOST_SCOPE, _NO_DAD, _NO_PREFIX_ROUTE = 254, 0x02, 0x200
+
+
+class Prober:
+    """This node's end of the probes."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._short: dict[int, tuple[Address, float]] = {}
+        """The addresses on `lo` by family, each with the time until which probes may begin."""
+        self._troubles: dict[int, str] = {}
+
+    def addresses(self, prefixes: Sequence[Prefix]) -> dict[int, Address]:
+        """This node's addresses of the routed pools now, by family."""
+        now = time.monotonic()
+        short = {version: address for version, (address, until) in self._short.copy().items() if now < until}
+        with Netlink() as netlink:
+            return {**short, **_in_tunnel(netlink, prefixes)}
+
+    def prepare(self, view: View, prefixes: Sequence[Prefix]) -> None:
+        """Takes or renews an address for each family in which the tunnel has none."""
+        pools = {
+            prefix.version: pool.name
+            for pool in reversed(view.pools)
+            for prefix in pool.prefixes
+            if prefix in prefixes
+        }
+        with Netlink() as netlink:
+            for version in pools.keys() - _in_tunnel(netlink, prefixes).keys():
+                try:
+                    address = self._allocate(view.name, version, pools[version])
+                    netlink.demand(_assignment(address))
+                    self._short[version] = address, time.monotonic() + LIFETIME_S / 2
+                except (RefusedError, UnreachableError, OSError) as error:
+                    self._troubles[version] = str(error)
+
+    def _allocate(self, node: str, version: int, pool: str) -> Address:
+        key = node_key(node, f"probe-ipv{version}")
+        body = {"key": key, "family": version, "pool": pool, "ttl": 2 * LIFETIME_S}
+        allocation = self._client.ask("POST", f"/v1/allocations?wait={_ALLOCATE_S}", body)
+        return ip_address(allocation["addresses"][0]["address"])
+
+    def probe(self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]) -> list[Result]:
+        """
+        Sends small packets, and packets of the size `mtu`.
+
+        Each target has `node`, its `addresses`, and `skipped`. Packets only go to addresses of routed pools.
+        """
+        sources = self.addresses(prefixes)
+        results: list[Result] = []
+        echoes: dict[tuple[str, int], Echo] = {}
+        for target in targets:
+            name, addresses = str(target["node"]), map(ip_address, target["addresses"])
+            routed = {
+                int(found.version): found for found in addresses if any(found in some for some in prefixes)
+            }
+            for version in sorted({prefix.version for prefix in prefixes}):
+                skipped = str(target["skipped"]) or self._obstacle(view.name, name, version, sources, routed)
+                results.append(Result(name, version, mtu, skipped=skipped))
+                if not skipped:
+                    echoes[name, version] = Echo(sources[version], routed[version], mtu)
+        try:
+            measured = _measure(echoes, view.nodes)
+        except OSError as error:
+            advice = ". Give it the capability NET_RAW" if error.errno == errno.EPERM else ""
+            why = f"weaveipam routes on {view.name} cannot send packets: {error.strerror}{advice}"
+            return [result._replace(skipped=result.skipped or why) for result in results]
+        return [measured.get((result.node, result.family), result) for result in results]
+
+    def _obstacle(
+        self, me: str, node: str, version: int, sources: Mapping[int, Address], targets: Mapping[int, Address]
+    ) -> str:
+        if version not in sources:
+            why = self._troubles.get(version, "its daemon was too slow")
+            return f"{me} has got no IPv{version} address for the probe: {why}"
+        return (
+            "" if version in targets else f"{node} has no IPv{version} address of the pools that {me} routes"
+        )
+
+
+def _measure(
+    echoes: Mapping[tuple[str, int], Echo], nodes: Mapping[str, Address | None]
+) -> dict[tuple[str, int], Result]:
+    small = {pair: echo._replace(size_bytes=SMALL_BYTES) for pair, echo in echoes.items()}
+    times = measure([*small.values(), *echoes.values()], ANSWER_S)
+    with Netlink() as netlink:
+        devices = {pair: look_up(netlink, echo.target).device.name for pair, echo in echoes.items()}
+    smaller: list[Echo] = []
+    for pair, echo in echoes.items():
+        if small[pair] in times and echo not in times:
+            node = nodes.get(pair[0])
+            overhead = OVERHEAD_BYTES[node.version] if node is not None and devices[pair] == DEVICE else 0
+            sizes = (mtu - overhead for mtu in COMMON_MTUS if mtu - overhead < echo.size_bytes)
+            smaller += [echo._replace(size_bytes=size) for size in sizes]
+    passing = measure(smaller, _SIZES_S)
+
+    def microseconds(echo: Echo) -> int | None:
+        return round(times[echo] * 1e6) if echo in times else None
+
+    return {
+        pair: Result(
+            *pair,
+            size_bytes=echo.size_bytes,
+            small_us=microseconds(small[pair]),
+            full_us=microseconds(echo),
+            device=devices[pair],
+            passing_bytes=max((size for _, target, size in passing if target == echo.target), default=0),
+        )
+        for pair, echo in echoes.items()
+    }
+
+
+def _in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Address]:
+    present = tunnel_addresses(netlink, find_device(netlink))
+    return {found.version: found for found in present if any(found in prefix for prefix in prefixes)}
+
+
+def _assignment(address: Address) -> Request:
+    """Other programs must not send from the address. So it has the scope `host`, or in IPv6 is deprecated."""
+    fields = {
+        "family": FAMILIES[address.version],
+        "index": socket.if_nametoindex("lo"),
+        "prefixlen": address.max_prefixlen,
+        "scope": _HOST_SCOPE,
+    }
+    values = [
+        ("IFA_LOCAL", str(address)),
+        ("IFA_ADDRESS", str(address)),
+        ("IFA_FLAGS", _NO_DAD | _NO_PREFIX_ROUTE),
+        ("IFA_CACHEINFO", {"ifa_preferred": 0, "ifa_valid": LIFETIME_S, "cstamp": 0, "tstamp": 0}),
+    ]
+    return Request(RTM_NEWADDR, fields, values, NLM_F_CREATE | NLM_F_REPLACE)

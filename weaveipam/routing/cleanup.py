@@ -1,0 +1,62 @@
+"""Removes everything that the routes process has set on this host, also with an earlier configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError, path_of
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.routing.firewall import remove_rules
+from weaveipam.routing.iptables import IptablesError
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.route_table import Mark, delete_route, marked_tables, read_routes
+from weaveipam.routing.services.addresses import remove_all
+from weaveipam.routing.tunnel import delete_device
+from weaveipam.routing.tunnel_addresses import key_of
+
+
+def undo(config: RoutesConfig) -> Iterator[str]:
+    """
+    Removes routes, devices, rules, and addresses of this node and of Services. Yields a sentence about each.
+
+    Raises:
+        OSError: the kernel refuses. Parts that were yielded before are removed.
+    """
+    yield from undo_kernel(config)
+    yield from _release(Client(config.socket))
+
+
+def undo_kernel(config: RoutesConfig) -> Iterator[str]:
+    """As `undo`, but does not release the node's addresses, for a host without a daemon."""
+    with Netlink() as netlink:
+        for table in marked_tables(netlink, config.protocol):
+            mark = Mark(config.protocol, config.metric, table)
+            present = read_routes(netlink, mark, 0)
+            requests = [
+                delete_route(installed.prefix, mark._replace(metric=installed.metric))
+                for installed in present
+            ]
+            errors = [error for error in netlink.change(requests) if error is not None]
+            if errors:
+                raise errors[0]
+            yield f"removed {len(present)} routes from table {table}"
+        if delete_device(netlink):
+            yield "removed the tunnel"
+        yield from remove_all(netlink)
+    try:
+        if names := remove_rules():
+            yield f"removed the chains {', '.join(sorted(set(names)))} of iptables"
+    except IptablesError as error:
+        yield f"cannot look for rules of iptables: {error}"
+
+
+def _release(client: Client) -> Iterator[str]:
+    """Releases the node's addresses in the tunnel, if the daemon answers."""
+    try:
+        name = client.ask("GET", "/v1/status")["name"]
+        for version in (4, 6):
+            released = client.ask("DELETE", path_of("v1", "allocations", key_of(name, version)))["released"]
+            if released:
+                yield f"released {released[0]['addresses'][0]['address']}"
+    except (RefusedError, UnreachableError) as error:
+        yield f"this node's address in the tunnel was not released: {error}"

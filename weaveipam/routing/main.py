@@ -1,0 +1,250 @@
+"""
+The main loop of `weaveipam routes`. It compares all routes after each change, and every few seconds.
+
+Only this thread changes routes.  It does not wait for the daemon or for iptables, which have their own
+threads. So it keeps the routes while the daemon is down.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.chains import Port
+from weaveipam.routing.check.inspection import Inspection, Routed
+from weaveipam.routing.check.rounds import Rounds
+from weaveipam.routing.check.server import serve
+from weaveipam.routing.firewall import Firewall, Needs
+from weaveipam.routing.host import Host, Outcome
+from weaveipam.routing.kernel_events import Events
+from weaveipam.routing.model import View
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.owners import Answers
+from weaveipam.routing.services.announcer import Announcer
+from weaveipam.routing.state import State, StateFile
+from weaveipam.routing.tunnel_addresses import Sources
+from weaveipam.system.log import Log
+
+CHECK_S = 10.0
+"""Seconds between comparisons if nothing seems to have changed."""
+
+_ROUND_S = 3.0
+"""Seconds for which an inspection waits for each loop. After that it shows the last findings."""
+_LOCK_PAUSE_S = 0.5
+_SETTLING_S = 0.02
+"""Seconds to wait after a change of the kernel's tables, because more changes usually follow at once."""
+_LEAVING = frozenset({"leaving", "left"})
+"""States of a daemon that transfers all its addresses."""
+
+
+def end_with_threads() -> None:
+    """Makes the process end if a thread ends with an error, because no other thread would do its work."""
+
+    def end(failed: threading.ExceptHookArgs) -> None:
+        sys.excepthook(failed.exc_type, failed.exc_value or failed.exc_type(), failed.exc_traceback)
+        os._exit(1)
+
+    threading.excepthook = end
+
+
+class Follower:
+    """Keeps this host's routes until `end` is called."""
+
+    def __init__(
+        self,
+        config: RoutesConfig,
+        log: Log,
+        ready: Callable[[int], None],
+        findings: Callable[[], Sequence[Report]] = tuple,
+    ) -> None:
+        """
+        Changes nothing yet.
+
+        Args:
+            config: The configuration.
+            log: Gets each change, with its reason.
+            ready: Called with the MTU of pods when all routes are set and the daemon can allocate.
+            findings: Returns further findings about the host, for each look at it.
+        """
+        self._config = config
+        self._log = log
+        self._ready = ready
+        self._bell, self._wires = socket.socketpair()
+        self._bell.setblocking(False)
+        self._wires.setblocking(False)
+        self._client = Client(config.socket)
+        self._answers = Answers(self._client, config.pools, log, self.wake)
+        self._sources = Sources(self._client, log, self.wake)
+        self._rules_due = threading.Event()
+        self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
+        self._state = StateFile(config.socket)
+        self._needs = Needs()
+        """Without the Services, which the announcer knows."""
+        self._ruled: Needs | None = None
+        """For which the rules of iptables were last set, or attempted."""
+        self._comparisons = Rounds(self.wake)
+        self._rule_rounds = Rounds(self._rules_due.set)
+        self._inspection = Inspection(config, log, self._repair, findings)
+        self._ended = False
+
+    def wake(self) -> None:
+        """Makes the loop compare everything now. Can be called from any thread, and in a signal handler."""
+        try:
+            self._wires.send(b"!")
+        except BlockingIOError:
+            return  # the pipe is full, so the loop will wake up
+
+    def end(self) -> None:
+        """Ends the loop soon. The routes stay."""
+        self._ended = True
+        self.wake()
+
+    def run(self) -> None:
+        """
+        Keeps the routes until `end` is called.
+
+        Raises:
+            OSError: the kernel does not let this process read routes, or the state file cannot be written.
+        """
+        self._wait_alone()
+        if self._ended:
+            return  # the socket belongs to the other process
+        self._serve()
+        with Netlink() as netlink, Events(self._config.protocol, netlink.port) as events:
+            host = Host(self._config, netlink, self._log)
+            self._sources.start(host.sources())
+            self._answers.start()
+            self._announcer.start()
+            threading.Thread(target=self._keep_rules, name="firewall", daemon=True).start()
+            seen: View | None = None
+            why = ""
+            while not self._ended:
+                with self._comparisons.one():
+                    view = self._answers.view
+                    if view is not None and view.known:
+                        self._compare(host, view, why if view == seen else "the daemon reported a change")
+                        seen = view
+                    else:
+                        why = "the daemon has not answered yet" if view is None else self._why_unknown(view)
+                        self._state.say(State(ready=False, detail=self._answers.trouble or why))
+                why = self._wait(events, host.devices)
+
+    def _serve(self) -> None:
+        """Lets the daemon ask for findings. Routes work without that."""
+        try:
+            serve(self._config.socket, self._inspection.answer)
+        except OSError as error:
+            why = f"cannot create a socket beside {self._config.socket}: {error.strerror or error}"
+            self._log(Report.warning("findings-not-served", why=why))
+
+    def _repair(self) -> None:
+        """Returns when routes and rules were compared once more. Is called in another thread."""
+        self._sources.retry(_ROUND_S)
+        self._comparisons.await_next(_ROUND_S)
+        self._rule_rounds.await_next(_ROUND_S)
+
+    def _wait_alone(self) -> None:
+        """Waits until no other such process runs on this host, as when one replaces another."""
+        while not self._ended and not self._state.lock():
+            self._log.update(
+                "lock", Report.warning("routes-waiting", why="another weaveipam routes runs on this host")
+            )
+            time.sleep(_LOCK_PAUSE_S)
+
+    def _why_unknown(self, view: View) -> str:
+        """What the daemon waits for until it knows the owners of addresses. The events of the pod show it."""
+        why = None
+        with suppress(RefusedError, UnreachableError):
+            why = self._client.ask("GET", "/v1/status")["why_not_ready"]
+        return why or f"the daemon does not know yet who owns which addresses; it is {view.state}"
+
+    def _compare(self, host: Host, view: View, why: str) -> None:
+        host.services = self._announcer.exported
+        try:
+            outcome = host.follow(view, self._sources.addresses, why)
+        except OSError as error:
+            advice = ". The process needs the capability NET_ADMIN" if error.errno == errno.EPERM else ""
+            trouble = f"the kernel refuses: {error.strerror}{advice}"
+            self._log.update("kernel", Report.error("kernel-refused", why=trouble))
+            self._state.say(State(ready=False, detail=trouble))
+            return
+        self._log.update("kernel", None)
+        self._sources.want(view.name, {} if view.state in _LEAVING else outcome.sources)
+        masquerade = {
+            prefix: pool.masquerade
+            for pool in view.pools
+            if pool.masquerade is not None
+            for prefix in pool.prefixes
+        }
+        closed = self._closed_ports()
+        needs = Needs(outcome.prefixes, outcome.pods, closed, masquerade=masquerade, node=outcome.node)
+        if needs != self._needs:
+            self._needs = needs
+            self._rules_due.set()
+        if needs == self._ruled:
+            self._inspection.routed = Routed(view, outcome.prefixes, outcome.mtu)
+        self._say(view, outcome)
+
+    def _closed_ports(self) -> frozenset[Port]:
+        if not self._config.close_ports:
+            return frozenset()
+        gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._answers.gossip_ports)
+        return frozenset({*gossip, Port("udp", self._config.port)})
+
+    def _say(self, view: View, outcome: Outcome) -> None:
+        if outcome.refused:
+            self._state.say(State(ready=False, detail=f"the kernel refused {outcome.refused} routes"))
+        elif not outcome.prefixes:
+            whys = [f"{pool}: {why}" for pool, why in outcome.unrouted.items()] or ["there are none"]
+            self._state.say(State(ready=False, detail=f"none of the pools can be routed. {'. '.join(whys)}"))
+        elif self._ruled != self._needs:
+            self._state.say(State(ready=False, detail="the rules of iptables are not set yet"))
+        else:
+            prefixes = tuple(map(str, outcome.prefixes))
+            detail = "all routes are set"
+            self._state.say(State(ready=True, detail=detail, prefixes=prefixes, unrouted=outcome.unrouted))
+            if view.ready:
+                self._ready(outcome.mtu)
+
+    def _keep_rules(self) -> None:
+        """Runs in its own thread, because iptables waits while other programs change rules."""
+        firewall = Firewall(
+            masquerade=self._config.masquerade,
+            masquerade_except=self._config.masquerade_except,
+            forward_accept=self._config.forward_accept,
+            log=self._log,
+        )
+        while True:
+            self._rules_due.clear()
+            with self._rule_rounds.one():
+                needs, services = self._needs, self._announcer.ports
+                firewall.keep(needs._replace(services=services))
+            self._announcer.ruled = services or {}
+            if needs != self._ruled:
+                self._ruled = needs
+                self.wake()
+            self._rules_due.wait(CHECK_S)
+
+    def _wait(self, events: Events, devices: Collection[int]) -> str:
+        """Waits until there is a reason to compare everything, and returns it."""
+        deadline = time.monotonic() + CHECK_S
+        while (left_s := deadline - time.monotonic()) > 0:
+            ready, _, _ = select.select([self._bell.fileno(), events.fileno()], [], [], left_s)
+            if self._bell.fileno() in ready:
+                self._bell.recv(4096)
+                return "this node's addresses or rules have changed"
+            if events.fileno() in ready:
+                time.sleep(_SETTLING_S)
+                if reason := events.take(devices):
+                    return reason
+        return "something was missing"

@@ -1,0 +1,233 @@
+"""
+Reads the owners of addresses from this host's daemon, with `GET /v1/routes`.
+
+A separate thread waits for the answers, so that routes are kept while the daemon does not answer.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from types import MappingProxyType
+from typing import Any
+
+from ring.address import Family, Range, blocks
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError, query_of
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.model import Address, Piece, Pool, View
+from weaveipam.routing.prefixes import prefix_of
+from weaveipam.system.log import Log
+
+GOSSIP_PORT = 6783
+"""The default of daemons."""
+WAIT_S = 30.0
+"""Seconds for which the daemon may delay its answer if nothing has changed."""
+_PAUSES_S = (0.1, 0.3, 1.0)
+"""Seconds to wait after a failed request. The last one is used for all further failures."""
+_RESOLVE_S = 1.0
+"""Seconds for looking up names of members. The remaining names wait for the next answer."""
+_REST = 4.0
+"""The process waits this many times as long as it works, so it uses a fifth of a core at most."""
+_REST_S_MAX = 1.0
+
+
+class Answers:
+    """The latest answer of the daemon."""
+
+    def __init__(self, client: Client, pools: Sequence[str], log: Log, wake: Callable[[], None]) -> None:
+        """
+        Does not send requests yet.
+
+        Args:
+            client: Connected to the daemon.
+            pools: The names of the pools to route, or `*`.
+            log: Gets an event when the daemon stops answering, and when it answers again.
+            wake: Called in another thread when `view` has changed.
+        """
+        self._client = client
+        self._pools = ",".join(pools)
+        self._log = log
+        self._wake = wake
+        self._resolved: dict[str, Address | None] = {}
+        """Addresses of members that are known by a name."""
+        self.view: View | None = None
+        """The latest answer with known owners, or any answer before the first such one; None before that."""
+        self._version = ""
+        """Version of the last answer, even if it is not in `view`."""
+        self.trouble = "the daemon has not answered yet"
+        """Why `view` may be outdated; empty if it is not."""
+        self.gossip_ports = frozenset({GOSSIP_PORT})
+        """Those that the daemon listens on and advertises. They are read before `view`."""
+
+    def start(self) -> None:
+        """Starts the thread, which runs until the process ends."""
+        threading.Thread(target=self._ask_on, name="answers", daemon=True).start()
+
+    def _ask_on(self) -> None:
+        failures = 0
+        began_s = time.process_time()
+        while True:
+            try:
+                view = self._ask()
+            except (RefusedError, UnreachableError, ValueError) as error:
+                self.trouble = str(error)
+                self._log.update(
+                    "daemon", Report.warning("daemon-away", why=self.trouble, routes="they stay as they are")
+                )
+                time.sleep(_PAUSES_S[min(failures, len(_PAUSES_S) - 1)])
+                failures += 1
+                continue
+            self.trouble = ""
+            self._log.update("daemon", None)
+            if failures:
+                self._log(Report.info("daemon-back"))
+                failures = 0
+            self._version = view.version
+            # A daemon that has just started does not know the owners yet. Its last answer before that is
+            # still the best.
+            if view != self.view and (view.known or self.view is None or not self.view.known):
+                self.view = view
+                self._wake()
+                # Includes the time that the loop has used for the last answer.
+                worked_s = time.process_time() - began_s
+                began_s += worked_s
+                # The next answer then contains all changes since, and the daemon writes only one.
+                time.sleep(rest_s(worked_s))
+            else:
+                began_s = time.process_time()
+
+    def _ask(self) -> View:
+        """Returns the next answer. After an error it comes at once."""
+        waits = bool(self._version) and not self.trouble
+        if not waits:  # only a restart changes them
+            self.gossip_ports = gossip_ports(self._client.ask("GET", "/v1/config"))
+        after = self._version if waits else None
+        query = query_of(pools=self._pools, after=after, wait=f"{WAIT_S:g}" if waits else None)
+        document = self._client.ask("GET", f"/v1/routes{query}", waits_s=WAIT_S)
+        resolve(names(document), self._resolved, _RESOLVE_S)
+        return read(document, self._resolved)
+
+
+def gossip_ports(document: Any) -> frozenset[int]:
+    """The ports for peers in the answer to `GET /v1/config`."""
+    endpoints = (document["options"][key]["value"] for key in ("bind", "advertise"))
+    return frozenset(int(text.rpartition(":")[2]) for text in endpoints if text) - {0}
+
+
+def rest_s(worked_s: float) -> float:
+    """Seconds until the next request, if the last answer took this processor time."""
+    return min(_REST * worked_s, _REST_S_MAX)
+
+
+def resolve(hosts: Collection[str], known: dict[str, Address | None], most_s: float) -> None:
+    """
+    Looks up the addresses of names, at least one. Names that have waited longest come first.
+
+    Args:
+        hosts: The names.
+        known: Earlier results, which are updated. A name that cannot be resolved now keeps its address.
+        most_s: After this time, the remaining names wait for the next call: a name server that does not
+            answer takes seconds for each name, and routes must be kept meanwhile.
+    """
+    until_s = time.monotonic() + most_s
+    fresh = [host for host in hosts if host not in known]
+    for host in [*fresh, *(host for host in known if host in hosts)]:
+        before = known.pop(host, None)
+        known[host] = _resolve(host) or before
+        if time.monotonic() >= until_s:
+            return
+
+
+def _resolve(host: str) -> Address | None:
+    """The present address of a name; None if it cannot be resolved."""
+    with suppress(OSError, ValueError):
+        return ip_address(socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)[0][4][0])
+    return None
+
+
+NOTHING_RESOLVED: Mapping[str, Address | None] = MappingProxyType({})
+
+
+def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVED) -> View:
+    """
+    Converts the daemon's answer.
+
+    Args:
+        document: The decoded JSON.
+        resolved: The addresses for `names(document)`.
+
+    Raises:
+        ValueError: the answer has another format, for example that of another release.
+    """
+    try:
+        return _read(document, resolved)
+    except (AttributeError, KeyError, TypeError, ValueError, OSError) as error:
+        raise ValueError(f"cannot read the daemon's answer: {type(error).__name__}: {error}") from None
+
+
+def names(document: Any) -> frozenset[str]:
+    """The hosts of members that are names, whose addresses must be looked up."""
+    hosts = (member["host"] for member in document["members"])
+    return frozenset(host for host in hosts if host is not None and _address(host) is None)
+
+
+def _read(document: Any, resolved: Mapping[str, Address | None]) -> View:
+    members = document["members"]
+    return View(
+        version=document["version"],
+        name=document["name"],
+        state=document["state"],
+        ready=document["ready"],
+        known=document["known"],
+        pools=tuple(_pool(pool) for pool in document["pools"]),
+        unrouted=dict(document["unrouted"]),
+        nodes={member["name"]: _node(member["host"], resolved) for member in members},
+        owned=_pieces(members, "owned"),
+        lent=_pieces(members, "lent"),
+        older=frozenset(document.get("older", ())),
+    )
+
+
+def _pool(document: Any) -> Pool:
+    ranges = [_range(part["range"]) for part in document["ranges"]]
+    prefixes = [
+        prefix_of(family, block) for family, addresses in sorted(ranges) for block in blocks(addresses)
+    ]
+    return Pool(document["name"], tuple(prefixes), document.get("masquerade"))
+
+
+def _pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:
+    found = [Piece(*_range(text), member["name"]) for member in members for text in member[field]]
+    return tuple(sorted(found, key=lambda piece: (piece.family, piece.range.start, piece.member)))
+
+
+def _node(host: str | None, resolved: Mapping[str, Address | None]) -> Address | None:
+    return None if host is None else _address(host) or resolved.get(host)
+
+
+def _address(host: str) -> Address | None:
+    """The address in a text; None if the text is a name."""
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None
+
+
+def _range(text: str) -> tuple[Family, Range]:
+    """Parses an address, a CIDR, or a first and last address. About ten times as fast as `parse_range`."""
+    first, slash, length = text.partition("/")
+    first, _, last = first.partition("-")
+    family = Family.V6 if ":" in first else Family.V4
+    start = _number(family, first)
+    if slash:
+        return family, Range(start, start + (1 << family.bits - int(length)))
+    return family, Range(start, (_number(family, last) if last else start) + 1)
+
+
+def _number(family: Family, text: str) -> int:
+    kind = socket.AF_INET if family is Family.V4 else socket.AF_INET6
+    return int.from_bytes(socket.inet_pton(kind, text), "big")

@@ -1,0 +1,1 @@
+"""Announces the addresses of Services for which the daemon has chosen this node."""

@@ -1,0 +1,188 @@
+"""
+The loop that announces the addresses of Services, as the daemon says in answer to this host's report.
+
+It renews addresses only after an answer of the daemon. Without its daemon, a node counts as lost and others
+take its addresses, so they must end here.
+"""
+
+from __future__ import annotations
+
+import math
+import select
+import socket
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Any
+
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError, query_of
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.abilities import Abilities, document_of
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.chains import Port, ServicePorts
+from weaveipam.routing.model import Prefix
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.services.address_holder import Choice, Holder
+from weaveipam.routing.services.interfaces import Changes
+from weaveipam.system.log import Log
+
+WAIT_S = 2.0
+"""Most seconds between two looks at the kernel's addresses."""
+IDLE_S = 30.0
+"""The same while there are no Services."""
+_PAUSE_S = 0.5
+"""Seconds to wait after a failure."""
+_RULES_S = 0.02
+"""Seconds between two looks while an address waits for its rules."""
+
+
+class Announcer:
+    """Keeps the addresses in a thread of its own, because routes must not wait for the daemon."""
+
+    def __init__(
+        self,
+        config: RoutesConfig,
+        client: Client,
+        log: Log,
+        wake: Callable[[], None],
+        rule: Callable[[], None],
+    ) -> None:
+        """Changes nothing yet. Its thread calls `wake` when `exported` changes, and `rule` for `ports`."""
+        self._config = config
+        self._client = client
+        self._log = log
+        self._wake = wake
+        self._rule = rule
+        self._answer: Any = {"version": None, "members": "", "addresses": []}
+        self._choices: list[Choice] = []
+        self._due_at = 0.0
+        self._bell, self._wires = socket.socketpair()
+        """The second is written to when the daemon's answer has changed."""
+        self._wires.setblocking(False)
+        self.exported: frozenset[Prefix] = frozenset()
+        """The networks of this node's remote addresses, if there is an `export_table`."""
+        self.ports: ServicePorts | None = None
+        """Also of addresses on other nodes, so that a failover needs no new rule. None: not known yet."""
+        self.ruled: ServicePorts = {}
+        """Set this to `ports` when their rules were set, or attempted. A new address waits for it."""
+
+    def start(self) -> None:
+        """
+        Starts the threads, which run until the process ends.
+
+        Raises:
+            OSError: the kernel does not let this process read addresses.
+        """
+        holder = Holder(self._config, Netlink(), self._log)
+        self._look(holder)  # before the first comparison of routes, so that exported ones stay
+        arguments = (holder, Changes())
+        threading.Thread(target=self._keep_on, args=arguments, name="announcer", daemon=True).start()
+        threading.Thread(target=self._listen, name="announcements", daemon=True).start()
+
+    def _listen(self) -> None:
+        """Waits for other answers of the daemon, so that the loop can wait for the kernel too."""
+        version = None
+        while True:
+            try:
+                query = query_of(after=version, wait=f"{IDLE_S:g}")
+                version = self._client.ask("GET", f"/v1/announcements{query}", waits_s=IDLE_S)["version"]
+            except (UnreachableError, RefusedError):
+                version = None
+                time.sleep(_PAUSE_S)
+            else:
+                with suppress(BlockingIOError):  # the loop has enough to read
+                    self._wires.send(b"!")
+
+    def _keep_on(self, holder: Holder, changes: Changes) -> None:
+        while True:
+            try:
+                self._wait(holder, changes)
+                self._turn(holder)
+            except UnreachableError:  # the thread for routes reports it
+                time.sleep(_PAUSE_S)
+            except RefusedError:  # an older daemon
+                time.sleep(WAIT_S)
+            except OSError as error:
+                why = f"the kernel refuses the addresses of Services: {error.strerror or error}"
+                self._log.update("announcer", Report.error("kernel-refused", why=why))
+                time.sleep(WAIT_S)
+            else:
+                self._log.update("announcer", None)
+                continue
+            self._due_at = 0.0
+
+    def _wait(self, holder: Holder, changes: Changes) -> None:
+        """Waits until the answer or an interface has changed, or for the next deadline."""
+        until = min(self._due_at, time.monotonic() + (WAIT_S if self._choices else IDLE_S))
+        while ready := select.select([self._bell, changes], [], [], max(0.0, until - time.monotonic()))[0]:
+            is_relevant = changes.take(holder.interfaces.links)
+            if self._bell in ready:
+                self._bell.recv(4096)
+            if is_relevant or self._bell in ready:
+                holder.interfaces.forget_routes()
+                return
+            if time.monotonic() >= until:
+                return
+
+    def _turn(self, holder: Holder) -> None:
+        """Reports to the daemon, and acts on its answer."""
+        report = self._look(holder)
+        answer = self._client.ask("POST", "/v1/announcements", document_of(report))
+        if self._look(holder) != report:  # the answer is for other interfaces
+            self._due_at = 0.0
+            return
+        if answer["version"] != self._answer["version"]:
+            self._choices = [_choice(entry, answer["name"]) for entry in answer["addresses"]]
+        if answer["members"] != self._answer["members"]:
+            holder.tell_again(time.monotonic())
+        self._answer = answer
+        self._due_at = self._keep(holder) if answer["known"] else math.inf
+
+    def _keep(self, holder: Holder) -> float:
+        """Returns when it must be called again."""
+        ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
+        early = self._publish(ports, holder).keys() - self.ruled.keys() - holder.held()
+        now = time.monotonic()
+        choices = [
+            choice._replace(here=False) if choice.address in early else choice for choice in self._choices
+        ]
+        due_at = holder.keep(choices, now)
+        return min(due_at, now + _RULES_S) if early else due_at
+
+    def _publish(self, ports: ServicePorts, holder: Holder) -> ServicePorts:
+        """Sets `ports` to these, without the host's own addresses, and returns it."""
+        ports = {address: some for address, some in ports.items() if address not in holder.own}
+        if ports != self.ports:
+            self.ports = ports
+            self._rule()
+        return ports
+
+    def _look(self, holder: Holder) -> Abilities:
+        """Reads the kernel's addresses. Returns the report for the daemon."""
+        report = holder.look(time.monotonic())
+        if self.ports:  # the host can get such an address while the daemon is down
+            self._publish(self.ports, holder)
+        if self._config.export_table is not None and self.exported != holder.remote_prefixes():
+            self.exported = holder.remote_prefixes()
+            self._wake()
+        return report
+
+
+def _port(text: str) -> Port:
+    number, _, protocol = text.partition("/")
+    return Port(protocol.lower(), int(number))
+
+
+def _choice(entry: Any, me: str) -> Choice:
+    ports = entry["ports"]
+    return Choice(
+        ports=None if ports is None else frozenset(map(_port, ports)),
+        address=ip_address(entry["address"]),
+        services=" ".join(entry["services"]),
+        is_remote=entry["mode"] == "remote",
+        device=entry["device"] if entry["chosen"] == me else None,
+        is_own=entry["owner"] == me,
+        **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad", "reason")},
+    )

@@ -1,0 +1,119 @@
+"""
+Allocates this node's own addresses in the tunnel, from the pools that it routes.
+
+Without such an address, the host sends packets to pods on other nodes from its address in the network between
+nodes. The answers then take another way, and hosts with `rp_filter=1` drop them.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping
+from ipaddress import ip_address
+
+from weaveipam.client.blocking import Client, RefusedError, UnreachableError, path_of
+from weaveipam.core.protocol.keys import node_key
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.check.rounds import Rounds
+from weaveipam.routing.model import Address
+from weaveipam.system.log import Log
+
+TTL_S = 30 * 86400
+"""Seconds after which the address of a node that has disappeared is free again."""
+RENEWAL_S = 3600.0
+_PAUSE_S = 5.0
+"""Seconds to wait after the daemon could not allocate an address."""
+
+
+def key_of(node: str, version: int) -> str:
+    """The key of a node's address in the tunnel, for family 4 or 6."""
+    return node_key(node, f"ipv{version}")
+
+
+class Sources:
+    """Keeps the addresses allocated as long as they are needed."""
+
+    def __init__(self, client: Client, log: Log, wake: Callable[[], None]) -> None:
+        """
+        Does not send requests yet.
+
+        Args:
+            client: Connected to the daemon.
+            log: Gets an event if an address cannot be allocated.
+            wake: Called in another thread when `addresses` has changed.
+        """
+        self._client = client
+        self._log = log
+        self._wake = wake
+        self._node = ""
+        self._wanted: Mapping[int, str] = {}
+        self._news = threading.Event()
+        self._rounds = Rounds(self._news.set)
+        self._complete = True
+        self.addresses: Mapping[int, Address] = {}
+        """By family, 4 and 6."""
+
+    def start(self, present: Mapping[int, Address]) -> None:
+        """Starts to keep the addresses. `present` are those that the tunnel has already."""
+        self.addresses = present
+        threading.Thread(target=self._keep_on, name="sources", daemon=True).start()
+
+    def want(self, node: str, pools: Mapping[int, str]) -> None:
+        """
+        Sets the needed addresses. All others are released.
+
+        Args:
+            node: The name of this node's daemon.
+            pools: The pool for the address of each family.
+        """
+        if (node, pools) != (self._node, self._wanted):
+            self._node, self._wanted = node, dict(pools)
+            self._news.set()
+
+    def retry(self, most_s: float) -> None:
+        """If an address is missing, tries again at once, and waits this long for the result."""
+        if not self._complete:
+            self._rounds.await_next(most_s)
+
+    def _keep_on(self) -> None:
+        while True:
+            self._news.clear()
+            with self._rounds.one():
+                self._complete = self._keep()
+            self._news.wait(RENEWAL_S if self._complete else _PAUSE_S)
+
+    def _keep(self) -> bool:
+        """Allocates and releases. Returns whether everything is as needed."""
+        node, wanted = self._node, self._wanted
+        if not node:
+            return True
+        found: dict[int, Address] = {}
+        troubles = []
+        for version in (4, 6):
+            try:
+                if version in wanted:
+                    found[version] = self._allocate(key_of(node, version), version, wanted[version])
+                elif version in self.addresses:
+                    self._client.ask("DELETE", path_of("v1", "allocations", key_of(node, version)))
+            except (RefusedError, UnreachableError) as error:
+                troubles.append(str(error))
+                if version in self.addresses and version in wanted:
+                    found[version] = self.addresses[version]
+        report = Report.warning("node-address-missing", why="; ".join(troubles))
+        self._log.update("sources", report if troubles else None)
+        if found != self.addresses:
+            self.addresses = found
+            self._wake()
+        return not troubles
+
+    def _allocate(self, key: str, version: int, pool: str) -> Address:
+        body = {"key": key, "family": version, "pool": pool, "durable": True, "ttl": TTL_S}
+        try:
+            allocation = self._client.ask("POST", "/v1/allocations", body)
+        except RefusedError as error:
+            if not str(error).startswith("conflict:"):
+                raise
+            # The key has an address of a pool that is not routed any more.
+            self._client.ask("DELETE", path_of("v1", "allocations", key))
+            allocation = self._client.ask("POST", "/v1/allocations", body)
+        return ip_address(allocation["addresses"][0]["address"])

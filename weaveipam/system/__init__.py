@@ -1,0 +1,1 @@
+"""Files and the log, for several processes."""

@@ -206,5 +206,5 @@ $(KUBERNETES)/installed:
 	touch $@
 
 $(KUBERNETES)/images/base.tar: $(KUBERNETES)/installed | $(VENV)/installed
-	@$(BIN)/python -m simulations.kubernetes.base_image $@
+	@$(BIN)/python -m simulations.testbeds.kubernetes.base_image $@
 	echo "Built $@, with the images pause and busybox"

@@ -15,9 +15,7 @@ import click
 
 from simulations import scenarios
 from simulations.bench.cli import bench, bench_compare
-from simulations.cluster_dask import ClusterError
 from simulations.explorer.cli import explore
-from simulations.kubernetes.cli import kubernetes
 from simulations.options import (
     NO_FAULTS,
     Cannot,
@@ -29,11 +27,13 @@ from simulations.options import (
     seed_range,
     size_options,
 )
-from simulations.plan import SWARM, Plan
 from simulations.progress import Meter
 from simulations.scale.cli import scale
-from simulations.session import EXIT_INTERRUPTED, SessionOptions, carry_out, conclude
-from simulations.stage import CannotError
+from simulations.simulator.cluster_dask import ClusterError
+from simulations.simulator.plan import SWARM, Plan
+from simulations.simulator.session import EXIT_INTERRUPTED, SessionOptions, carry_out, conclude
+from simulations.simulator.stage import CannotError
+from simulations.testbeds.kubernetes.cli import kubernetes
 
 _DRAWN_SEEDS_COUNT = 10**9
 _NAME_COLUMNS = 24
@@ -140,7 +140,7 @@ def run(  # noqa: PLR0913 - an argument for each option
         dask=dask,
         faults=known_faults(),
     )
-    from simulations.run import run as run_plan  # noqa: PLC0415 - help must be quick
+    from simulations.simulator.run import run as run_plan  # noqa: PLC0415 - help must be quick
 
     try:
         sys.exit(carry_out([replace(plan, seed=seed) for seed in seeds], run_plan, options))
@@ -197,7 +197,7 @@ def hosts(
     """
     if scenario == SWARM:
         raise click.UsageError(f"{SWARM} only runs in virtual time. `list` shows the scenarios")
-    from simulations.hosts.play import play  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.hosts.play import play  # noqa: PLC0415 - help must be quick
 
     drawn = secrets.randbelow(_DRAWN_SEEDS_COUNT) if seed is None else seed
     try:

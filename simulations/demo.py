@@ -25,14 +25,20 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ring.address import parse_cidr, parse_range
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.conflist import DEBIAN_PLUGINS, Attachment, ConflistRunner, PluginError, addresses_of
-from simulations.hosts.namespaces import Lab, ping, routes_via, why_unavailable
-from simulations.hosts.place import Network
-from simulations.hosts.processes import Daemon, DaemonError, HttpError
-from simulations.hosts.relay import Relay
-from simulations.hosts.routed import RoutesProcess
-from simulations.hosts.story import STRIP_CELLS, Story, size_of
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.conflist import (
+    DEBIAN_PLUGINS,
+    Attachment,
+    ConflistRunner,
+    PluginError,
+    addresses_of,
+)
+from simulations.testbeds.hosts.namespaces import Lab, ping, routes_via, why_unavailable
+from simulations.testbeds.hosts.place import Network
+from simulations.testbeds.hosts.processes import Daemon, DaemonError, HttpError
+from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.hosts.routed import RoutesProcess
+from simulations.testbeds.hosts.story import STRIP_CELLS, Story, size_of
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.state import read_state
 

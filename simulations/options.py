@@ -13,8 +13,8 @@ from typing import TypeVar
 import click
 
 from simulations import scenarios
-from simulations.plan import SWARM
-from simulations.session import EXIT_CANNOT, STDOUT
+from simulations.simulator.plan import SWARM
+from simulations.simulator.session import EXIT_CANNOT, STDOUT
 
 C = TypeVar("C", bound=click.Command)
 F = TypeVar("F", bound=Callable[..., object])
@@ -119,8 +119,8 @@ def fault_names(
 
 def known_faults() -> Sequence[str]:
     """All random faults that can be left out."""
-    from simulations.faults import FAULTS  # noqa: PLC0415 - imports the whole simulator
-    from simulations.run import CORE  # noqa: PLC0415 - as above
+    from simulations.simulator.faults import FAULTS  # noqa: PLC0415 - imports the whole simulator
+    from simulations.simulator.run import CORE  # noqa: PLC0415 - as above
 
     return sorted([*FAULTS, CORE])
 

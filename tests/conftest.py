@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from simulations.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
 SEEDS_BY_DAY = 2

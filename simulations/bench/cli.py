@@ -11,7 +11,7 @@ import click
 
 from simulations.bench.results import Results
 from simulations.options import Cannot, examples, names_option
-from simulations.session import EXIT_INTERRUPTED
+from simulations.simulator.session import EXIT_INTERRUPTED
 
 PAGE = Path("docs/reference/benchmarks.md")
 

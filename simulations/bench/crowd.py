@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from math import inf
 
 from simulations.bench.daemons import call
-from simulations.hosts.processes import Daemon, DaemonError
+from simulations.testbeds.hosts.processes import Daemon, DaemonError
 
 CALLERS_MAX = 100
 """Maximum number of waiting pods; each answer lets the next one ask."""

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from cni.framing import HEAD, Call, encode_request
 from ring.address import Family, Range, parse_address
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonError, DaemonPlan, HttpError
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonError, DaemonPlan, HttpError
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, Assigned

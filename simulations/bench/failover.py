@@ -11,11 +11,11 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from simulations.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.hosts.announcing import AnnouncingCluster
-from simulations.hosts.namespaces import why_unavailable
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.namespaces import why_unavailable
 from weaveipam.kube.announced import Announced
 
 RIGHTS = Path("deploy/services/node-rights.yaml")

@@ -14,9 +14,9 @@ from statistics import median
 
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.machine import Answered, Machine
-from simulations.network import Quality
-from simulations.world import Layout, World
+from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.network import Quality
+from simulations.simulator.world import Layout, World
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 

@@ -11,8 +11,8 @@ from random import Random
 
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.machine import Answered, Machine
-from simulations.world import Layout, World
+from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.world import Layout, World
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.status import GetStatus, Status

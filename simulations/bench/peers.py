@@ -13,7 +13,7 @@ from typing import TypeAlias
 from simulations.bench.bench import Bench
 from simulations.bench.callers import SOURCE, Program, build, configuration
 from simulations.bench.daemons import RANGE, alone, give, start
-from simulations.hosts.conflist import DEBIAN_PLUGINS, find_plugin
+from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, find_plugin
 
 OURS = "weaveipam"
 HOST_LOCAL = "host-local"

@@ -12,9 +12,9 @@ from simulations.bench.callers import SOURCE, Program, build, configuration
 from simulations.bench.daemons import RANGE, alone, start
 from simulations.bench.peers import HOST_LOCAL, OURS, PLUGIN_DIRECTORIES, install
 from simulations.bench.results import Row, Table
-from simulations.hosts.conflist import PluginError, find_plugin
-from simulations.hosts.namespaces import Lab, why_unavailable
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.conflist import PluginError, find_plugin
+from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
+from simulations.testbeds.hosts.place import within
 
 BRIDGE = "bridge"
 ROUNDS = 10

@@ -13,9 +13,9 @@ from simulations.bench.callers import CallError
 from simulations.bench.hardware import machine, pace_s
 from simulations.bench.parts import Part
 from simulations.bench.results import Taken
-from simulations.hosts.conflist import PluginError
-from simulations.hosts.processes import DaemonError
 from simulations.sources import commit
+from simulations.testbeds.hosts.conflist import PluginError
+from simulations.testbeds.hosts.processes import DaemonError
 
 
 class FailedError(Exception):

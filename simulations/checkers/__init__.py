@@ -1,1 +1,1 @@
-"""Checkers, one property in each module. They judge facts (`simulations.facts`), not a daemon's tables."""
+"""Checkers, one property in each module. They judge the facts of a run, not a daemon's tables."""

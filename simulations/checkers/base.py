@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Protocol
 
 from ring.address import Range, format_range
-from simulations.facts import Asked, Fact, Given, Refused, Taken, Vanished
+from simulations.simulator.facts import Asked, Fact, Given, Refused, Taken, Vanished
 from weaveipam.core.protocol.values import RingId
 
 Address = tuple[RingId, Range]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from simulations.facts import Began, Fact, Observed
-from simulations.pools import shown_pools
+from simulations.simulator.facts import Began, Fact, Observed
+from simulations.simulator.pools import shown_pools
 from weaveipam.core.protocol.values import Pool, RingId
 from weaveipam.core.state.nesting import nest
 from weaveipam.core.state.settings import AllocationSettings

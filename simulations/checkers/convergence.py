@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from simulations.facts import Departed, Fact, Forgot, Observed, Removed, View
+from simulations.simulator.facts import Departed, Fact, Forgot, Observed, Removed, View
 
 
 class Convergence:

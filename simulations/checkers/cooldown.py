@@ -16,7 +16,7 @@ from ring.address import subtract
 from simulations.checkers.base import Address, Questions, meet, shown
 from simulations.checkers.spans import Spans
 from simulations.checkers.told import Holder
-from simulations.facts import (
+from simulations.simulator.facts import (
     Asked,
     Began,
     Changed,
@@ -29,7 +29,7 @@ from simulations.facts import (
     Taken,
     Vanished,
 )
-from simulations.pools import domains_of, pools_at
+from simulations.simulator.pools import domains_of, pools_at
 from weaveipam.core.protocol.values import Pool
 
 FREE_ENOUGH = 8

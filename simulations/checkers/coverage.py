@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterator, Sequence
 from ring.address import Range, format_range, subtract
 from ring.invariants import violations
 from ring.ring import Peer, Run
-from simulations.facts import Began, Departed, Fact, Forgot, Observed, Removed
-from simulations.pools import domains_of, shown_pools
+from simulations.simulator.facts import Began, Departed, Fact, Forgot, Observed, Removed
+from simulations.simulator.pools import domains_of, shown_pools
 from weaveipam.core.protocol.values import Pool, RingId
 
 

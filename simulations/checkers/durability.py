@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from simulations.checkers.base import shown
 from simulations.checkers.told import Holder, Told
-from simulations.facts import Departed, Fact, Forgot, Moved, Observed, Taken
+from simulations.simulator.facts import Departed, Fact, Forgot, Moved, Observed, Taken
 
 
 class Durability:

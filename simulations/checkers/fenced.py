@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.facts import Changing, Fact, Forgot, Observed
+from simulations.simulator.facts import Changing, Fact, Forgot, Observed
 
 
 class Fenced:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from simulations.checkers.base import CLIENTS_OWN, shown
 from simulations.checkers.told import Question, Told
-from simulations.facts import Changing, Fact, Given, Refused
+from simulations.simulator.facts import Changing, Fact, Given, Refused
 from weaveipam.core.protocol.requests.allocation import Allocate
 
 ALLOWED = frozenset({"not-ready", "overloaded"})

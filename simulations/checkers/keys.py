@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from simulations.checkers.base import Address, meet, shown
 from simulations.checkers.told import Told
-from simulations.facts import (
+from simulations.simulator.facts import (
     Condemned,
     Down,
     Emptied,

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator
 
 from simulations.checkers.base import CLIENTS_OWN, Questions
-from simulations.facts import Fact, Observed, Refused
+from simulations.simulator.facts import Fact, Observed, Refused
 
 ANSWER_S = 30.0
 """

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.base import CLIENTS_OWN, Questions
-from simulations.facts import Fact, Given, Refused
+from simulations.simulator.facts import Fact, Given, Refused
 
 
 class Local:

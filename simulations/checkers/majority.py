@@ -10,7 +10,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.facts import Asked, Changed, Changing, Connected, Fact, Given, Observed, Refused, Vanished
+from simulations.simulator.facts import (
+    Asked,
+    Changed,
+    Changing,
+    Connected,
+    Fact,
+    Given,
+    Observed,
+    Refused,
+    Vanished,
+)
 from weaveipam.core.state.sticky_names import sticky_name_of
 
 PROMPT_S = 2.0

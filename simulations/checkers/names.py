@@ -16,7 +16,17 @@ from collections.abc import Iterator
 
 from simulations.checkers.base import Address, Questions, meet, shown
 from simulations.checkers.cooldown import FREE_ENOUGH
-from simulations.facts import Asked, Changing, Condemned, Connected, Fact, Forgot, Given, NameLost, Removed
+from simulations.simulator.facts import (
+    Asked,
+    Changing,
+    Condemned,
+    Connected,
+    Fact,
+    Forgot,
+    Given,
+    NameLost,
+    Removed,
+)
 from weaveipam.core.protocol.keys import KEPT, kept_key
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.state.sticky_names import sticky_name_of

@@ -18,8 +18,8 @@ from collections.abc import Iterator, Mapping
 from ring.address import Range, subtract, union
 from ring.ring import Peer
 from simulations.checkers.base import shown
-from simulations.facts import Began, Changing, Condemned, Down, Fact, Forgot, Observed, Owns, View
-from simulations.pools import domains_of
+from simulations.simulator.facts import Began, Changing, Condemned, Down, Fact, Forgot, Observed, Owns, View
+from simulations.simulator.pools import domains_of
 from weaveipam.core.protocol.values import NAMES, Pool, RingId
 
 Ranges = Mapping[RingId, tuple[Range, ...]]

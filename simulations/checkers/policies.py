@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ring.address import Family, Range, subtract
 from ring.ring import Peer
 from simulations.checkers.base import Address, Questions, shown
-from simulations.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
+from simulations.simulator.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
 from weaveipam.core.protocol.selectors import parse_selector

@@ -15,8 +15,18 @@ from dataclasses import dataclass, field
 from ring.address import Range, subtract
 from simulations.checkers.base import shown
 from simulations.checkers.told import Holder, Told
-from simulations.facts import Began, Changed, Changing, Fact, Forgot, Given, Observed, Refused, Vanished
-from simulations.pools import domains_of
+from simulations.simulator.facts import (
+    Began,
+    Changed,
+    Changing,
+    Fact,
+    Forgot,
+    Given,
+    Observed,
+    Refused,
+    Vanished,
+)
+from simulations.simulator.pools import domains_of
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.name_pools import automatic_pool
 from weaveipam.core.protocol.values import Pool, RingId

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.base import Address, Questions, shown
-from simulations.facts import Asked, Changing, Fact, Given, Observed, Taken
+from simulations.simulator.facts import Asked, Changing, Fact, Given, Observed, Taken
 from weaveipam.core.protocol.values import Order, RingId
 
 

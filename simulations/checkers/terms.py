@@ -12,7 +12,7 @@ import math
 from collections.abc import Iterator
 
 from simulations.checkers.told import Told
-from simulations.facts import Fact, Given, Observed
+from simulations.simulator.facts import Fact, Given, Observed
 
 
 class Terms:

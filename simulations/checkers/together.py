@@ -24,8 +24,8 @@ from simulations.checkers.sequential import Sequential
 from simulations.checkers.terms import Terms
 from simulations.checkers.uniqueness import Uniqueness
 from simulations.checkers.work import Work
-from simulations.facts import Fact
-from simulations.outcome import Violation
+from simulations.simulator.facts import Fact
+from simulations.simulator.outcome import Violation
 
 VIOLATIONS_MAX = 50
 """Maximum number of recorded violations; after the first few, most are mere consequences."""

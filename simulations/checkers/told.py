@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from simulations.checkers.base import Address
-from simulations.facts import Asked, Emptied, Fact, Forgot, Given, Moved, Refused, Taken, Vanished
+from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Given, Moved, Refused, Taken, Vanished
 
 Holder = tuple[str, str]
 """Machine and key."""

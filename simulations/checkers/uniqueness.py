@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from simulations.checkers.base import Address, shown
 from simulations.checkers.spans import Spans
 from simulations.checkers.told import Holder, Told
-from simulations.facts import Asked, Emptied, Fact, Forgot, Moved
+from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Moved
 
 
 class Uniqueness:

@@ -12,8 +12,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from simulations.checkers.base import Questions
-from simulations.facts import Asked, Began, Changed, Changing, Down, Fact, Observed, Refused, Vanished
-from simulations.pools import is_mixed
+from simulations.simulator.facts import (
+    Asked,
+    Began,
+    Changed,
+    Changing,
+    Down,
+    Fact,
+    Observed,
+    Refused,
+    Vanished,
+)
+from simulations.simulator.pools import is_mixed
 from weaveipam.core.protocol.values import Pool
 
 MARGIN = 4

@@ -17,7 +17,7 @@ from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker, Invariant
 from simulations.explorer.search import Found, Searched, breadth_first, walk
 from simulations.options import examples
-from simulations.session import EXIT_HELD, EXIT_INTERRUPTED, EXIT_VIOLATED
+from simulations.simulator.session import EXIT_HELD, EXIT_INTERRUPTED, EXIT_VIOLATED
 from weaveipam.core.rules import RULES
 
 _STEPS_MAX = 300

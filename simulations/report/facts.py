@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from simulations.outcome import Outcome, Violation
 from simulations.report.markup import Markup, el, many
 from simulations.report.words import count, duration, moment, noun, number, size, times
+from simulations.simulator.outcome import Outcome, Violation
 
 
 def verdict(violations: int, held: str = "all invariants held") -> Markup:

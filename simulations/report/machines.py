@@ -10,7 +10,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
-from simulations.outcome import Chart
 from simulations.report.bars import bar_rows, css_class, draw_bars, height_of, is_bar
 from simulations.report.markup import NOTHING, Markup, el, many
 from simulations.report.palette import Palette
@@ -18,6 +17,7 @@ from simulations.report.plot import WIDTH, Area, draw, shape, stairs_between, th
 from simulations.report.scene import Scene
 from simulations.report.signs import draw_signs, sign_key, table
 from simulations.report.words import noun
+from simulations.simulator.outcome import Chart
 
 LANES_MAX = 60
 GROUPS_MAX = 40

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from simulations.outcome import Chart
 from simulations.report.markup import Markup, el, many
 from simulations.report.palette import Palette
 from simulations.report.plot import (
@@ -37,6 +36,7 @@ from simulations.report.readings import (
 )
 from simulations.report.scene import Scene
 from simulations.report.words import count, noun, number, size
+from simulations.simulator.outcome import Chart
 
 POINTS_MAX = 600
 SMALL_POINTS_MAX = 120

@@ -10,7 +10,6 @@ import json
 from collections.abc import Sequence
 from importlib.resources import files
 
-from simulations.outcome import Outcome
 from simulations.report import facts, palette
 from simulations.report.machines import draw_timeline
 from simulations.report.markup import Markup, el, many
@@ -21,6 +20,7 @@ from simulations.report.scene import Scene
 from simulations.report.signs import sign_shapes
 from simulations.report.spreads import draw_convergences, draw_totals
 from simulations.report.summary import draw_summary, headline
+from simulations.simulator.outcome import Outcome
 
 RUNS_SHOWN_MAX = 400
 """Maximum number of runs with their own section, those with violations first; the table has all runs."""

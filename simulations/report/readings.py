@@ -8,9 +8,9 @@ from itertools import pairwise
 from statistics import median
 from typing import Any, NamedTuple
 
-from simulations.outcome import Chart, Sample
 from simulations.report.plot import thinned
 from simulations.report.words import count
+from simulations.simulator.outcome import Chart, Sample
 
 
 class Line(NamedTuple):

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 
-from simulations.outcome import Mark, Outcome
 from simulations.report.markup import Markup, el, many
 from simulations.report.plot import TimeAxis
+from simulations.simulator.outcome import Mark, Outcome
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from simulations.outcome import Mark
 from simulations.report.bars import is_bar
 from simulations.report.markup import Markup, el, many
 from simulations.report.plot import WIDTH
 from simulations.report.scene import Scene
 from simulations.report.words import count, moment, noun
+from simulations.simulator.outcome import Mark
 
 PLACES = 400
 """The width is divided into this many parts; signs of one kind in one part of a lane are merged."""

@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from simulations.outcome import Chart
 from simulations.report.markup import Markup, el, many
 from simulations.report.palette import Palette
 from simulations.report.plot import WIDTH, Area, Scale, Tick, draw, percent, scale_for, shape, value_marks
 from simulations.report.readings import at
 from simulations.report.words import count, duration, noun, size
+from simulations.simulator.outcome import Chart
 
 HEIGHT_PX = 150
 BINS_PER_DECADE = 8

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from simulations.outcome import Outcome, percentiles
 from simulations.report.facts import failures, reached, tiled, verdict
 from simulations.report.markup import Markup, el, many
 from simulations.report.spreads import draw_convergences
 from simulations.report.words import count, duration, noun, size
+from simulations.simulator.outcome import Outcome, percentiles
 
 _COLUMNS = (
     "seed", "scenario", "verdict", "nodes", "allocations", "refusals", "agree, p99", "runs, most",

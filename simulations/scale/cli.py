@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from simulations.options import Cannot, examples, names_option
-from simulations.session import EXIT_INTERRUPTED
+from simulations.simulator.session import EXIT_INTERRUPTED
 
 PAGE = Path("docs/reference/scale.md")
 

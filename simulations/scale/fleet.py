@@ -1,8 +1,9 @@
 """
 A large cluster that looks as if it was formed long ago, observed only by its measurements.
 
-As `simulations.seasoned`, for thousands: every node starts with the roster in its table and the rings on its
-disk, without announcing them; all disks share one copy.  There are no checkers, and no trace.
+As `simulations.simulator.settled_cluster`, for thousands: every node starts with the roster in its table and
+the rings on its disk, without announcing them; all disks share one copy.  There are no checkers, and no
+trace.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ from ipaddress import IPv4Address
 from random import Random
 
 from ring.ring import Peer, Run, Token
-from simulations.disk import Disk, Opened, commit_s
-from simulations.machine import Machine
-from simulations.network import Quality
 from simulations.scale.counting import CountingNetwork
 from simulations.scale.policies import Policy
-from simulations.timeline import Timeline
-from simulations.trace import Trace
+from simulations.simulator.disk import Disk, Opened, commit_s
+from simulations.simulator.machine import Machine
+from simulations.simulator.network import Quality
+from simulations.simulator.timeline import Timeline
+from simulations.simulator.trace import Trace
 from weaveipam.config.pools import parse_pools
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.seal import SESSION_BYTES, Seal

@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
 from simulations.scale.fleet import PORT, PRESET, Fleet, Host
 from simulations.scale.spreading import Readings
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.transport import Transport

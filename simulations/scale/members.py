@@ -10,9 +10,9 @@ from pathlib import Path
 from random import Random
 from resource import getpagesize
 
-from simulations.machine import Machine
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.spreading import Readings
+from simulations.simulator.machine import Machine
 from weaveipam.core.protocol.effects import Report
 
 DEATH_WITHIN_S = 120.0

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from math import ceil
 from random import Random
 
-from simulations.machine import Answered
 from simulations.scale.counting import Traffic
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.members import DEATH_WITHIN_S, MASS
 from simulations.scale.spreading import Readings
+from simulations.simulator.machine import Answered
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
 
 REMOVED_WITHIN_S = 120.0

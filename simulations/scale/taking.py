@@ -13,8 +13,8 @@ from simulations.scale.measures import Measurement
 from simulations.scale.policies import POLICIES
 from simulations.scale.results import Results, Taken
 from simulations.scale.spreading import Readings
+from simulations.simulator.timeline import Timeline
 from simulations.sources import commit
-from simulations.timeline import Timeline
 
 LOOK_EVERY_S = 0.01
 """Virtual seconds between two checks of the real time."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from simulations.asking import share
-from simulations.stage import Stage
+from simulations.simulator.expected_addresses import share
+from simulations.simulator.stage import Stage
 
 NODES = 9
 MINUTES = 1.0

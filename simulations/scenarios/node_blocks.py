@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.stage import Stage
+from simulations.simulator.stage import Stage
 
 NODES = 4
 MINUTES = 1.0

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from simulations.asking import serve
-from simulations.stage import Stage
+from simulations.simulator.expected_addresses import serve
+from simulations.simulator.stage import Stage
 
 NODES = 100
 MINUTES = 10.0

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from simulations.asking import serve
-from simulations.stage import Stage
+from simulations.simulator.expected_addresses import serve
+from simulations.simulator.stage import Stage
 
 NODES = 5
 MINUTES = 4.0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from simulations.asking import serve
-from simulations.releases import Release
-from simulations.stage import Stage
+from simulations.simulator.expected_addresses import serve
+from simulations.simulator.releases import Release
+from simulations.simulator.stage import Stage
 
 NODES = 6
 MINUTES = 4.0

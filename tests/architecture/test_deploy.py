@@ -17,8 +17,8 @@ import pytest
 import yaml
 
 from cni.traces import RESULTS
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"

@@ -89,7 +89,10 @@ def test_rules_hold(copy: Path) -> None:
         pytest.param("weaveipam/cli/agent.py", "import sqlite3", "sqlite3 lives", id="second-sqlite3"),
         pytest.param("weaveipam/daemon/udp.py", "import pyroute2", "pyroute2 lives", id="second-pyroute2"),
         pytest.param(
-            "simulations/many.py", "import distributed", "distributed lives", id="second-distributed"
+            "simulations/simulator/many.py",
+            "import distributed",
+            "distributed lives",
+            id="second-distributed",
         ),
     ],
 )

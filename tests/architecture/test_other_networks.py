@@ -17,8 +17,8 @@ import pytest
 import yaml
 
 from cni.annotations import ANNOTATIONS, read_annotations
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from weaveipam.cli.program import program
 from weaveipam.cli.show import NODE_COLUMNS
 from weaveipam.config.pools import parse_pool

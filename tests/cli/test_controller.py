@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from simulations.apiserver import ApiServer
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.installation import install_controller
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.installation import install_controller
 from support.loopback import own_place
 from weaveipam.controller.main import LEASE
 from weaveipam.controller.pools.deletion import POOLS

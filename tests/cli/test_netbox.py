@@ -18,11 +18,11 @@ import pytest
 import yaml
 from click.testing import CliRunner, Result
 
-from simulations.hosts.cluster import plan_cluster
-from simulations.hosts.processes import Daemon
-from simulations.hosts.relay import Relay
-from simulations.netbox.database import ADDRESSES, PREFIXES
-from simulations.netbox.server import TOKEN, NetBoxServer
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES
+from simulations.testbeds.netbox.server import TOKEN, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
 from weaveipam.controller.webhook import certificates

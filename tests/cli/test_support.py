@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from weaveipam.core.protocol.keyring import Key, format_keyring
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.sockets import listen_tcp

@@ -12,8 +12,8 @@ import pytest
 from cni.claimstatus import ClaimStatuses
 from cni.codes import CniError, Code
 from ring.address import Family, Range
-from simulations.apiserver import ApiServer
-from simulations.installation import claims_definition
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.installation import claims_definition
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keys import claim_name
 from weaveipam.core.protocol.values import Allocation, Assigned

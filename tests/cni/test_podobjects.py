@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cni.framing import Call
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from support.traces import Host
 from weaveipam.daemon.kubernetes.pods import Directory

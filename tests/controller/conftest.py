@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.cluster import plan_cluster
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.relay import Relay
 from support.loopback import own_place
 
 

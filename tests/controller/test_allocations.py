@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.management import until
 from weaveipam.client.blocking import Client, RefusedError
 from weaveipam.controller.allocations import (

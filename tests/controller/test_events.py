@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from weaveipam.controller.events import Announcer
 from weaveipam.controller.log import Diary
 from weaveipam.controller.nodes.removal import Finding

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.controller.installed import Found, Installed
 from weaveipam.controller.log import Diary

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from weaveipam.controller.leader_election import LEASE_S, Claim, Election
 from weaveipam.controller.log import Diary
 from weaveipam.kube.access import from_kubeconfig

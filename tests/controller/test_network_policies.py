@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from simulations.installation import NAMESPACE, install, install_controller
+from simulations.testbeds.installation import NAMESPACE, install, install_controller
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
 from weaveipam.cli.policies import policy_problems

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from weaveipam.client.blocking import Client, RefusedError
 from weaveipam.controller.pool_cache import ClusterPools, refusal_of, user_of

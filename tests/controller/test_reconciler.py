@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.controller.log import Diary
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError

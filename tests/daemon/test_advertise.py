@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.place import within
-from simulations.hosts.segments import Segments
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.addresses import of_interfaces
 from weaveipam.daemon.advertise import AdvertisedEndpoint

@@ -16,11 +16,11 @@ from typing import Protocol
 import pytest
 
 from ring.ring import Peer
-from simulations.disk import Disk
-from simulations.machine import Answered, Machine
-from simulations.network import Network, Quality
-from simulations.timeline import Timeline
-from simulations.trace import Trace
+from simulations.simulator.disk import Disk
+from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.network import Network, Quality
+from simulations.simulator.timeline import Timeline
+from simulations.simulator.trace import Trace
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import (
     Channel,

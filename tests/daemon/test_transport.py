@@ -16,8 +16,8 @@ from typing import Protocol
 
 import pytest
 
-from simulations import network as simulated
-from simulations.timeline import Timeline
+from simulations.simulator import network as simulated
+from simulations.simulator.timeline import Timeline
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Channel, Send
 from weaveipam.core.protocol.values import Endpoint

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from cni.install import program_path
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.relay import Relay
 from weaveipam.errors import ConfigError
 
 BuildCluster = Callable[..., Cluster]

@@ -14,8 +14,8 @@ from pathlib import Path
 import click
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.processes import Daemon
 from weaveipam.cli.common import Failure
 from weaveipam.cli.flags import SOCKET
 from weaveipam.cli.rotating import wait_for_members

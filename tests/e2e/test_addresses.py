@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.namespaces import why_unavailable
 from weaveipam.client.blocking import Client, RefusedError, UnreachableError
 
 HOME = Path(__file__).parents[2]

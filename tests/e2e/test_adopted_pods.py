@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.pinger import ping_once
-from simulations.hosts.place import within
-from simulations.hosts.routed import RoutedCluster
-from simulations.hosts.segments import set_sysctl
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.pinger import ping_once
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.routed import RoutedCluster
+from simulations.testbeds.hosts.segments import set_sysctl
 from support.cluster_objects import as_list, block, calico_pool, owner, pod_owner
 
 pytestmark = [

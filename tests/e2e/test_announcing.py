@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from simulations.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.hosts.announcing import OTHER_PORT, AnnouncingCluster
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.place import within
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts.announcing import OTHER_PORT, AnnouncingCluster
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.place import within
 from weaveipam.daemon.kubernetes.candidates import EXCLUDED
 from weaveipam.daemon.kubernetes.services import FILE_NAME
 from weaveipam.kube.announced import SERVICES, Announced

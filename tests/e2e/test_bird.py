@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from simulations.apiserver import ApiServer
-from simulations.hosts.announcing import AnnouncingCluster
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.place import within
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.place import within
 from weaveipam.kube.announced import SERVICES, Announced
 
 HOME = Path(__file__).parents[2]

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from simulations.demo import install_cni, why_no_namespaces
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.conflist import DEBIAN_PLUGINS, Attachment, ConflistRunner, addresses_of
-from simulations.hosts.namespaces import Lab, ping
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, Attachment, ConflistRunner, addresses_of
+from simulations.testbeds.hosts.namespaces import Lab, ping
 
 pytestmark = [
     pytest.mark.root,

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.pinger import ping_once
-from simulations.hosts.place import GOSSIP_PORT, within
-from simulations.hosts.routed import RoutedCluster
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.pinger import ping_once
+from simulations.testbeds.hosts.place import GOSSIP_PORT, within
+from simulations.testbeds.hosts.routed import RoutedCluster
 
 pytestmark = [
     pytest.mark.root,

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import yaml
 
-from simulations.apiserver import ApiServer
-from simulations.cluster_api import definitions
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.cluster_api import definitions
 from support.management import Kubectl, Replicas, named, until
 
 ROOT = Path(__file__).parents[2]

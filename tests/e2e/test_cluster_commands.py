@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
+from simulations.testbeds.hosts.cluster import Cluster
 
 pytestmark = pytest.mark.slow
 

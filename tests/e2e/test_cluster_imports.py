@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from simulations.apiserver import ApiServer
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.conflist import Attachment, addresses_of, call_plugin
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.conflist import Attachment, addresses_of, call_plugin
 from support.cluster_objects import (
     Object,
     as_list,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
+from simulations.testbeds.hosts.cluster import Cluster
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.cluster import Cluster, HostRuntime
-from simulations.hosts.conflist import PluginError
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.cluster import Cluster, HostRuntime
+from simulations.testbeds.hosts.conflist import PluginError
+from simulations.testbeds.hosts.processes import Daemon
 
 pytestmark = pytest.mark.slow
 

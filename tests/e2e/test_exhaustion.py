@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.conflist import PluginError
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.conflist import PluginError
 
 pytestmark = pytest.mark.slow
 

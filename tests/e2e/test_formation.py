@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from ring.address import parse_range
-from simulations.hosts.cluster import Cluster, HostRuntime, plan_cluster
-from simulations.hosts.processes import Daemon, DaemonPlan, HttpError
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, HostRuntime, plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan, HttpError
+from simulations.testbeds.hosts.relay import Relay
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from typing import Self, get_args
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.flood import Flood, Kind
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.flood import Flood, Kind
 
 pytestmark = pytest.mark.slow
 

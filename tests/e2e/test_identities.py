@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.processes import Daemon
 
 HOME = Path(__file__).parents[2]
 

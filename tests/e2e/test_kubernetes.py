@@ -23,8 +23,8 @@ from typing import Any
 import pytest
 
 from cni.install import program_path
-from simulations.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.installation import NAMESPACE, install, install_controller
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.installation import NAMESPACE, install, install_controller
 from weaveipam.client.blocking import Client as ApiClient
 from weaveipam.controller.nodes.bindings import NAME as BINDINGS
 from weaveipam.core.protocol.keyring import parse_keyring

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.processes import Daemon
 from support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow

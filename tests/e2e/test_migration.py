@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from simulations.demo import install_cni, why_no_namespaces
-from simulations.hosts.cluster import CNI_NETWORK, Cluster, plan_cluster
-from simulations.hosts.conflist import (
+from simulations.testbeds.hosts.cluster import CNI_NETWORK, Cluster, plan_cluster
+from simulations.testbeds.hosts.conflist import (
     DEBIAN_PLUGINS,
     Attachment,
     ConflistRunner,
@@ -21,7 +21,7 @@ from simulations.hosts.conflist import (
     addresses_of,
     call_plugin,
 )
-from simulations.hosts.namespaces import Lab, ping
+from simulations.testbeds.hosts.namespaces import Lab, ping
 
 HOST_LOCAL = DEBIAN_PLUGINS / "host-local"
 

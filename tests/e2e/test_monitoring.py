@@ -16,8 +16,8 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.sockets import listen_tcp
 

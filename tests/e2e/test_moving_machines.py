@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.conflist import Attachment, addresses_of, call_plugin
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.conflist import Attachment, addresses_of, call_plugin
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from support.management import Kubectl, Replicas
 
 ROOT = Path(__file__).parents[2]

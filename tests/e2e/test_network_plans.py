@@ -16,7 +16,7 @@ import grpc
 import pytest
 import yaml
 
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from support.management import Kubectl, until
 from support.nesting_cases import VERSION, Case, Document, cases, document

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
+from simulations.testbeds.hosts.cluster import Cluster
 from weaveipam.kube.node import POD_CIDRS_NAME
 
 pytestmark = pytest.mark.slow

@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from ring.address import parse_range
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.conflist import PluginError, addresses_of
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.conflist import PluginError, addresses_of
 
 pytestmark = pytest.mark.slow
 

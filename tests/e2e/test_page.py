@@ -15,9 +15,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.relay import Relay
 from support.browser import WAIT_S, Page, browsing, chromium
 
 pytestmark = [

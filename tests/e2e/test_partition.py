@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.relay import Relay
 
 pytestmark = pytest.mark.slow
 

@@ -23,8 +23,8 @@ import pytest
 
 from cni.install import program_path
 from cni.traces import RESULTS
-from simulations.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.installation import (
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.installation import (
     NAMESPACE,
     claims_definition,
     install,

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.cluster import AnswerLog, HostRuntime
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import AnswerLog, HostRuntime
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.relay import Relay
 
 pytestmark = [pytest.mark.slow, pytest.mark.root]
 

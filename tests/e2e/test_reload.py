@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.processes import Daemon
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.relay import Relay
 from weaveipam.core.protocol.keyring import Key
 
 HOME = Path(__file__).parents[2]

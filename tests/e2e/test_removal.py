@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import Cluster
-from simulations.hosts.processes import Daemon
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.relay import Relay
 
 HOME = Path(__file__).parents[2]
 USABLE = 253

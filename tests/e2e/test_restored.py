@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.cluster import plan_cluster
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.relay import Relay
 from weaveipam.daemon.main import STORE_NAME
 
 pytestmark = pytest.mark.slow

@@ -17,12 +17,12 @@ import pytest
 from cni.conflists import Example, NetworkKind
 from cni.install import install_conflist, install_programs
 from simulations.demo import why_no_namespaces
-from simulations.hosts.cluster import plan_cluster
-from simulations.hosts.conflist import Attachment, ConflistRunner, PluginError, addresses_of
-from simulations.hosts.namespaces import Lab, ping
-from simulations.hosts.place import within
-from simulations.hosts.processes import Daemon
-from simulations.hosts.routed import RoutesProcess
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.conflist import Attachment, ConflistRunner, PluginError, addresses_of
+from simulations.testbeds.hosts.namespaces import Lab, ping
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.routed import RoutesProcess
 from weaveipam.routing.state import read_state
 
 HOST = "172.30.0.11"

@@ -17,12 +17,12 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.pinger import Pinger, ping_once
-from simulations.hosts.place import Place, within
-from simulations.hosts.processes import Daemon
-from simulations.hosts.routed import Pod, RoutedCluster, RoutesProcess
-from simulations.hosts.segments import set_sysctl
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.pinger import Pinger, ping_once
+from simulations.testbeds.hosts.place import Place, within
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.routed import Pod, RoutedCluster, RoutesProcess
+from simulations.testbeds.hosts.segments import set_sysctl
 from weaveipam.routing.state import read_state
 
 pytestmark = [

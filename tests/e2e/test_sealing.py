@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from weaveipam.core.protocol.keyring import Key
 
 pytestmark = pytest.mark.slow

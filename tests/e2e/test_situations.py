@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.namespaces import why_unavailable
 from support import situations
 from support.situations.base import Site, Situation, expect_finding
 

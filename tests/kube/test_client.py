@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from support.broken_server import broken_server
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import (

@@ -11,8 +11,8 @@ import pytest
 import pytest_asyncio
 import yaml
 
-from simulations.apiserver import ApiServer
-from simulations.installation import NAMESPACE, install, schedule
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.installation import NAMESPACE, install, schedule
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind

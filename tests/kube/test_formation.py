@@ -1,4 +1,4 @@
-"""The decisions of one daemon about forming a cluster. `simulations.formations` has whole clusters."""
+"""How one daemon decides to form a cluster. `simulations.simulator.formations` has whole clusters."""
 
 from __future__ import annotations
 

@@ -13,8 +13,8 @@ import pytest
 import pytest_asyncio
 
 from ring.ring import Peer
-from simulations.apiserver import ApiServer
-from simulations.installation import MANIFESTS, NAMESPACE, apply, install
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install
 from weaveipam.config.config import load
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.records import Born, Record

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ring.address import parse_cidr
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocations

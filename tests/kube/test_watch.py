@@ -10,7 +10,7 @@ from contextlib import aclosing
 import pytest
 from aiohttp import web
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, Object, UnreachableError

@@ -7,9 +7,9 @@ from typing import TypeVar
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.place import within
-from simulations.hosts.segments import Segments
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments
 
 T = TypeVar("T")
 

@@ -13,9 +13,9 @@ from ipaddress import ip_address, ip_network
 
 import pytest
 
-from simulations.hosts.namespaces import ping
-from simulations.hosts.place import within
-from simulations.hosts.segments import Segments, set_sysctl
+from simulations.testbeds.hosts.namespaces import ping
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods, Port
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import masquerade_chain
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules

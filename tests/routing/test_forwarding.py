@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.place import within
-from simulations.hosts.segments import UPLINK, Segments, set_sysctl
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import UPLINK, Segments, set_sysctl
 from support.advertisements import advertise, advertised
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.forwarding import keep_forwarding

@@ -14,7 +14,7 @@ from typing import TypeVar
 import pytest
 
 from ring.address import Family, parse_cidr
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.place import within
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods

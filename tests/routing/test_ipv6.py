@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from simulations.hosts.place import within
-from simulations.hosts.segments import set_sysctl
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import set_sysctl
 from weaveipam.routing.ipv6 import why_no_ipv6
 
 pytestmark = pytest.mark.root

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.place import within
 from weaveipam.routing.kernel_events import Events
 
 pytestmark = pytest.mark.root

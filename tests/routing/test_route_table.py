@@ -6,7 +6,7 @@ from ipaddress import ip_address, ip_network
 
 import pytest
 
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.place import within
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.route_table import (
     MAIN_TABLE,

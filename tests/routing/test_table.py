@@ -8,7 +8,7 @@ from ipaddress import ip_address, ip_network
 
 import pytest
 
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.model import Route
 from weaveipam.routing.netlink import Netlink

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.place import within
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.uplinks import read_uplinks
 

@@ -11,9 +11,9 @@ from types import ModuleType
 import pytest
 
 from simulations.checkers.together import AllCheckers, all_checkers
-from simulations.run import pools_of
-from simulations.simulated import SimulatedStage
-from simulations.world import Layout, World
+from simulations.simulator.run import pools_of
+from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.world import Layout, World
 from weaveipam.core.protocol.values import Pool
 
 

@@ -11,8 +11,8 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
-from simulations.outcome import Outcome, Violation
-from simulations.plan import Plan
+from simulations.simulator.outcome import Outcome, Violation
+from simulations.simulator.plan import Plan
 
 FAULTS = ("corrupt", "crash", "delay", "drift", "join", "loss", "pause", "stop")
 NEEDED = {"crash", "loss"}

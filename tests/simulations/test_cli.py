@@ -193,7 +193,7 @@ def test_help_is_quick() -> None:
     code = (
         "import sys\nfrom simulations.cli import program\n"
         "try:\n    program.main(['run', '--help'])\nexcept SystemExit:\n    pass\n"
-        "slow = ('asyncio', 'distributed', 'rich', 'simulations.run', 'weaveipam.core.node.node')\n"
+        "slow = ('asyncio', 'distributed', 'rich', 'simulations.simulator.run', 'weaveipam.core.node.node')\n"
         "print([name for name in slow if name in sys.modules], file=sys.stderr)"
     )
 

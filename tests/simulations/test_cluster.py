@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from simulations.hosts.cluster import AnswerLog, plan_cluster
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import AnswerLog, plan_cluster
+from simulations.testbeds.hosts.relay import Relay
 
 
 def test_an_address_held_by_two_is_a_duplicate() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.conflist import Attachment, ConflistRunner, PluginError, addresses_of
+from simulations.testbeds.hosts.conflist import Attachment, ConflistRunner, PluginError, addresses_of
 
 RECORDER = r"""#!/bin/sh
 # Writes down the verb and standard input, and answers an ADD with its own type.

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from pyroute2 import netns
 
-from simulations.hosts.conflist import DEBIAN_PLUGINS, Attachment, ConflistRunner, addresses_of
-from simulations.hosts.namespaces import HOST_BRIDGE, Lab, ping, why_unavailable
+from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, Attachment, ConflistRunner, addresses_of
+from simulations.testbeds.hosts.namespaces import HOST_BRIDGE, Lab, ping, why_unavailable
 
 pytestmark = [
     pytest.mark.root,

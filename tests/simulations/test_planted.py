@@ -16,7 +16,7 @@ MORE_SEEDS = range(1, 21)
 """Seeds to try if the recorded one finds nothing. Changes of the program also change the runs."""
 
 # Workers are forked from a process that has already imported the simulator.
-multiprocessing.set_forkserver_preload(["simulations.run"])
+multiprocessing.set_forkserver_preload(["simulations.simulator.run"])
 
 TODAY = int(time.time()) // 86400
 """Each day tries another third of the defects; the others run at night."""

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.place import Place
-from simulations.hosts.processes import DaemonPlan, HttpError, http_request
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import DaemonPlan, HttpError, http_request
 
 
 class Echo(http.server.BaseHTTPRequestHandler):

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.relay import Relay
 
 
 def split(endpoint: str) -> tuple[str, int]:

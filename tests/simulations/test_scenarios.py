@@ -9,9 +9,9 @@ import pytest
 
 from ring.address import parse_cidr
 from simulations import scenarios
-from simulations.plan import Plan
-from simulations.releases import RELEASES, Release
-from simulations.run import run
+from simulations.simulator.plan import Plan
+from simulations.simulator.releases import RELEASES, Release
+from simulations.simulator.run import run
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import Key, KeyRing
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from rich.console import Console
 
 from ring.address import parse_cidr
-from simulations.hosts.story import Story, size_of
+from simulations.testbeds.hosts.story import Story, size_of
 
 RUNS = [
     {"range": "10.0.0.0/25", "owner": "alpha"},

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.machine_claims import serving_claims
 from weaveipam.client.blocking import Client as HttpClient
 from weaveipam.controller.events import Announcer

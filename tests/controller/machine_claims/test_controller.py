@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.machine_claims import ClaimCluster, serving_claims
 from support.management import until
 from weaveipam.controller.allocations import MANAGED_BY

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from simulations.apiserver import ApiServer
-from simulations.cluster_api import definitions
-from simulations.hosts.place import Place
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.installation import apply, define
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.cluster_api import definitions
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.installation import apply, define
 from support.loopback import own_place
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.processes import Daemon
-from simulations.installation import apply
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.installation import apply
 from support.machine_claims import DEPLOY, ClaimCluster, serving_claims
 from weaveipam.controller.machine_claims import cluster_api
 from weaveipam.controller.machine_claims.controller import CLUSTERS

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simulations.apiserver import ApiServer
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.processes import Daemon
 from support.machine_claims import ClaimCluster, serving_claims
 from support.management import until
 from weaveipam.config.pools import name_problem

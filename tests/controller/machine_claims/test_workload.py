@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from ring.address import parse_address, parse_range
-from simulations.apiserver import ApiServer
-from simulations.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from support.machine_claims import ClaimCluster, serving_claims
 from support.patience import PATIENCE_S

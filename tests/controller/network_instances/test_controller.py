@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import plan_cluster
-from simulations.hosts.processes import Daemon
-from simulations.hosts.relay import Relay
-from simulations.installation import apply, install_controller
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.installation import apply, install_controller
 from support.machine_claims import DEPLOY, ClaimCluster
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.client import asynchronous

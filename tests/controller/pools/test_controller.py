@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from simulations.apiserver import ApiServer
-from simulations.hosts.processes import Daemon, DaemonPlan
-from simulations.installation import install_controller
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.installation import install_controller
 from support.loopback import own_place
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.processes import Daemon
-from simulations.netbox.database import ADDRESSES, TENANTS, VRFS
-from simulations.netbox.server import TOKEN, Fault, NetBoxServer
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.netbox.database import ADDRESSES, TENANTS, VRFS
+from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
 from support.balancing import serving_services, v4
 from weaveipam.controller.services.external_clients import SECRETS
 from weaveipam.controller.services.groups import GROUPS

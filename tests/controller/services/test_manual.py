@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import offered, serving_services
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S

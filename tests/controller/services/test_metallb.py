@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, offered, serving_services
 from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.objects import DEFINITIONS

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import offered, serving_services, v4
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.node_agents import AGENTS, announcers_of

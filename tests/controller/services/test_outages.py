@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from simulations.apiserver import ApiServer
-from simulations.hosts.announcing import AnnouncingCluster
-from simulations.hosts.namespaces import why_unavailable
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.namespaces import why_unavailable
 from support.balancing import serving_services
 from support.machine_claims import DEPLOY
 from weaveipam.client.blocking import Client as HttpClient

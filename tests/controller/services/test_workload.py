@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.patience import PATIENCE_S
 from weaveipam.controller.services.address_table import key_for

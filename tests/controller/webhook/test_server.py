@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from simulations.cluster_api import definitions
-from simulations.installation import NAMESPACE, apply, define, install_controller
+from simulations.testbeds.cluster_api import definitions
+from simulations.testbeds.installation import NAMESPACE, apply, define, install_controller
 from support.patience import PATIENCE_S
 from weaveipam.controller.log import Diary
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, GROUP

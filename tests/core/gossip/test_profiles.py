@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from simulations.releases import PREVIOUS
+from simulations.simulator.releases import PREVIOUS
 from support.cluster import Cluster, pool
 from weaveipam.core.protocol.messages.profiles import ProfileNews, ProfileQuery, ProfileSum
 from weaveipam.core.protocol.requests.settings import SetProfile

@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from ring.ring import Peer
-from simulations.apiserver import ApiServer
-from simulations.installation import install
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.installation import install
 from weaveipam.core.protocol.requests import Answer, Request
 from weaveipam.core.protocol.requests.status import Status
 from weaveipam.daemon.kubernetes.node_events import tell_why_waiting

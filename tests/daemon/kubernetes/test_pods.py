@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from simulations.apiserver import ApiServer
+from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pods import LAST_APPLIED, MIRRORED, PAUSE_S, Directory

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from simulations.apiserver import ApiServer
-from simulations.installation import ACCOUNT, apply, install
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.installation import ACCOUNT, apply, install
 from weaveipam.daemon.kubernetes.announcers import Node, Service
 from weaveipam.daemon.kubernetes.services import Facts, Services, read_facts, write_facts
 from weaveipam.kube.access import from_kubeconfig

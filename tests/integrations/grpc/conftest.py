@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from simulations.bench.daemons import alone, start
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 
 
 @pytest.fixture(scope="module")

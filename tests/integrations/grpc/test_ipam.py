@@ -18,9 +18,9 @@ from typing import Any
 import pytest
 
 from simulations.bench.daemons import alone, free_port, give, start
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.processes import Daemon, HttpError
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, HttpError
+from simulations.testbeds.hosts.relay import Relay
 from support.grpc_calls import Caller, refusal, serving
 from support.patience import PATIENCE_S
 from weaveipam.client import asynchronous as requests

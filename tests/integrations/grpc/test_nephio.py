@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from simulations.bench.daemons import free_port
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.grpc_calls import Caller, refusal, serving
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import schemas

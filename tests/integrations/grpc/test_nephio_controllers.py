@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 import yaml
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.grpc_calls import Caller, refusal, serving
 from weaveipam.integrations.grpc import schemas
 

@@ -16,9 +16,9 @@ import yaml
 from click.testing import CliRunner
 
 from ring.address import Family
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.processes import Daemon
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.relay import Relay
 from support.grpc_calls import serving
 from support.network_plans import API, claim, instance, prefix
 from support.patience import PATIENCE_S

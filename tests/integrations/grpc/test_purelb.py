@@ -13,8 +13,8 @@ import grpc
 import pytest
 
 from ring.address import Family
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.relay import Relay
 from support.patience import PATIENCE_S
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.cluster import Cluster, plan_cluster
-from simulations.hosts.relay import Relay
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.relay import Relay
 from support.network_plans import GATEWAY, claim, instance, prefix
 from support.patience import PATIENCE_S
 from weaveipam.client.asynchronous import Daemon

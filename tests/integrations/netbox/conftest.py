@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from simulations.netbox.server import TOKEN, NetBoxServer
+from simulations.testbeds.netbox.server import TOKEN, NetBoxServer
 from weaveipam.integrations.netbox.client import NetBox
 
 

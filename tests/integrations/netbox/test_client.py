@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from simulations.netbox import database
-from simulations.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
+from simulations.testbeds.netbox import database
+from simulations.testbeds.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
 from support.broken_server import broken_server
 from weaveipam.integrations.manager import AbsentError, ManagerError
 from weaveipam.integrations.netbox.client import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from ring.address import Family, format_range
-from simulations.netbox.database import ADDRESSES, PREFIXES
-from simulations.netbox.server import NetBoxServer
+from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES
+from simulations.testbeds.netbox.server import NetBoxServer
 from weaveipam.integrations.netbox.client import NetBox
 from weaveipam.integrations.netbox.hidden import find_hidden
 

@@ -15,11 +15,11 @@ import aiohttp
 import pytest
 from click.testing import CliRunner
 
-from simulations.hosts.cluster import plan_cluster
-from simulations.hosts.processes import Daemon
-from simulations.hosts.relay import Relay
-from simulations.netbox.database import ADDRESSES, PREFIXES, RANGES, TAGS, TENANTS, VRFS
-from simulations.netbox.server import TOKEN, Fault, NetBoxServer
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, RANGES, TAGS, TENANTS, VRFS
+from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
 from weaveipam.client.blocking import Client

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from ring.address import Family
-from simulations.netbox.database import ADDRESSES, TENANTS, VRFS
-from simulations.netbox.server import TOKEN, Fault, NetBoxServer
+from simulations.testbeds.netbox.database import ADDRESSES, TENANTS, VRFS
+from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
 from weaveipam.integrations.manager import AbsentError, FullError, ManagerError, Wanted
 from weaveipam.integrations.netbox.reserved import ReservedAddresses
 

@@ -8,7 +8,7 @@ import subprocess
 import time
 from functools import partial
 
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.place import within
 from support.patience import PATIENCE_S
 
 

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from simulations.hosts.processes import Daemon
-from simulations.installation import apply, install_controller
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.installation import apply, install_controller
 from support.machine_claims import DEPLOY, ClaimCluster
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient

@@ -15,16 +15,16 @@ from dataclasses import dataclass
 from functools import cache, partial
 from types import ModuleType
 
-import simulations.run
+import simulations.simulator.run
 from ring.changes import _lifted
 from ring.merge import _wins
 from ring.space import Space
-from simulations import cluster_keys
-from simulations.faults import FAULTS
-from simulations.many import cores, run_all
-from simulations.outcome import Outcome
-from simulations.plan import SWARM, Plan
-from simulations.run import run
+from simulations.simulator import cluster_keys
+from simulations.simulator.faults import FAULTS
+from simulations.simulator.many import cores, run_all
+from simulations.simulator.outcome import Outcome
+from simulations.simulator.plan import SWARM, Plan
+from simulations.simulator.run import run
 from support.mutation import Mutation
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import Proposal
@@ -199,7 +199,7 @@ DEFECTS = (
         minutes=0.1,
         faults=("late",),
         tuned=(
-            (simulations.run, "CLUSTER_KEYS", 1.0),
+            (simulations.simulator.run, "CLUSTER_KEYS", 1.0),
             (cluster_keys, "KEYS_COUNT", 1),
             (cluster_keys, "ACTIONS_PER_S", 60.0),
             (cluster_keys, "RETIRED", 0.0),
@@ -402,7 +402,7 @@ def _plant(name: str) -> None:
     for fault in planted.faults or ():
         FAULTS[fault] = FAULTS[fault]._replace(chance=1.0)
     if planted.caught_by <= {"keys", "names"}:
-        simulations.run.NAMING = 1.0
+        simulations.simulator.run.NAMING = 1.0
     for module, constant, value in planted.tuned:
         assert hasattr(module, constant), constant
         setattr(module, constant, value)

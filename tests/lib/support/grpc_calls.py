@@ -10,7 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
-from simulations.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon
 from support.patience import PATIENCE_S
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.main import Settings, running

@@ -2,7 +2,7 @@
 
 import os
 
-from simulations.hosts.place import Place
+from simulations.testbeds.hosts.place import Place
 
 
 def own_place() -> Place:

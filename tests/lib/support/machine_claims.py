@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from simulations.cluster_api import definitions
-from simulations.hosts.processes import Daemon
-from simulations.installation import apply, define, install_controller
+from simulations.testbeds.cluster_api import definitions
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.installation import apply, define, install_controller
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient
 from weaveipam.controller.events import Announcer

@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from simulations.hosts.namespaces import why_unavailable
-from simulations.hosts.place import within
-from simulations.hosts.segments import Segments
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.check.diagnosis import diagnose, packets
 from weaveipam.routing.check.facts import read_drops, read_facts

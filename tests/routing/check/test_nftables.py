@@ -11,8 +11,8 @@ from ipaddress import ip_address
 
 import pytest
 
-from simulations.hosts.namespaces import Lab, why_unavailable
-from simulations.hosts.place import within
+from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
+from simulations.testbeds.hosts.place import within
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.verdicts import Device, Packet
 

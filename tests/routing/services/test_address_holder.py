@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from simulations.hosts.namespaces import ping
-from simulations.hosts.place import within
-from simulations.hosts.segments import Segments, set_sysctl
+from simulations.testbeds.hosts.namespaces import ping
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.core.protocol.abilities import Abilities
 from weaveipam.core.protocol.reports import Level

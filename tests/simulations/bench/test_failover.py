@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from simulations.apiserver import PROGRAMS, find_programs
 from simulations.bench import failover
 from simulations.bench.bench import Bench
-from simulations.hosts.namespaces import why_unavailable
+from simulations.testbeds.apiserver import PROGRAMS, find_programs
+from simulations.testbeds.hosts.namespaces import why_unavailable
 
 
 @pytest.mark.nightly

@@ -9,7 +9,7 @@ import pytest
 from simulations.bench import podnet
 from simulations.bench.bench import Bench
 from simulations.bench.peers import HOST_LOCAL, PLUGIN_DIRECTORIES
-from simulations.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.namespaces import why_unavailable
 
 pytest.importorskip("ziglang", reason="the C compiler of PyPI's ziglang is not installed")
 

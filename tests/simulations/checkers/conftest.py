@@ -36,7 +36,7 @@ import pytest
 from ring.address import Range, parse_cidr
 from ring.ring import Peer
 from simulations.checkers.base import Address, Checker
-from simulations.facts import (
+from simulations.simulator.facts import (
     Asked,
     Began,
     Changed,

@@ -7,7 +7,7 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.base import Questions, shown
-from simulations.facts import Asked, Down, Fact, Given, Refused, Taken, Vanished
+from simulations.simulator.facts import Asked, Down, Fact, Given, Refused, Taken, Vanished
 from weaveipam.core.protocol.values import RingId
 
 

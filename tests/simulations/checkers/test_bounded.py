@@ -10,7 +10,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Run, Token
 from simulations.checkers.bounded import Bounded, quiet_s
-from simulations.facts import Began, Observed, View
+from simulations.simulator.facts import Began, Observed, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.settings import AllocationSettings

@@ -12,7 +12,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Run, Token
 from simulations.checkers.convergence import Convergence, disagreements
-from simulations.facts import Fact, Forgot, Observed, View
+from simulations.simulator.facts import Fact, Forgot, Observed, View
 from weaveipam.core.protocol.values import RingId
 
 RING = RingId("default", Family.V4)

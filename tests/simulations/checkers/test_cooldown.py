@@ -9,7 +9,7 @@ import pytest
 
 from simulations.checkers.base import Checker
 from simulations.checkers.cooldown import FREE_ENOUGH, Cooldown
-from simulations.facts import Began
+from simulations.simulator.facts import Began
 from weaveipam.config.pools import parse_pool
 
 Tell = Callable[[Checker, str], list[str]]

@@ -10,7 +10,7 @@ import pytest
 from ring.address import Family, parse_cidr
 from ring.ring import Peer, Run, Token
 from simulations.checkers.coverage import Coverage
-from simulations.facts import Began, Departed, Observed, Removed, View
+from simulations.simulator.facts import Began, Departed, Observed, Removed, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import RingId
 

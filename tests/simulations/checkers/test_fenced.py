@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from simulations.checkers.fenced import Fenced
-from simulations.facts import Changing, Fact, Forgot, Observed, View
+from simulations.simulator.facts import Changing, Fact, Forgot, Observed, View
 
 Judged = Callable[..., list[str]]
 OLDER = Forgot(1.0, "n2", older=True)

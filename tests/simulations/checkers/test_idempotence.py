@@ -9,7 +9,7 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.idempotence import ALLOWED, Idempotence
-from simulations.facts import Asked
+from simulations.simulator.facts import Asked
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 
 Tell = Callable[[Checker, str], list[str]]

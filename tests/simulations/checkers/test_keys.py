@@ -10,7 +10,16 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.base import Address
 from simulations.checkers.keys import Keys
-from simulations.facts import Asked, Condemned, Emptied, Fact, Forgot, Given, NameAnswered, NameAsked
+from simulations.simulator.facts import (
+    Asked,
+    Condemned,
+    Emptied,
+    Fact,
+    Forgot,
+    Given,
+    NameAnswered,
+    NameAsked,
+)
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
 

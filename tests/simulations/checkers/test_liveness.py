@@ -9,7 +9,7 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.liveness import ANSWER_S, EXCUSES, Liveness
-from simulations.facts import Asked, Observed, View
+from simulations.simulator.facts import Asked, Observed, View
 
 Tell = Callable[[Checker, str], list[str]]
 

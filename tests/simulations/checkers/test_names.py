@@ -9,7 +9,7 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.names import Names
-from simulations.facts import Asked, Changing, Condemned, Connected, Fact, Forgot, Given, NameLost
+from simulations.simulator.facts import Asked, Changing, Condemned, Connected, Fact, Forgot, Given, NameLost
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
 

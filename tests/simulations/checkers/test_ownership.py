@@ -11,7 +11,7 @@ from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from simulations.checkers.base import Checker
 from simulations.checkers.ownership import Ownership
-from simulations.facts import Observed, View
+from simulations.simulator.facts import Observed, View
 from weaveipam.core.protocol.values import RingId
 
 Tell = Callable[[Checker, str], list[str]]

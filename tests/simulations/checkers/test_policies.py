@@ -11,7 +11,7 @@ import pytest
 from ring.address import Family, parse_cidr, parse_range
 from ring.ring import Peer
 from simulations.checkers.policies import Policies
-from simulations.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
+from simulations.simulator.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId

@@ -9,7 +9,17 @@ import pytest
 
 from simulations.checkers.base import Checker
 from simulations.checkers.pools import Pools
-from simulations.facts import Began, Changed, Changing, Fact, Forgot, Observed, Refused, Vanished, View
+from simulations.simulator.facts import (
+    Began,
+    Changed,
+    Changing,
+    Fact,
+    Forgot,
+    Observed,
+    Refused,
+    Vanished,
+    View,
+)
 from weaveipam.config.pools import parse_pool
 
 Tell = Callable[[Checker, str], list[str]]

@@ -10,7 +10,7 @@ import pytest
 from ring.address import parse_range
 from ring.ring import Peer
 from simulations.checkers.sequential import Sequential
-from simulations.facts import Asked, Fact, Given, Observed, Taken, View
+from simulations.simulator.facts import Asked, Fact, Given, Observed, Taken, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import RingId

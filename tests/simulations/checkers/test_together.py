@@ -7,8 +7,8 @@ from pathlib import Path
 
 from simulations import checkers
 from simulations.checkers.together import VIOLATIONS_MAX, AllCheckers, all_checkers
-from simulations.facts import Down, Fact
-from simulations.outcome import Violation
+from simulations.simulator.facts import Down, Fact
+from simulations.simulator.outcome import Violation
 
 
 class Naysayer:

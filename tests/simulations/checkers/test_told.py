@@ -7,7 +7,7 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.told import Told
-from simulations.facts import Asked, Emptied, Fact, Forgot, Given, Refused, Taken, Vanished
+from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Given, Refused, Taken, Vanished
 from weaveipam.core.protocol.values import RingId
 
 HOLDER = ("n1", "a")

@@ -11,7 +11,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.work import Work
-from simulations.facts import Asked, Began, Observed, Refused, View
+from simulations.simulator.facts import Asked, Began, Observed, Refused, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Pool

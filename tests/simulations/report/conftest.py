@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from simulations.outcome import BAND_CELLS, Chart, Mark, Outcome, Sample, Violation
+from simulations.simulator.outcome import BAND_CELLS, Chart, Mark, Outcome, Sample, Violation
 
 CELL_ADDRESSES = 16
 RINGS = {"10.32.0.0/20": "10.32.0.0 - 10.32.15.255", "fd00:10::/116": "fd00:10:: - fd00:10::fff"}

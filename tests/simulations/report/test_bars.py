@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from simulations.outcome import Mark, Outcome
 from simulations.report.bars import BARS_MAX, ROWS_MAX, bar_rows, css_class, draw_bars, height_of
 from simulations.report.scene import Scene
+from simulations.simulator.outcome import Mark, Outcome
 
 
 def cut(at: float, until: float) -> Mark:

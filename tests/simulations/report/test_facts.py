@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from simulations.outcome import Outcome, Violation
 from simulations.report.facts import (
     command,
     failures,
@@ -17,6 +16,7 @@ from simulations.report.facts import (
     verdict,
     violated,
 )
+from simulations.simulator.outcome import Outcome, Violation
 
 
 def test_the_verdict_counts() -> None:

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from simulations.outcome import Chart, Mark, Outcome, Violation
 from simulations.report.machines import GROUPS_MAX, LANES_MAX, draw_timeline, lanes_of, running_spans
 from simulations.report.palette import Palette
 from simulations.report.scene import Scene
+from simulations.simulator.outcome import Chart, Mark, Outcome, Violation
 
 
 @pytest.fixture

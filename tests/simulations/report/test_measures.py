@@ -8,10 +8,10 @@ from itertools import pairwise
 
 import pytest
 
-from simulations.outcome import Chart, Outcome
 from simulations.report.measures import POINTS_MAX, Measures
 from simulations.report.palette import Palette
 from simulations.report.scene import Scene
+from simulations.simulator.outcome import Chart, Outcome
 
 CHARTS = ("space", "machines", "answers", "opinions", "runs", "traffic")
 

@@ -11,9 +11,9 @@ from html.parser import HTMLParser
 
 import pytest
 
-from simulations.outcome import Mark, Outcome, Violation
 from simulations.report import page, render
 from simulations.report.markup import VOID
+from simulations.simulator.outcome import Mark, Outcome, Violation
 
 NASTY = """</script><img src=x onerror="alert('x')"> & ]]> \x00"""
 

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from simulations.outcome import Chart, Outcome
 from simulations.report.readings import (
     Line,
     Readings,
@@ -19,6 +18,7 @@ from simulations.report.readings import (
     rates,
     sending,
 )
+from simulations.simulator.outcome import Chart, Outcome
 
 
 @pytest.fixture

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simulations.outcome import BAND_CELLS, Chart, Outcome, Sample
 from simulations.report.palette import Palette
 from simulations.report.plot import WIDTH
 from simulations.report.rings import NOBODY, Column, columns_of, draw_rings, rectangles
 from simulations.report.scene import Scene
+from simulations.simulator.outcome import BAND_CELLS, Chart, Outcome, Sample
 
 STRIPES = st.lists(st.lists(st.integers(-1, 3), min_size=6, max_size=6), max_size=12)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from simulations.outcome import Mark, Outcome, Violation
 from simulations.report.scene import Scene, ended
+from simulations.simulator.outcome import Mark, Outcome, Violation
 
 
 def test_the_axis_has_room_for_everything(make_outcome: Callable[..., Outcome]) -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from simulations.outcome import Mark, Outcome
 from simulations.report.scene import Scene
 from simulations.report.signs import KINDS, LISTED_MAX, draw_signs, sign_key, sign_shapes, table
+from simulations.simulator.outcome import Mark, Outcome
 
 
 def test_each_kind_has_a_sign_that_exists(make_outcome: Callable[..., Outcome]) -> None:

@@ -9,10 +9,10 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simulations.outcome import Outcome
 from simulations.report.palette import Palette
 from simulations.report.plot import WIDTH
 from simulations.report.spreads import LogAxis, draw_convergences, draw_totals
+from simulations.simulator.outcome import Outcome
 
 
 @given(st.lists(st.floats(0, 1e6), min_size=1, max_size=50))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from simulations.outcome import Outcome, Violation
 from simulations.report.summary import draw_summary, headline
+from simulations.simulator.outcome import Outcome, Violation
 
 
 def test_every_run_has_its_row(make_outcome: Callable[..., Outcome]) -> None:

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from simulations.links import Quality
 from simulations.scale.fleet import Fleet, Host, Shape
 from simulations.scale.policies import POLICIES
+from simulations.simulator.links import Quality
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport
 

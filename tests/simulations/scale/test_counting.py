@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
-from simulations.network import Quality
 from simulations.scale.counting import CountingNetwork, Traffic
-from simulations.timeline import Timeline
+from simulations.simulator.network import Quality
+from simulations.simulator.timeline import Timeline
 from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
 

@@ -22,13 +22,13 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import pytest
 
-from simulations.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.hosts.announcing import AnnouncingCluster
-from simulations.hosts.pinger import ping_once
-from simulations.hosts.place import within
-from simulations.hosts.processes import Daemon
-from simulations.hosts.routed import RoutedCluster, RoutesProcess
-from simulations.hosts.segments import Segments, set_sysctl
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.pinger import ping_once
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.routed import RoutedCluster, RoutesProcess
+from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from support.patience import PATIENCE_S
 
 IPV4 = ("10.32.0.0/24",)

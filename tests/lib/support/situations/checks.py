@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from simulations.hosts.routed import RoutedCluster, RoutesProcess
+from simulations.testbeds.hosts.routed import RoutedCluster, RoutesProcess
 from support.situations.base import (
     DUAL,
     ONE_SEGMENT,

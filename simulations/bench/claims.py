@@ -1,0 +1,148 @@
+"""Claims of machines on a real API server, from pools with few and many addresses in use."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+from ring.address import format_address, parse_cidr
+from simulations.bench.bench import Bench
+from simulations.bench.daemons import alone, start
+from simulations.bench.results import Row, Table
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.cluster_api import definitions
+from simulations.testbeds.installation import apply
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
+from weaveipam.controller.machine_claims.controller import MachineClaims
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import Client, Kind
+from weaveipam.kube.objects import DEFINITIONS
+from weaveipam.kube.watch import follow
+
+MANIFEST = Path("deploy/claims/cluster-api.yaml")
+IN_USE = (100, 10_000)
+ROUNDS = 5
+COUNT = 100
+"""Claims in a round. All of them are created at once."""
+SLOWER_MAX = 1.2
+"""Maximum time with many addresses in use, as a multiple of that with few."""
+AT_ONCE = 16
+SPACE = "default"
+NETWORKS = "10.{}.0.0/16"
+"""Of the pools, from 64 on."""
+POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
+
+
+def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
+    """
+    Measure one controller with its daemon. The pools take turns.
+
+    Raises:
+        FileNotFoundError: the programs of Kubernetes are not installed.
+    """
+    missing = {*PROGRAMS} - find_programs(os.environ).keys()
+    if missing:
+        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+    folder = bench.directory / "kubernetes"
+    folder.mkdir()
+    with ApiServer(folder) as server, alone(bench.directory) as daemon:
+        start(daemon)
+        taken = asyncio.run(_measure(bench, server.kubeconfig, str(daemon.socket), in_use))
+    rows = [
+        Row(text="claims served", unit="/s", values=[COUNT / each for each in taken], more_is_better=True),
+        Row(
+            text=f"time, beside {in_use[0]:,}",
+            unit="x",
+            values=[each / taken[0] for each in taken],
+            bar=SLOWER_MAX,
+        ),
+    ]
+    text = (
+        f"{COUNT} IPAddressClaims are created at once, until all of them have an address; medians."
+        " There is a pool for each column. The API server uses the same processors."
+    )
+    return [Table(title="Claims", text=text, columns=[*in_use], rows=rows, across="addresses in use")]
+
+
+async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence[int]) -> list[float]:
+    """The seconds of a round, by the number of addresses in use."""
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(Client(from_kubeconfig([kubeconfig])))
+        for definition in definitions("v1beta2"):
+            await client.create(DEFINITIONS, definition)
+        await apply(client, MANIFEST)
+        await asyncio.sleep(2)  # until the API server offers the new kinds
+        for pool, count in enumerate(in_use, 64):
+            bench.tell(f"creating {count:,} addresses")
+            spec = {"addresses": [NETWORKS.format(pool)], "prefix": 16}
+            about = {"apiVersion": POOLS.api_version, "kind": POOLS.name, "metadata": {"name": f"p{pool}"}}
+            await client.create(POOLS, {**about, "spec": spec}, SPACE)
+            await for_each(range(count), partial(_hold, client, pool))
+        diary = Diary(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
+        announcer = Announcer(client, SPACE, "bench", diary)
+        running = asyncio.ensure_future(MachineClaims(client, HttpClient(socket), announcer, diary).run())
+        stack.callback(running.cancel)
+        await _round(client, 64, 1)  # the controller is ready
+        bench.tell("claiming")
+        taken: list[list[float]] = [[] for _ in in_use]
+        for _ in range(bench.rounds(ROUNDS)):
+            for pool, times in enumerate(taken, 64):
+                times.append(await _round(client, pool, COUNT))
+        return [median(times) for times in taken]
+
+
+async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:
+    """Calls a function for each number, some at the same time."""
+    left = iter(numbers)
+
+    async def go() -> None:
+        for number in left:
+            await work(number)
+
+    async with asyncio.TaskGroup() as group:
+        for _ in range(AT_ONCE):
+            group.create_task(go())
+
+
+def _reference(pool: int) -> dict[str, str]:
+    return {"apiGroup": GROUP, "kind": POOLS.name, "name": f"p{pool}"}
+
+
+async def _hold(client: Client, pool: int, number: int) -> None:
+    """Creates an address object, as people do to keep an address."""
+    family, first, _ = parse_cidr(NETWORKS.format(pool))
+    name, address = f"kept-{pool}-{number}", format_address(family, first.start + 1 + number)
+    spec = {"claimRef": {"name": name}, "poolRef": _reference(pool), "address": address, "prefix": 16}
+    about = {"apiVersion": ADDRESSES.api_version, "kind": ADDRESSES.name, "metadata": {"name": name}}
+    await client.create(ADDRESSES, {**about, "spec": spec}, SPACE)
+
+
+async def _round(client: Client, pool: int, count: int) -> float:
+    """Seconds until new claims have addresses. Deletes them afterwards."""
+    about = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.name, "spec": {"poolRef": _reference(pool)}}
+    began = time.perf_counter()
+    await for_each(
+        range(count),
+        lambda number: client.create(CLAIMS, {**about, "metadata": {"name": f"m{number}"}}, SPACE),
+    )
+    served: set[str] = set()
+    async for changes in follow(client, CLAIMS, SPACE):
+        served |= {
+            item["metadata"]["name"] for item in changes.items if "addressRef" in item.get("status", {})
+        }
+        if len(served) == count:
+            break
+    took = time.perf_counter() - began
+    await for_each(range(count), lambda number: client.delete(CLAIMS, f"m{number}", SPACE))
+    while (await client.listing(CLAIMS, SPACE)).items:  # noqa: ASYNC110 - the API server sets no events
+        await asyncio.sleep(0.1)
+    return took

@@ -1,0 +1,70 @@
+"""Many pods at once: on one node, over a whole cluster, and again after all daemons were killed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import ExitStack
+
+from simulations.bench.bench import Bench
+from simulations.bench.crowd import rush
+from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.results import Row, Table
+from simulations.testbeds.hosts.processes import Daemon
+
+DAEMONS = 10
+ON_ONE = 100
+"""Pods that start at once on one node."""
+ON_ALL = 1000
+"""Pods that start at once over all nodes."""
+
+
+def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
+    """Measure many pods on one daemon, then over all, and again after a restart of all daemons."""
+    on_one, on_all = bench.rounds(ON_ONE), max(daemons_count, bench.rounds(ON_ALL))
+    with ExitStack() as stack:
+        daemons = together(bench.directory, daemons_count, RANGE)
+        for daemon in daemons:
+            stack.enter_context(daemon)
+        formed_s = start_all(daemons)
+        single = rush(daemons[-1:], "ADD", on_one)
+        rush(daemons[-1:], "DEL", on_one)
+        spread = rush(daemons, "ADD", on_all)
+        held = _held(daemons)
+        for daemon in daemons:
+            daemon.kill()
+        back_s = start_all(daemons)
+        lost_count = len(held - _held(daemons))
+        again = rush(daemons, "ADD", on_all)
+        moved_count = len(_held(daemons) - held)
+    sizes, rushes = (on_one, on_all, on_all), (single, spread, again)
+    rows = [
+        Row(text="all daemons ready", unit="s", values=[None, formed_s, back_s]),
+        Row(text="pods refused", unit="", values=[len(rush.refused) for rush in rushes], bar=0),
+        Row(
+            text="half have their address",
+            unit="s",
+            values=[rush.served_s(-(-size // 2)) for rush, size in zip(rushes, sizes, strict=True)],
+        ),
+        Row(
+            text="all have",
+            unit="s",
+            values=[rush.served_s(size) for rush, size in zip(rushes, sizes, strict=True)],
+        ),
+        Row(text="allocations lost", unit="", values=[None, None, lost_count], bar=0),
+        Row(text="pods with another address", unit="", values=[None, None, moved_count], bar=0),
+    ]
+    columns = [f"{on_one:,} on one", f"{on_all:,} over all", "these, after kill -9 of all daemons"]
+    text = (
+        f"Pods start on {daemons_count} real daemons. Up to 100 wait at the same time."
+        " All daemons start at the same moment, and share the processors of this machine."
+    )
+    return [Table(title="Pods at once", text=text, columns=columns, rows=rows)]
+
+
+def _held(daemons: Sequence[Daemon]) -> set[tuple[str, str]]:
+    """Each pod's key and addresses, as reported by all daemons."""
+    return {
+        (allocation["key"], str(allocation["addresses"]))
+        for daemon in daemons
+        for allocation in daemon.ask("GET", "/v1/allocations")
+    }

@@ -1,0 +1,124 @@
+"""The time from creating a Service of type LoadBalancer to its address, beside few and many Services."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from pathlib import Path
+from statistics import median
+
+from simulations.bench.bench import Bench
+from simulations.bench.claims import for_each
+from simulations.bench.daemons import alone, start
+from simulations.bench.results import Row, Table
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.installation import NAMESPACE, apply
+from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.events import Announcer
+from weaveipam.controller.log import Diary
+from weaveipam.controller.machine_claims.shared import always
+from weaveipam.controller.services.access import Access
+from weaveipam.controller.services.controller import serve_services
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.announced import LABEL, SERVICES
+from weaveipam.kube.client import Client, Object
+from weaveipam.kube.watch import follow
+
+MANIFEST = Path("deploy/services/controller-rights.yaml")
+IN_USE = (10, 2_000)
+"""Each Service takes one of the 2,768 node ports."""
+ROUNDS = 100
+LONGEST_S = 1.0
+SLOWER_MAX = 1.5
+"""Maximum time beside many Services, as a multiple of that beside few."""
+SPACE = "default"
+
+
+def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
+    """
+    Measure one controller with its daemon and API server for each column. They take turns.
+
+    Raises:
+        FileNotFoundError: the programs of Kubernetes are not installed.
+    """
+    missing = {*PROGRAMS} - find_programs(os.environ).keys()
+    if missing:
+        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+    taken = asyncio.run(_measure(bench, in_use))
+    medians = [median(times) for times in taken]
+    rows = [
+        Row(text="median", unit="s", values=medians),
+        Row(text="slowest", unit="s", values=[max(times) for times in taken], bar=LONGEST_S),
+        Row(
+            text=f"median, beside {in_use[0]:,}",
+            unit="x",
+            values=[each / medians[0] for each in medians],
+            bar=SLOWER_MAX,
+        ),
+    ]
+    text = (
+        f"From the request that creates a Service until a watch shows its address; {len(taken[0])} rounds."
+        " Each column has its own API server, controller and daemon, and they take turns."
+    )
+    return [Table(title="Services", text=text, columns=[*in_use], rows=rows, across="other Services")]
+
+
+async def _measure(bench: Bench, in_use: Sequence[int]) -> list[list[float]]:
+    """The seconds of each round, by the number of other Services."""
+    async with AsyncExitStack() as stack:
+        clients = [await _cluster(bench, stack, count) for count in in_use]
+        bench.tell("creating one Service at a time")
+        taken: list[list[float]] = [[] for _ in in_use]
+        for number in range(bench.rounds(ROUNDS)):
+            for client, times in zip(clients, taken, strict=True):
+                times.append(await _round(client, f"new-{number}"))
+        return taken
+
+
+async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
+    """Starts a cluster, and returns when this many Services have addresses."""
+    folder = bench.directory / f"services-{count}"
+    (folder / "kubernetes").mkdir(parents=True)
+    server = stack.enter_context(ApiServer(folder / "kubernetes"))
+    daemon = stack.enter_context(alone(folder))
+    start(daemon)
+    daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": ["198.18.0.0/16"], "services": "remote"})
+    client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
+    await apply(client, MANIFEST)
+    diary = Diary(lambda _: None)
+    announcer = Announcer(client, NAMESPACE, "bench", diary)
+    access = Access(client, HttpClient(str(daemon.socket)), NAMESPACE, announcer, diary, always)
+    running = asyncio.ensure_future(serve_services(access))
+    stack.push_async_callback(asyncio.wait, [running])
+    stack.callback(running.cancel)
+    bench.tell(f"creating {count:,} Services")
+    await for_each(range(count), lambda number: client.create(SERVICES, _service(f"old-{number}"), SPACE))
+    served: set[str] = set()
+    async for changes in follow(client, SERVICES, SPACE, labels=LABEL):
+        served.update(item["metadata"]["name"] for item in changes.items)
+        if len(served) == count:
+            break
+    await _round(client, "first")  # the controller has nothing else to do
+    return client
+
+
+def _service(name: str) -> Object:
+    return {"metadata": {"name": name}, "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}}
+
+
+async def _round(client: Client, name: str) -> float:
+    """Seconds until a new Service has an address. Deletes it afterwards."""
+    changes = follow(client, SERVICES, SPACE, fields=f"metadata.name={name}")
+    await anext(changes)  # the list, whose time grows with the number of Services
+    began = time.perf_counter()
+    await client.create(SERVICES, _service(name), SPACE)
+    async for change in changes:
+        if any(item["status"]["loadBalancer"].get("ingress") for item in change.items):
+            break
+    took = time.perf_counter() - began
+    await changes.aclose()
+    await client.delete(SERVICES, name, SPACE)
+    return took

@@ -1,0 +1,1 @@
+"""Daemons in virtual time: their network, disks and clocks, their clients, and faults."""

@@ -1,0 +1,61 @@
+"""
+Machines that are off for good, and that nobody removes.
+
+The others must go on without them while most electors run. If they cannot, an operator removes them at last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from simulations.simulator.machine import Machine
+from simulations.simulator.trouble import Trouble
+from simulations.simulator.world import World
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE
+from weaveipam.core.protocol.records import ConfigRecord
+
+LEFT_MIN = 2
+"""Machines that are never lost."""
+PATIENCE_S = 5
+"""Seconds after the faults for which the others may lack a majority, before an operator helps."""
+
+
+def switch_off(trouble: Trouble, rng: Random) -> str:
+    """The fault `off`, as `Fault.begin`."""
+    mean_s, most = rng.choice((2.0, 8.0)), rng.choice((1, 1, 2, 3))
+
+    def lose(machine: Machine) -> None:
+        left = trouble.world.machines.keys() - trouble.gone
+        is_needed = machine.name in trouble.seeds[:1] or len(left) <= LEFT_MIN
+        if trouble.all_served and not is_needed and len(trouble.off) < most:
+            trouble.observer.mark("crash", f"{machine.name} is off, and nobody removes it", [machine.name])
+            trouble.count("off")
+            trouble.off.add(machine.name)
+            trouble.lose([machine])
+
+    trouble.strike(mean_s, rng, lose)
+    return f"{most} at most, one every {mean_s:g} s"
+
+
+def has_majority(world: World) -> bool:
+    """Whether a majority of the electors decides, and runs. Never while an earlier release runs."""
+    running = world.running()
+    if any(machine.settings.wire.own.version < MAJORITY_SINCE for machine in running):
+        return False
+    records = (record for machine in running for record in machine.disk.read())
+    configs = (record.config for record in records if isinstance(record, ConfigRecord))
+    config = max(configs, key=lambda config: config.number, default=None)
+    if config is None or not config.by_majority:
+        return False
+    return 2 * sum(machine.life in config.electors for machine in running) > len(config.electors)
+
+
+def help_without_majority(trouble: Trouble, remove_all: Callable[[], None], waited_s: int = 0) -> None:
+    """Look every second, and have the machines that are off removed if the others cannot decide."""
+    if waited_s >= PATIENCE_S:
+        trouble.off.clear()
+        remove_all()
+    elif trouble.off:
+        waited_s = 0 if has_majority(trouble.world) else waited_s + 1
+        trouble.world.timeline.after(1.0, help_without_majority, trouble, remove_all, waited_s)

@@ -1,0 +1,203 @@
+"""
+Simulated clients of names that several daemons answer for: cluster-wide keys and shared addresses.
+
+Controllers ask any daemon for a cluster-wide key, also two at once, and release it through any daemon.
+Containers of a virtual machine share its addresses on several hosts. Other clients ask for exactly the
+addresses that these had, so that a wrong answer soon names an address that is in use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from random import Random
+
+from simulations.simulator.clients import RETRY_S, Clients
+from simulations.simulator.facts import NameAnswered, NameAsked
+from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.policies import Wish, kind_for
+from simulations.simulator.views import addresses_of
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.allocation import (
+    Allocate,
+    Allocated,
+    Allocations,
+    GetAllocations,
+    Release,
+    Released,
+    Want,
+)
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation
+from weaveipam.core.state.sticky_names import sticky_name_of
+
+KEYS_COUNT = 3
+"""Cluster-wide keys that are in use at one time."""
+VIRTUAL_MACHINES = ("vm-a", "vm-b")
+"""Names whose containers share addresses."""
+ACTIONS_PER_S = 8.0
+WAITS_S = (0.05, 1.0, 8.0)
+"""How long requests wait. With the first, the client is often gone before the answer of a member is there."""
+STAY_S = 3.0
+"""Mean time for which containers, and clients that ask for an exact address, hold their addresses."""
+IDLE_S = 6.0
+"""Mean time for which nobody asks for a key that is left alone."""
+RETIRED = 0.2
+"""Chance that a released key is not used again."""
+
+
+class NameClients:
+    """The clients of cluster-wide keys and shared addresses in one world."""
+
+    def __init__(self, clients: Clients, rng: Random) -> None:
+        self._clients = clients
+        self._world = clients.world
+        self._rng = rng
+        self._numbers = count(1)
+        self._keys = [self._new_key() for _ in range(KEYS_COUNT)]
+        self._had: dict[str, Allocation] = {}
+        """The last answer for each key."""
+        self._stopped = False
+
+    def start(self) -> None:
+        """Send requests until `stop`."""
+        actions = (self._ask, self._ask_twice, self._release, self._leave_alone, self._share)
+
+        def act() -> None:
+            if self._stopped:
+                return
+            if self._world.running() and self._wants(0):
+                self._rng.choices(actions, (4, 1, 2, 1, 1))[0](self._rng.randrange(KEYS_COUNT))
+            self._world.timeline.after(self._rng.expovariate(ACTIONS_PER_S), act)
+
+        act()
+
+    def stop(self) -> None:
+        """Send no more requests. From now on an operator releases what daemons show of these names."""
+        self._stopped = True
+        for machine in self._world.running():
+            shown = machine.show(GetAllocations()) if self._world.serving(machine) else None
+            for allocation in shown.allocations if isinstance(shown, Allocations) else ():
+                if machine.running and (allocation.cluster_wide or allocation.name in VIRTUAL_MACHINES):
+                    self._world.hear(NameAsked(self._world.now, 0, machine.name, allocation.name, None))
+                    self._send(machine, Release(allocation.key), lambda _answer: None)
+        self._world.timeline.after(RETRY_S, self.stop)
+
+    # Cluster-wide keys
+
+    def ask_for(self, key: str, machine: Machine) -> None:
+        """Ask one daemon for a durable key."""
+        self._clients.other_keys.append(key)
+        self._allocate(machine, Allocate(key, wants=self._wants(0), durable=True, cluster_wide=True))
+
+    def _new_key(self) -> str:
+        key = f"c{next(self._numbers)}"
+        self._clients.other_keys.append(key)
+        return key
+
+    def _wants(self, number: int) -> tuple[Want, ...]:
+        """One address of a pool that depends only on a number. Empty: there is no pool."""
+        pools = [pool for pool in self._clients.open_pools() if pool.network == DEFAULT_NETWORK]
+        chosen = [pools[number % len(pools)]] if pools else []
+        return tuple(Want(pools=(pool.name,), kind=kind_for(pool)) for pool in chosen)
+
+    def _ask(self, slot: int, key: str = "") -> None:
+        """Ask any daemon for the present key of a slot, or for an earlier one."""
+        durable, wait_s = self._rng.random() < 1 / 2, self._rng.choice(WAITS_S)
+        key, wants = key or self._keys[slot], self._wants(slot)
+        if wants and self._world.running() and not self._stopped:
+            request = Allocate(key, wants=wants, durable=durable, wait_s=wait_s, cluster_wide=True)
+            self._allocate(self._any_machine(), request)
+
+    def _ask_twice(self, slot: int, key: str = "") -> None:
+        self._ask(slot, key)
+        self._ask(slot, key)
+
+    def _leave_alone(self, slot: int) -> None:
+        """Ask for a key only much later. Meanwhile its daemon may be lost, and others want its address."""
+        key, idle_s = self._keys[slot], self._rng.expovariate(1 / IDLE_S)
+        self._keys[slot] = self._new_key()
+        for second in range(1, int(idle_s) + 1):
+            self._world.timeline.after(second, self._take, key)
+        self._world.timeline.after(idle_s, self._ask_twice, slot, key)
+        self._world.timeline.after(idle_s + STAY_S, self._release, slot, key)
+
+    def _release(self, slot: int, key: str = "") -> None:
+        """Release a key at all members, through one. Then another client wants its address."""
+        if self._stopped or not self._world.running():
+            return
+        key, machine = key or self._keys[slot], self._any_machine()
+        name = sticky_name_of(Allocate(key, cluster_wide=True))
+        number = self._world.next_request()
+        self._world.hear(NameAsked(self._world.now, number, machine.name, name, key, remote=True))
+
+        def heard(answer: Answer | None) -> None:
+            complete = isinstance(answer, MemberAnswers) and not answer.silent
+            if complete:
+                self._clients.counters["released-elsewhere"] += 1
+                self._world.hear(NameAnswered(self._world.now, number))
+                self._world.timeline.after(0.0, self._take, key)
+            # A member that has not answered may still get the request, at any time.
+            if self._keys[slot] == key and (not complete or self._rng.random() < RETIRED):
+                self._keys[slot] = self._new_key()
+
+        self._send(machine, AskMembers(Release(key)), heard)
+
+    def _take(self, key: str) -> None:
+        """Let an ordinary client ask for exactly the address that a key had."""
+        had = self._had.get(key)
+        pools = {pool.name: pool for pool in self._clients.open_pools()}
+        machines = [host for host in self._world.running() if host.name not in self._clients.cordoned]
+        if self._stopped or had is None or not machines:
+            return
+        given = had.given[0]
+        want = Want(given.family, (given.pool,), (given.range,), kind=kind_for(pools.get(given.pool)))
+        client = self._clients.wish(self._rng.choice(machines), Wish(wants=(want,)))
+        self._clients.hold(client, self._rng.expovariate(1 / STAY_S))
+
+    # Shared addresses
+
+    def _share(self, number: int) -> None:
+        """Start a container of a virtual machine, and delete it later."""
+        machine, name = self._any_machine(), VIRTUAL_MACHINES[number % len(VIRTUAL_MACHINES)]
+        wants = self._wants(VIRTUAL_MACHINES.index(name))
+        request = Allocate(f"s{next(self._numbers)}", wants=wants, sticky=True, sticky_name=name, shared=True)
+        self._allocate(machine, request)
+        self._world.timeline.after(self._rng.expovariate(1 / STAY_S), self._delete, machine, request)
+
+    def _delete(self, machine: Machine, request: Allocate) -> None:
+        if self._stopped:
+            return
+        again = partial(self._world.timeline.after, RETRY_S, self._delete, machine, request)
+        self._world.hear(NameAsked(self._world.now, 0, machine.name, request.sticky_name, request.key))
+        if machine.running:
+            self._send(machine, Release(request.key), lambda told: isinstance(told, Released) or again())
+        else:
+            again()
+
+    # Requests
+
+    def _any_machine(self) -> Machine:
+        return self._rng.choice(self._world.running())
+
+    def _allocate(self, machine: Machine, request: Allocate) -> None:
+        world, number = self._world, self._world.next_request()
+        world.hear(NameAsked(world.now, number, machine.name, sticky_name_of(request), request.key, request))
+
+        def heard(answer: Answer | None) -> None:
+            if not isinstance(answer, Allocated):
+                world.hear(NameAnswered(world.now, number))
+                return
+            allocation = self._had[request.key] = answer.allocation
+            self._clients.counters["key-elsewhere"] += answer.node is not None
+            self._clients.counters["address-shared"] += request.shared
+            world.hear(NameAnswered(world.now, number, addresses_of(allocation), allocation.durable))
+
+        self._send(machine, request, heard)
+
+    def _send(self, machine: Machine, request: Request, then: Callable[[Answer | None], object]) -> None:
+        def heard(answered: Answered | None) -> None:
+            then(None if answered is None else answered.answer)
+
+        machine.ask(self._world.next_request(), request, heard)

@@ -1,0 +1,333 @@
+"""
+One simulated connection: packets go one way, in order, whole or not at all, and sometimes very late.
+
+Packets held up by a cut or by loss are retransmitted at growing intervals until they arrive or the connection
+breaks; then all waiting packets are lost. If the process at the other end is gone, its machine resets the
+connection at once, unless it has no power or a cut is in the way. Each attempt to deliver a packet is one
+event.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from math import ceil, inf
+from typing import NamedTuple
+
+from simulations.simulator.links import Quality
+from simulations.simulator.medium import Listener, Medium
+from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon.streams import StreamLimits
+
+COUNTERS = (
+    "stream.opened",
+    "stream.unreachable",
+    "stream.crowded",
+    "stream.repeated",
+    "stream.reset",
+    "stream.broken",
+    "stream.half-open",
+    "stream.queue-full",
+    "stream.lost",
+)
+"""
+Names of counters.
+
+Connections by why they ended: `unreachable`: no answer; `crowded`: the other side had no room; `reset`: a
+fault, or the other side, ended them while packets were in flight; `broken`: no progress for too long.
+`half-open` counts packets that arrive for an unknown connection, `queue-full` packets dropped for newer ones,
+`lost` packets that were lost with their connection.
+"""
+
+REPEAT_S = 0.2
+"""Delay before the first retransmission of a segment; doubles each time.  This is Linux's minimum."""
+REDIAL_S = 1.0
+"""Delay before the second attempt to connect; doubles each time."""
+SEGMENT_BYTES = DATAGRAM_BYTES_MAX
+WINDOW_BYTES = 1 << 16
+"""Bytes that may be sent before they are acknowledged; the packet that crosses the limit is still sent."""
+EPHEMERAL_PORTS = range(32768, 61000)
+"""Source ports of connections, used in turn."""
+
+
+class _Flight(NamedTuple):
+    """A packet that the kernel has accepted for sending."""
+
+    arrives_at: float
+    """It arrives later if an earlier packet holds it up."""
+    left_at: float
+    """When its last byte has left the machine."""
+    deadline: float
+    """When the connection breaks if the packet has not arrived."""
+    packet: bytes
+
+
+class Connection:
+    """A connection from one process to one endpoint; creating the object opens it."""
+
+    def __init__(self, medium: Medium, source: Listener, target: Endpoint, limits: StreamLimits) -> None:
+        self.over = False
+        """Whether the connection has ended; packets offered after that are lost."""
+        self.used_at = medium.timeline.now
+        """When the last packet was offered."""
+        self._medium = medium
+        self._here = source.machine
+        self._there = medium.machines[target]
+        port = EPHEMERAL_PORTS[next(medium.connections) % len(EPHEMERAL_PORTS)]
+        self._source = Endpoint(source.endpoint.host, port)
+        self._target = target
+        self._limits = limits
+        self._peer: Listener | None = None
+        self._queue: deque[bytes] = deque()
+        self._queue_bytes = 0
+        self._flying: deque[_Flight] = deque()
+        self._unconfirmed_bytes = 0
+        self._confirm_by = inf
+        self._free_at = 0.0
+        self._last = False
+        self._powerless = False
+        medium.timeline.after(limits.connect_s, self._give_up)
+        self._dial(REDIAL_S)
+
+    @property
+    def idle(self) -> bool:
+        """Whether no packet is waiting or in flight."""
+        return not self._queue and not self._flying and self._confirm_by == inf
+
+    def offer(self, packet: bytes) -> None:
+        """Send a packet after all earlier ones; drops the oldest waiting packet if there are too many."""
+        limits = self._limits
+        self.used_at = self._medium.timeline.now
+        self._queue.append(packet)
+        self._queue_bytes += len(packet)
+        if self._peer is not None:
+            self._write()
+        while len(self._queue) > 1 and (
+            len(self._queue) > limits.queue_max or self._queue_bytes > limits.queue_bytes_max
+        ):
+            self._queue_bytes -= len(self._queue.popleft())
+            self._medium.counters["stream.queue-full"] += 1
+
+    def finish(self) -> None:
+        """Send the waiting packets for at most `close_s`, then close; the kernel still sends its own."""
+        self._last = True
+        if self.idle:
+            self._end()
+        else:
+            self._medium.timeline.after(self._limits.close_s, self._drop_queue)
+
+    def abandon(self, *, powerless: bool = False) -> None:
+        """
+        End the connection because the process is gone; waiting and partly sent packets are lost.
+
+        Args:
+            powerless: Whether the machine lost power, so that its kernel retransmits nothing either.
+        """
+        self._last = True
+        self._powerless = powerless
+        now = self._medium.timeline.now
+        while self._flying and self._flying[-1].left_at > now:
+            self._flying.pop()
+            self._medium.counters["stream.lost"] += 1
+        self._drop_queue()
+
+    def refuse(self) -> None:
+        """Reset the connection; the process that opened it learns of this if the reset gets through."""
+        medium = self._medium
+        if medium.links.reaches(self._there, self._here):
+            medium.timeline.after(medium.delay_s(self._back()), self._refused)
+
+    # Closing
+
+    def _drop_queue(self) -> None:
+        self._medium.counters["stream.lost"] += len(self._queue)
+        self._queue.clear()
+        self._end_if_done()
+
+    def _refused(self) -> None:
+        if not self.over:
+            self._end("" if self.idle else "stream.reset")
+
+    def _give_up(self) -> None:
+        if self._peer is None and not self.over:
+            self._end("stream.unreachable")
+
+    def _end_if_done(self) -> None:
+        if self._last and self.idle:
+            self._end()
+
+    def _end(self, why: str = "") -> None:
+        self.over = True
+        if why:
+            self._medium.counters[why] += 1
+        self._medium.counters["stream.lost"] += len(self._queue) + len(self._flying)
+        self._queue.clear()
+        self._flying.clear()
+        if self._peer is not None:
+            self._peer.incoming.pop(self, None)
+
+    # Reachability
+
+    def _forth(self) -> Quality:
+        return self._medium.links.between(self._here, self._there)
+
+    def _back(self) -> Quality:
+        return self._medium.links.between(self._there, self._here)
+
+    def _reaches_there(self) -> bool:
+        return self._medium.links.reaches(self._here, self._there)
+
+    def _reaches_back(self) -> bool:
+        """Whether answers of the other machine arrive; a machine without power sends none."""
+        medium = self._medium
+        return medium.links.reaches(self._there, self._here) and self._there not in medium.dark
+
+    # Opening
+
+    def _dial(self, wait_s: float) -> None:
+        """Try to connect; the answer takes a round trip."""
+        medium = self._medium
+        if not self.over:
+            round_trip_s = medium.delay_s(self._forth()) + medium.delay_s(self._back())
+            medium.timeline.after(round_trip_s, self._dialled, medium.timeline.now + wait_s, wait_s)
+
+    def _dialled(self, redial_at: float, wait_s: float) -> None:
+        """Handle the result of an attempt to connect."""
+        medium = self._medium
+        if self.over:
+            return
+        if not self._reaches_there() or not self._reaches_back() or self._loses_segment():
+            medium.timeline.at(redial_at, self._dial, 2 * wait_s)
+            return
+        peer = medium.listeners.get(self._target)
+        if peer is None:
+            self._end("stream.unreachable")
+        elif not self._admitted(peer):
+            self._end("stream.crowded")
+        else:
+            medium.counters["stream.opened"] += 1
+            self._peer = peer
+            peer.incoming[self] = None
+            self._write()
+
+    def _loses_segment(self) -> bool:
+        random = self._medium.rng.random
+        return any(link.loss and random() < link.loss for link in (self._forth(), self._back()))
+
+    def _admitted(self, peer: Listener) -> bool:
+        """Whether the other side has room, or can make room by closing its longest idle connection."""
+        if len(peer.incoming) < self._limits.incoming_max:
+            return True
+        longest_idle = next((incoming for incoming in peer.incoming if incoming.idle), None)
+        if longest_idle is None:
+            return False
+        del peer.incoming[longest_idle]
+        longest_idle.refuse()
+        return True
+
+    # Sending
+
+    def _write(self) -> None:
+        """Pass waiting packets to the kernel, as many as it accepts."""
+        medium = self._medium
+        while self._queue and self._unconfirmed_bytes < WINDOW_BYTES:
+            packet = self._queue.popleft()
+            size_bytes = len(packet)
+            self._queue_bytes -= size_bytes
+            self._unconfirmed_bytes += size_bytes
+            medium.sent_bytes[self._here] += size_bytes
+            link = self._forth()
+            begins_at = max(medium.timeline.now, self._free_at)
+            left_at = begins_at + size_bytes / link.bytes_per_s + self._repeats_s(size_bytes, link)
+            self._free_at = left_at
+            arrives_at = left_at + medium.delay_s(link)
+            self._flying.append(_Flight(arrives_at, left_at, begins_at + self._limits.packet_s, packet))
+            if len(self._flying) == 1:
+                self._await_arrival()
+
+    def _repeats_s(self, size_bytes: int, link: Quality) -> float:
+        """How long lost segments delay a packet; no more random numbers are drawn after its deadline."""
+        total_s = 0.0
+        if link.loss:
+            random = self._medium.rng.random
+            for _ in range(ceil(size_bytes / SEGMENT_BYTES)):
+                wait_s = REPEAT_S
+                while total_s <= self._limits.packet_s and random() < link.loss:
+                    self._medium.counters["stream.repeated"] += 1
+                    total_s += wait_s
+                    wait_s *= 2
+        return total_s
+
+    # Arriving
+
+    def _await_arrival(self) -> None:
+        first = self._flying[0]
+        self._medium.timeline.at(min(first.arrives_at, first.deadline), self._arrive, REPEAT_S)
+
+    def _arrive(self, wait_s: float) -> None:
+        """Deliver the first packet in flight, which is due."""
+        if self.over or not self._flying:
+            return
+        medium, peer, first = self._medium, self._peer, self._flying[0]
+        assert peer is not None
+        link = self._forth()
+        if medium.timeline.now >= first.deadline:
+            self._end("stream.broken")
+        elif not self._reaches_there():
+            self._repeat(first, wait_s)
+        elif link.reset and medium.rng.random() < link.reset:
+            self._end("stream.reset")
+        elif self in peer.incoming:
+            self._flying.popleft()
+            del peer.incoming[self]
+            peer.incoming[self] = None
+            if self._flying:
+                self._await_arrival()
+            self._confirm(first)
+            peer.deliver(first.packet, self._source)  # last: it may send on this connection
+        else:
+            medium.counters["stream.half-open"] += 1
+            if self._reaches_back():
+                self.refuse()
+            else:
+                self._repeat(first, wait_s)
+
+    def _repeat(self, first: _Flight, wait_s: float) -> None:
+        if self._powerless:
+            self._end()
+            return
+        timeline = self._medium.timeline
+        self._medium.counters["stream.repeated"] += 1
+        timeline.at(min(timeline.now + wait_s, first.deadline), self._arrive, 2 * wait_s)
+
+    # Acknowledging
+
+    def _confirm(self, arrived: _Flight) -> None:
+        """Acknowledge to the sender; without acknowledgements it soon stops sending, and finally breaks."""
+        if self._reaches_back():
+            self._confirmed()
+        elif self._confirm_by == inf:
+            self._confirm_by = arrived.deadline
+            self._await_confirmation(REPEAT_S)
+
+    def _await_confirmation(self, wait_s: float) -> None:
+        timeline, deadline = self._medium.timeline, self._confirm_by
+        timeline.at(min(timeline.now + wait_s, deadline), self._reconfirm, deadline, 2 * wait_s)
+
+    def _reconfirm(self, deadline: float, wait_s: float) -> None:
+        if self.over or self._confirm_by != deadline:
+            return
+        if self._medium.timeline.now >= deadline:
+            self._end("stream.broken")
+        elif self._reaches_there() and self._reaches_back():  # the unacknowledged packet is sent once more
+            self._confirmed()
+        else:
+            self._medium.counters["stream.repeated"] += 1
+            self._await_confirmation(wait_s)
+
+    def _confirmed(self) -> None:
+        """Everything that has arrived is acknowledged."""
+        self._confirm_by = inf
+        self._unconfirmed_bytes = sum(len(flight.packet) for flight in self._flying)
+        self._write()
+        self._end_if_done()

@@ -1,0 +1,176 @@
+"""
+What simulated clusters on Kubernetes share: a model of the API server, and the controller.
+
+The controller decides with `weaveipam.controller`, from the answers of one daemon.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from itertools import count
+from random import Random
+from typing import Any
+
+from simulations.simulator.machine import Machine
+from simulations.simulator.nodepool import members_of
+from simulations.simulator.timeline import Timeline
+from weaveipam.controller.nodes.bindings import Stored
+from weaveipam.controller.nodes.cluster_end import Ending, unbound
+from weaveipam.controller.nodes.removal import Deletions, Node
+from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.kube.formation import Agent, Entry
+
+TIMEOUT_S = 2.0
+"""How long a daemon waits for the API server."""
+FAILED = object()
+"""The result of a request to the API server that got no answer."""
+LOOK_S = 5.0
+"""Seconds between two checks by the controller."""
+GRACE_S = 20.0
+
+
+class ApiServer:
+    """A server with one object and the Nodes; restoring the object leaves open requests unanswered."""
+
+    def __init__(self, timeline: Timeline, rng: Random) -> None:
+        self.is_up = True
+        self.entry = Entry("1")
+        self.noted = Stored()
+        """What the controller has stored."""
+        self.nodes: tuple[Node, ...] = ()
+        self.hosts: tuple[Node, ...] = ()
+        """The hosts that `nodes` should list."""
+        self.agents: tuple[Agent, ...] = ()
+        self.wanted = 0
+        self._timeline = timeline
+        self._rng = rng
+        self._history: list[tuple[Entry, Stored, tuple[Node, ...]]] = []
+        self._remember()
+        self._versions = count(2)
+        self._starts = 0
+        self._listed: tuple[Agent, ...] = ()
+
+    def ask(self, act: Callable[[], object], then: Callable[[Any], None]) -> None:
+        """Call `then` after a delay, with the result of `act` on the server or with `FAILED`."""
+        self._timeline.after(self._delay_s(), self._arrived, self._starts, act, then)
+
+    def write(self, entry: Entry) -> Entry | None:
+        """The object as stored; None if it has changed since that version."""
+        if entry.version != self.entry.version:
+            return None
+        return self.store(entry)
+
+    def store(self, entry: Entry) -> Entry:
+        """Change the object, whatever its version."""
+        self.entry = replace(entry, version=str(next(self._versions)))
+        self._remember()
+        return self.entry
+
+    def note(self, noted: Stored) -> None:
+        """Store the controller's record."""
+        self.noted = noted
+        self._remember()
+
+    def list_agents(self) -> tuple[Agent, ...]:
+        """The daemons, perhaps as they were at an earlier check."""
+        if not self._rng.randrange(2):
+            self._listed = self.agents
+        return self._listed
+
+    def restore(self) -> None:
+        """
+        Replace the objects by a backup, versions included; the server was down meanwhile.
+
+        After a while the Nodes match the hosts again: kubelets register, and Nodes without a host are
+        deleted.
+        """
+        self._starts += 1
+        backup = self._rng.choice((self._history[0], self._rng.choice(self._history)))
+        self.entry, self.noted, self.nodes = backup
+        self._timeline.after(self._rng.uniform(0, 20), self.register)
+
+    def register(self) -> None:
+        """Make the Nodes match the hosts."""
+        self.nodes = self.hosts
+        self._remember()
+
+    def _remember(self) -> None:
+        self._history.append((self.entry, self.noted, self.nodes))
+
+    def _arrived(self, starts: int, act: Callable[[], object], then: Callable[[Any], None]) -> None:
+        result = act() if self.is_up and starts == self._starts else FAILED
+        delay_s = self._delay_s() if result is not FAILED else TIMEOUT_S
+        self._timeline.after(delay_s, self._answered, starts, result, then)
+
+    def _answered(self, starts: int, result: object, then: Callable[[Any], None]) -> None:
+        then(result if starts == self._starts and self.is_up else FAILED)
+
+    def _delay_s(self) -> float:
+        return min(self._rng.paretovariate(1.2) * 0.001, TIMEOUT_S)
+
+
+class Controller:
+    """The leading replica: mostly the same one, and sometimes another one, beside another daemon."""
+
+    def __init__(
+        self, server: ApiServer, machines: Mapping[str, Machine], timeline: Timeline, rng: Random
+    ) -> None:
+        self._server = server
+        self._machines = machines
+        self._timeline = timeline
+        self._rng = rng
+        self._numbers = count(rng.getrandbits(60))
+        self._leader = ""
+        self._deletions = Deletions()
+        self._ending = Ending()
+        self._look()
+
+    def _look(self) -> None:
+        self._timeline.after(LOOK_S, self._look)
+        running = sorted(name for name, machine in self._machines.items() if machine.running and machine.idle)
+        if not running:
+            return
+        if self._leader not in running or not self._rng.randrange(20):
+            self._leader = self._rng.choice(running)
+            self._deletions, self._ending = Deletions(grace_s=GRACE_S), Ending(GRACE_S)
+        machine = self._machines[self._leader]
+        node = machine.show(GetForming())
+        if isinstance(node, Forming):
+            look = self._look_after if node.cluster_id else self._look_for_end
+            self._server.ask(lambda: (self._server.entry, self._server.noted), lambda read: look(read, node))
+
+    def _look_after(self, read: Any, node: Forming) -> None:
+        """Record which Node each member runs on, and have the members of deleted Nodes removed."""
+        machine = self._machines.get(node.peer.name)
+        if read is FAILED or machine is None or not machine.running or not machine.idle:
+            return
+        entry, noted = read
+        if noted.cluster not in {"", node.cluster_id}:
+            if entry.cluster != node.cluster_id:
+                return
+            noted = Stored()
+        members, now = members_of(machine), self._timeline.now
+        plan = self._deletions.plan(members, self._server.nodes, noted.bindings, now, now)
+        after = Stored(node.cluster_id, plan.bindings, unbound=unbound(members, plan.bindings, noted.unbound))
+        if after != noted:
+            self._server.ask(lambda: self._server.note(after), lambda _result: None)
+        if plan.remove:
+            machine.ask(next(self._numbers), RemovePeers(plan.remove), lambda _answered: None)
+
+    def _look_for_end(self, read: Any, _node: Forming) -> None:
+        """Let another cluster begin if this one has ended."""
+        if read is FAILED:
+            return
+        entry, noted = read
+
+        def end(nodes: Any) -> None:
+            now = self._timeline.now
+            if nodes is FAILED or not self._ending.seems_over(entry.cluster, noted, nodes, now):
+                return
+            if self._ending.is_due(now):
+                ended = Entry(entry.version, ended=entry.cluster)
+                self._server.ask(lambda: self._server.write(ended), lambda _result: None)
+
+        self._server.ask(lambda: self._server.nodes, end)

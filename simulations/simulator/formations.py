@@ -1,0 +1,245 @@
+"""
+How clusters form on Kubernetes, in virtual time, with real nodes and a model of the API server.
+
+The model has one object with versions, and a list of daemons that may be outdated.  The server may be down,
+and the object may be lost or restored from a backup.  Hosts crash, lose their disks, and are cut off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import count
+from random import Random
+from typing import Any
+
+from simulations.simulator.endings import FAILED, ApiServer, Controller
+from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.network import Network, Quality
+from simulations.simulator.timeline import Timeline
+from simulations.simulator.trace import Trace
+from weaveipam.config.pools import parse_pool
+from weaveipam.controller.nodes.removal import Node
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.settings import SetInit, SetJoin
+from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.kube.formation import (
+    Agent,
+    CountAgents,
+    Entry,
+    Form,
+    Formation,
+    ListAgents,
+    Pause,
+    ReadEntry,
+    Step,
+    WriteEntry,
+)
+
+FAULTS_S = 60.0
+"""Seconds with faults."""
+QUIET_S = 150.0
+"""Seconds without faults after them: longer than a first cluster waits for daemons without an address."""
+FAULTS = ("crash", "lost-disk", "replacement", "hibernation", "partition", "outage", "restore")
+"""Names of the faults."""
+
+
+class Companion:
+    """As `weaveipam.daemon.kubernetes.bootstrap.Companion`, for one process of a simulated machine."""
+
+    def __init__(self, machine: Machine, server: ApiServer, timeline: Timeline, rng: Random) -> None:
+        self.formation = Formation(rng)
+        self.is_over = False
+        self._machine = machine
+        self._server = server
+        self._timeline = timeline
+        self._numbers = count(rng.getrandbits(60))
+        self._turn()
+
+    def _turn(self) -> None:
+        self._ask(GetForming(), self._decide)
+
+    def _ask(self, request: Request, then: Callable[[Answered | None], None]) -> None:
+        if self._machine.running and not self.is_over:
+            self._machine.ask(next(self._numbers), request, then)
+
+    def _decide(self, answered: Answered | None) -> None:
+        if answered is None:  # the daemon takes a new identity
+            self._timeline.after(0.1, self._turn)
+            return
+        node = answered.answer
+        assert isinstance(node, Forming)
+        step = self.formation.next_step(node)
+        endpoints = self.formation.endpoints(node)
+        if endpoints:
+            self._ask(SetJoin(endpoints), lambda _answered: self._perform(step, node))
+        else:
+            self._perform(step, node)
+
+    def _perform(self, step: Step, node: Forming) -> None:
+        formation, server = self.formation, self._server
+        match step:
+            case Pause(seconds):
+                self._timeline.after(seconds, self._turn)
+            case Form():
+                self._ask(SetInit((node.peer.name,), is_first=True), lambda _answered: self._turn())
+            case ReadEntry():
+                server.ask(lambda: server.entry, self._told(formation.entry_read))
+            case ListAgents():
+                server.ask(server.list_agents, self._told(formation.agents_listed))
+            case CountAgents():
+                server.ask(lambda: server.wanted, self._told(formation.agents_counted))
+            case WriteEntry(entry):
+                server.ask(lambda: server.write(entry), self._told(formation.entry_written))
+
+    def _told(self, take: Callable[[Any], None]) -> Callable[[Any], None]:
+        def then(result: Any) -> None:
+            if result is FAILED:
+                self.formation.failed("no answer")
+            else:
+                take(result)
+            self._turn()
+
+        return then
+
+
+class KubernetesFormation:
+    """A Kubernetes cluster on which weaveipam is being installed."""
+
+    def __init__(self, seed: int, *, faults: Sequence[str] = ()) -> None:
+        self.rng = Random(seed)
+        self.timeline = Timeline()
+        quality = Quality(loss=self.rng.choice((0.0, 0.1)))
+        self.network = Network(self.timeline, Random(f"{seed}/network"), quality)
+        self.server = ApiServer(self.timeline, Random(f"{seed}/server"))
+        self.machines: dict[str, Machine] = {}
+        """The machines whose Nodes are not deleted."""
+        self.stored: dict[str, str] = {}
+        """The cluster identifier on each disk."""
+        self.problems: list[str] = []
+        self._seed = seed
+        # Few kinds in one run, so that failures that need three faults of one kind in a row are found sooner.
+        self._faults = self.rng.sample(faults, self.rng.randint(1, len(faults))) if faults else []
+        self._companions: dict[str, Companion] = {}
+        self._numbers = count(1)
+        self.was_reset = False
+        """Whether an operator had to empty the object."""
+        for _ in range(self.rng.choice((1, 2, 3, 5))):
+            self._add()
+        Controller(self.server, self.machines, self.timeline, Random(f"{seed}/controller"))
+
+    @property
+    def settled(self) -> bool:
+        """Whether all daemons run, and belong to one cluster."""
+        runs = all(machine.running for machine in self.machines.values())
+        return runs and self.stored.keys() == self.machines.keys() and len({*self.stored.values()}) == 1
+
+    def run(self) -> None:
+        """Run with faults, then do what the status tells operators to do."""
+        while self.timeline.now < FAULTS_S and not self.problems:
+            self.timeline.run(self.timeline.now + self.rng.expovariate(0.5))
+            if self._faults:
+                self._go_wrong(self.rng.choice(self._faults))
+        self.network.heal()
+        self.server.is_up = True
+        self._settle()
+        if (
+            not self.stored
+        ):  # the founder's disk was lost: the status names the command that empties the object
+            self.was_reset = True
+            self.server.store(Entry(""))
+            self._settle()
+
+    def hibernate(self) -> None:
+        """Replace all nodes at once."""
+        for name in sorted(self.machines):
+            self._replace(name)
+
+    def _settle(self) -> None:
+        until = self.timeline.now + QUIET_S
+        while self.timeline.now < until and not self.settled:
+            for name in self.machines:
+                self._start(name)
+            self.timeline.run(self.timeline.now + 5.0)
+
+    def _add(self) -> None:
+        """Add a Node; its pod gets an address after a while, and runs later."""
+        number = next(self._numbers)
+        name, endpoint = f"node-{number}", Endpoint(f"192.0.2.{number}", 6783)
+        settings = NodeSettings(
+            endpoint=endpoint,
+            pools=(parse_pool({"name": "pods", "ranges": ["10.32.0.0/16"]}),),
+            gossip=GossipSettings.preset("lan"),
+            allocation=AllocationSettings.preset("lan"),
+        )
+        trace = Trace(lambda: self.timeline.now)
+        machine = Machine(name, settings, self.timeline, self.network, trace, f"{self._seed}/{name}")
+        machine.on_report = self._hear
+        self.machines[name] = machine
+        self._register()
+        self.server.wanted = len(self.machines)
+        self.timeline.after(self.rng.uniform(0, 3), self._list, Agent(name, endpoint))
+
+    def _list(self, agent: Agent) -> None:
+        if agent.name in self.machines:
+            self.server.agents = (*self.server.agents, agent)
+            self.timeline.after(self.rng.uniform(0.5, 4), self._start, agent.name)
+
+    def _hear(self, machine: Machine, report: Report) -> None:
+        if report.event != "cluster-joined" or machine.name not in self.machines:
+            return
+        self.stored[machine.name] = str(dict(report.fields)["cluster"])
+        if len({*self.stored.values()}) > 1:
+            self.problems.append(f"{self.timeline.now:.3f}: two clusters: {self.stored}")
+
+    def _start(self, name: str) -> None:
+        machine = self.machines.get(name)
+        if machine is not None and not machine.running:
+            machine.start()
+            rng = Random(f"{self._seed}/{name}/{self.timeline.now}")
+            self._companions[name] = Companion(machine, self.server, self.timeline, rng)
+
+    def _stop(self, name: str, *, wipe: bool = False) -> None:
+        if name in self._companions:
+            self._companions[name].is_over = True
+            self.machines[name].kill()
+        if wipe:
+            self.machines[name].disk.wipe()
+            self.stored.pop(name, None)
+
+    def _replace(self, name: str) -> None:
+        """Delete a Node with its host, and add another one."""
+        self._stop(name, wipe=True)
+        del self.machines[name]
+        self.server.agents = tuple(agent for agent in self.server.agents if agent.name != name)
+        self._add()
+
+    def _register(self) -> None:
+        self.server.hosts = tuple(Node(name, f"uid-{name}", 0.0) for name in self.machines)
+        self.server.register()
+
+    def _go_wrong(self, fault: str) -> None:
+        # Mostly the first one, which begins clusters.
+        first, *others = sorted(self.machines)
+        name = self.rng.choice((first, self.rng.choice((first, *others))))
+        match fault:
+            case "crash" | "lost-disk":
+                self._stop(name, wipe=fault == "lost-disk")
+                self.timeline.after(self.rng.uniform(0, 8), self._start, name)
+            case "replacement":
+                self._replace(name)
+            case "hibernation" if not self.rng.randrange(8):  # a cluster needs some time to begin
+                self.hibernate()
+            case "partition":
+                rest = {*self.machines} - {name}
+                self.network.cut({name}, rest)
+                self.network.cut(rest, {name})
+                self.timeline.after(self.rng.uniform(0, 20), self.network.heal)
+            case "outage":
+                self.server.is_up = not self.server.is_up
+            case "restore":
+                self.server.restore()

@@ -1,0 +1,73 @@
+"""
+Simulated operators who check the network, and the part of each daemon that asks its routes process.
+
+Nothing here concerns addresses. So the checkers show that these requests disturb nothing, under all faults.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from simulations.simulator.clients import Clients
+from simulations.simulator.machine import Answered, Machine
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
+
+PAUSE_S = 10.0
+"""Mean time between two checks."""
+WORK_S = 0.2
+"""Mean time of an inspection."""
+
+
+class Inspectors:
+    """The checks of the network in one world."""
+
+    def __init__(self, clients: Clients, rng: Random) -> None:
+        self._clients = clients
+        self._world = clients.world
+        self._rng = rng
+        self._stopped = False
+
+    def start(self) -> None:
+        """Check now and then until `stop`."""
+        self._world.timeline.after(self._rng.expovariate(1 / PAUSE_S), self._check)
+
+    def stop(self) -> None:
+        """Begin no more checks."""
+        self._stopped = True
+
+    def _check(self) -> None:
+        if self._stopped:
+            return
+        inspection = Inspection(self._rng.choice(list(Depth)), self._rng.getrandbits(63))
+        self._ask(inspection)
+        for machine in self._world.running():
+            self._world.timeline.after(self._rng.expovariate(1 / WORK_S), self._report, machine, inspection)
+        self._world.timeline.after(2 * WORK_S, self._ask, inspection)
+        self.start()
+
+    def _ask(self, inspection: Inspection) -> None:
+        if machines := self._world.running():
+            self._send(self._rng.choice(machines), AskMembers(GetReport(inspection=inspection)))
+
+    def _report(self, machine: Machine, inspection: Inspection) -> None:
+        if machine.running:
+            network = NodeNetwork(routes=True, findings=(Problem("forwarding-off", machine.name),))
+            self._send(machine, ReportNetwork(network, (inspection,)))
+
+    def _send(self, machine: Machine, request: Request) -> None:
+        if not self._stopped:
+            machine.ask(self._world.next_request(), request, self._heard)
+
+    def _heard(self, answered: Answered | None) -> None:
+        if answered is None or not isinstance(answered.answer, MemberAnswers):
+            return
+        for member in answered.answer.answers:
+            if isinstance(member.answer, MemberReport) and member.answer.network is not None:
+                for finding in member.answer.network.findings:
+                    assert finding.detail == member.peer.name, (
+                        f"{member.peer} has the finding of another node"
+                    )
+                    self._clients.counters["finding-shown"] += 1

@@ -1,0 +1,587 @@
+"""
+One simulated host: its clocks, its disk, and its daemon, which runs the production node.
+
+It keeps the contract of `weaveipam.daemon.driver`: inputs are taken in batches, everything that a batch
+stores is one commit, and nothing of the batch is sent or answered before that commit is done.  Some machines
+are `stepwise`: they perform one effect after the other, which the contract also allows, so that a daemon can
+be killed between any two effects.
+"""
+
+from __future__ import annotations
+
+import math
+import traceback
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import ParamSpec, TypeAlias, TypeVar
+
+from ring.ring import Peer
+from simulations.simulator.clock import Clock
+from simulations.simulator.disk import Disk
+from simulations.simulator.network import Network, Port
+from simulations.simulator.releases import PREVIOUS, as_read_before
+from simulations.simulator.timeline import Timeline
+from simulations.simulator.trace import Trace
+from weaveipam.core.gossip.seal import SESSION_BYTES
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol.effects import (
+    Durability,
+    Effect,
+    HangUp,
+    Persist,
+    Reply,
+    Report,
+    Restart,
+    Send,
+    Stop,
+)
+from weaveipam.core.protocol.keyring import KeyRing
+from weaveipam.core.protocol.records import (
+    ConfigRecord,
+    Cooling,
+    Identity,
+    Leased,
+    Leaving,
+    Left,
+    Owned,
+    PendingGrant,
+    Record,
+    RollbackMark,
+)
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.settings import NodeSettings
+from weaveipam.daemon.driver import StateMachine
+from weaveipam.errors import StorageError
+
+Inputs = ParamSpec("Inputs")
+Result = TypeVar("Result")
+
+WAKES_MAX = 500
+"""Wakes at one moment; more than this means that a timer is always due."""
+REQUESTS_MAX = 256
+PACKETS_MAX = 64
+"""Inputs that one batch takes, as in the daemon's driver."""
+INBOX_MAX = 4096
+"""Packets that wait; one more drops the oldest, as in the daemon's inbox."""
+
+Callback: TypeAlias = Callable[["Answered | None"], None]
+"""Called once: with the answer, or with None if the daemon is gone."""
+
+
+Restore: TypeAlias = Callable[[Peer, NodeSettings, Random, Sequence[Record], float], StateMachine]
+"""As `Node.restore`."""
+
+
+HASTE = 40
+"""
+How much likelier a daemon is to be killed between sending something and storing something else.
+
+The order of the node's effects matters most there.
+"""
+
+
+class NodeError(Exception):
+    """A bug of the node: it raised an exception, or its timer is always due."""
+
+
+class Answered:
+    """An answer, and how the daemon found it."""
+
+    __slots__ = ("answer", "free_before", "immediate")
+
+    def __init__(self, answer: Answer, *, immediate: bool, free_before: int | None) -> None:
+        self.answer = answer
+        self.immediate = immediate
+        """Whether the answer came with the request itself, without waiting for anything else."""
+        self.free_before = free_before
+        """The result of `Machine.measure` when the daemon took the request."""
+
+
+class _Waiting:
+    """A client that waits for its answer."""
+
+    __slots__ = ("free_before", "handed", "request", "then")
+
+    def __init__(self, request: Request, then: Callback) -> None:
+        self.request = request
+        self.then = then
+        self.handed = False
+        self.free_before: int | None = None
+
+
+class Machine:
+    """One host.  Its daemon runs from `start` until `kill`, `stop`, `lose_power` or a fault of its disk."""
+
+    def __init__(
+        self,
+        name: str,
+        settings: NodeSettings,
+        timeline: Timeline,
+        network: Network,
+        trace: Trace,
+        seed: str,
+        restore: Restore = Node.restore,
+    ) -> None:
+        self.name = name
+        self.settings = settings
+        """The settings for the next start of its daemon; each start draws a new session."""
+        self.seed = seed
+        self.clock = Clock(timeline, offset_s=Random(f"{seed}/clock").uniform(10.0, 1e5))
+        self.disk = Disk(Random(f"{seed}/disk"))
+        self.node: StateMachine | None = None
+        self.life = Peer(name, 0)
+        """The latest identity of its daemon."""
+        self.lives_count = 0
+        self.unmarked = False
+        """Whether its daemon has allocated something since it raised its mark."""
+        self.paused = False
+        self.stepwise = False
+        self.mortality = 0.0
+        """The chance, before each effect, that the daemon is killed there."""
+        self.work_s = 0.0
+        """Seconds that each batch keeps the daemon busy; more on a slow machine."""
+        self.reports: Counter[str] = Counter()
+        """Events that the daemons here reported, with their counts."""
+        self.on_report: Callable[[Machine, Report], None] = lambda _machine, _report: None
+        self.on_ownership: Callable[[Machine], None] = lambda _machine: None
+        """Called when the daemon is ready, and after commits that change owners or pools."""
+        self.on_left: Callable[[Machine], None] = lambda _machine: None
+        """Called when its disk shows that the daemon has left, perhaps more than once."""
+        self.on_end: Callable[[Machine, str], None] = lambda _machine, _how: None
+        """Called with the reason when the daemon is gone."""
+        self.measure: Callable[[Machine, Request], int | None] = lambda _machine, _request: None
+        """Called when the daemon takes a request: returns how many addresses it could allocate at once."""
+        self._restore = restore
+        self._timeline = timeline
+        self._network = network
+        self._trace = trace
+        self._port: Port | None = None
+        self._rng = Random(f"{seed}/machine")
+        self._starts = 0
+        self._packets: deque[tuple[bytes, Endpoint]] = deque()
+        self._requests: deque[tuple[int, bool]] = deque()
+        self._waiting: dict[int, _Waiting] = {}
+        self._busy = False
+        self._overdue: Callable[[], None] | None = None
+        """What the process would have done while it was paused."""
+        self._local = -math.inf
+        self._armed = math.inf
+        self._due = math.inf
+        """When the node wants to be woken; only its inputs change that."""
+        self._wakes = (-math.inf, 0)
+
+    # Starting and stopping
+
+    @property
+    def running(self) -> bool:
+        """Whether the daemon's process exists, perhaps paused."""
+        return self.node is not None
+
+    @property
+    def idle(self) -> bool:
+        """Whether everything that the daemon would show now is on its disk: no commit is in progress."""
+        return self.node is not None and not self._busy
+
+    def start(self) -> None:
+        """Start the daemon from its disk; with an empty disk it gets a new identity."""
+        assert self.node is None, f"{self.name} runs already"
+        opened = self.disk.open()
+        held = next((record.peer for record in opened.records if isinstance(record, Identity)), None)
+        if any(isinstance(record, Left) and record.peer == self.life for record in opened.records):
+            self.on_left(self)
+        if held is None:
+            held = Peer(self.name, int(self.clock.wall() * 1e6) << 10 | self._rng.getrandbits(10))
+            try:
+                self.disk.write([Persist((Identity(held),), (), Durability.HOST)])
+            except StorageError:
+                self.disk.die()
+                self._trace.note(self.name, "unstarted", "the disk is full")
+                return
+            self.lives_count += 1
+            self.reports["second-life"] += self.lives_count > 1
+        self.reports["restart-with-grant"] += any(
+            isinstance(record, PendingGrant) for record in opened.records
+        )
+        self.reports["restart-with-resting"] += any(isinstance(record, Cooling) for record in opened.records)
+        self.reports["restart-leaving"] += any(isinstance(record, Leaving) for record in opened.records)
+        self._starts += 1
+        self._trace.note(self.name, "start", f"{held} {len(opened.records)} {opened.damage}")
+        self._local = self.clock.read()
+        self._port = self._network.attach(self.name, self.settings.endpoint, self.deliver)
+        self._make_node(held, opened.records, self.settings.keyring)
+        self._pump()
+
+    def _make_node(self, life: Peer, records: Sequence[Record], keyring: KeyRing) -> None:
+        self.life = life
+        rng = Random(f"{self.seed}/{self._starts}")
+        session = Random(f"{self.seed}/{self._starts}/session").randbytes(SESSION_BYTES)
+        settings = replace(self.settings, session=session, keyring=keyring)
+        records = as_read_before(records) if settings.wire is PREVIOUS else records
+        self.node = self._call(self._restore, life, settings, rng, records, self._local)
+        self._due = self.node.wake_at
+
+    def _restart(self, effect: Restart) -> None:
+        """Replace the node by one with a new identity; the process goes on."""
+        records = self.disk.read()
+        life = next(record.peer for record in records if isinstance(record, Identity))
+        self._starts += 1
+        self._armed = math.inf
+        self._trace.note(self.name, "restart", f"{life} {len(records)}")
+        self.lives_count += 1
+        self._make_node(life, records, effect.keyring)
+        for request_id in [number for number, waiting in self._waiting.items() if waiting.handed]:
+            self._timeline.after(0.0, self._waiting.pop(request_id).then, None)
+        self.on_ownership(self)
+
+    def kill(self, how: str = "killed") -> None:
+        """Kill the daemon as `kill -9` does; does nothing if it does not run."""
+        if self.node is not None:
+            self._end(how)
+            self.disk.die()
+
+    def stop(self) -> None:
+        """Send SIGTERM: the daemon handles waiting inputs that need no waiting, then closes its store."""
+        if self.node is None:
+            return
+        if self._busy or self.paused:
+            self.kill("killed, as it did not stop in time")
+            return
+        self._pump()
+        if self._busy:
+            self.kill("killed, as it did not stop in time")
+        elif self.node is not None:
+            if self._port is not None:
+                self._port.close()
+            self._end("stopped")
+            self.disk.close()
+
+    def lose_power(self) -> None:
+        """Switch the whole host off at once, its kernel included."""
+        if self._port is not None:
+            self._port.abort(silent=True)
+        self._end("lost its power")
+        self.disk.lose_power()
+
+    def move(self, endpoint: Endpoint) -> None:
+        """Give the host another address; its daemon does not know of it yet."""
+        self.settings = replace(self.settings, endpoint=endpoint)
+        if self._port is not None and self.node is not None:
+            self._port.abort(silent=True)
+            self._port = self._network.attach(self.name, endpoint, self.deliver)
+
+    def pause(self) -> None:
+        """Pause the process; its kernel goes on.  Does nothing if the daemon does not run."""
+        if self.node is None:
+            return
+        self.paused = True
+        self.reports["paused"] += 1
+        self._trace.note(self.name, "pause")
+
+    def resume(self) -> None:
+        """Let the paused process go on."""
+        self.paused = False
+        self._trace.note(self.name, "resume")
+        overdue, self._overdue = self._overdue, None
+        if overdue is not None:
+            overdue()
+        self._pump()
+
+    def touch(self) -> None:
+        """Read the clock again after it was changed."""
+        self._armed = math.inf
+        self._pump()
+
+    def _end(self, how: str) -> None:
+        if self.node is None:
+            return
+        self._trace.note(self.name, "end", how)
+        self.node = None
+        self.paused = self._busy = False
+        self._overdue = None
+        self._starts += 1  # cancels everything planned for this process
+        self._armed = math.inf
+        self._packets.clear()
+        self._requests.clear()
+        if self._port is not None:
+            self._port.abort()
+        waiting, self._waiting = self._waiting, {}
+        self.on_end(self, how)
+        for client in waiting.values():
+            self._timeline.after(0.0, client.then, None)
+
+    # Inputs
+
+    def ask(self, request_id: int, request: Request, then: Callback) -> None:
+        """Send a request to the daemon, which must run; `request_id` must be new in the run."""
+        assert self.node is not None
+        self._waiting[request_id] = _Waiting(request, then)
+        self._requests.append((request_id, True))
+        self._trace.note(self.name, "ask", (request_id, request))
+        self._pump()
+
+    def cancel(self, request_id: int) -> None:
+        """Disconnect the client of a request; does nothing if the client has its answer."""
+        waiting = self._waiting.pop(request_id, None)
+        if waiting is not None and waiting.handed:
+            self._requests.append((request_id, False))
+            self._pump()
+
+    def show(self, request: Request) -> Answer:
+        """The daemon's answer to a request that changes nothing; the daemon must be `idle`."""
+        assert self.node is not None
+        effects = self.node.request(0, request, self._local)
+        (reply,) = effects
+        assert isinstance(reply, Reply)
+        return reply.answer
+
+    def deliver(self, packet: bytes, source: Endpoint) -> None:
+        """Deliver a packet to the daemon, which must run."""
+        self._packets.append((packet, source))
+        if len(self._packets) > INBOX_MAX:
+            self._packets.popleft()
+        self._pump()
+
+    # The driver
+
+    def _pump(self) -> None:
+        """Take batches until no input waits or the daemon is busy."""
+        while self.node is not None and not self._busy and not self.paused:
+            now = self._local = max(self._local, self.clock.read())
+            if not (self._due <= now or self._packets or self._requests):
+                break
+            self._take(self._feed(now))
+        self._arm()
+
+    def _feed(self, now: float) -> Sequence[Effect]:
+        """
+        The effects of one batch: requests, then packets, then the timer; a single input if stepwise.
+
+        Inputs that arrive after the end of an identity wait for the next one.
+        """
+        node = self.node
+        assert node is not None
+        effects: list[Effect] = []
+        for _ in range(min(len(self._requests), 1 if self.stepwise else REQUESTS_MAX)):
+            effects += self._feed_request(node, now)
+            if _ends(effects):
+                return effects
+        packets_max = PACKETS_MAX if not self.stepwise else int(not effects)
+        for _ in range(min(len(self._packets), packets_max)):
+            packet, source = self._packets.popleft()
+            self._trace.note(self.name, "receive", packet)
+            effects += self._call(node.receive, packet, source, now)
+            if _ends(effects):
+                return effects
+        self._due = node.wake_at
+        if self._due <= now and not (self.stepwise and effects):
+            self._guard(now)
+            self._trace.note(self.name, "wake")
+            effects += self._call(node.wake, now)
+            self._due = node.wake_at
+        return effects
+
+    def _feed_request(self, node: StateMachine, now: float) -> Sequence[Effect]:
+        request_id, asked = self._requests.popleft()
+        if not asked:
+            return self._call(node.cancel, request_id, now)
+        waiting = self._waiting.get(request_id)
+        if waiting is None:
+            return ()
+        waiting.free_before = self.measure(self, waiting.request)
+        effects = self._call(node.request, request_id, waiting.request, now)
+        waiting.handed = not any(
+            isinstance(effect, Reply) and effect.request_id == request_id for effect in effects
+        )
+        return effects
+
+    def _guard(self, now: float) -> None:
+        at, count = self._wakes
+        self._wakes = (now, count + 1 if at == now else 1)
+        if self._wakes[1] > WAKES_MAX:
+            raise NodeError(f"{self.name} wants to be woken for ever at {self._timeline.now}")
+
+    def _call(self, method: Callable[Inputs, Result], *args: Inputs.args, **options: Inputs.kwargs) -> Result:
+        """
+        Call a method of the node, and return its result.
+
+        Raises:
+            NodeError: the method raised an exception.
+        """
+        try:
+            return method(*args, **options)
+        except Exception as error:
+            *_, last = traceback.extract_tb(error.__traceback__)
+            where = f"{last.name} ({Path(last.filename).name}:{last.lineno})"
+            raise NodeError(f"the daemon at {self.name} raised {error!r} in {where}") from error
+
+    def _take(self, effects: Sequence[Effect]) -> None:
+        """Perform the effects of a batch, now or when its commit is done."""
+        if self.stepwise:
+            for number, effect in enumerate(effects):
+                if self._dies(effects, number):
+                    return
+                self._step(effect)
+                if self.node is None:
+                    return
+            self._work()
+            return
+        persists = [effect for effect in effects if type(effect) is Persist]
+        if not persists:
+            self._perform(effects)
+            self._work()
+            return
+        if self._dies(effects, effects.index(persists[0])):
+            return
+        try:
+            delay_s = self.disk.begin(persists)
+        except StorageError as error:
+            self._fail(error)
+            return
+        self._busy = True
+        self._timeline.after(delay_s, self._committed, self._starts, persists, effects)
+
+    def _committed(self, starts: int, persists: Sequence[Persist], effects: Sequence[Effect]) -> None:
+        if starts != self._starts:
+            return
+        if self.paused:  # the commit is done, but the paused process does not go on
+            self._overdue = partial(self._committed, starts, persists, effects)
+            return
+        self.disk.finish()
+        self._busy = False
+        self._wrote(persists)
+        self._perform(effects)
+        self._work()
+        self._pump()
+
+    def _work(self) -> None:
+        """Keep a slow machine busy with a batch for a while."""
+        if self.work_s and self.node is not None:
+            self._busy = True
+            self._timeline.after(self.work_s, self._worked, self._starts)
+
+    def _worked(self, starts: int) -> None:
+        if starts == self._starts:
+            self._busy = False
+            self._pump()
+
+    def _wrote(self, persists: Sequence[Persist]) -> None:
+        for persist in persists:
+            self._trace.note(self.name, "persist", (persist.durability, persist.delete, persist.put))
+            for record in persist.put:
+                if type(record) is Leased:
+                    self.unmarked = True
+                elif type(record) is RollbackMark and record.peer == self.life:
+                    self.unmarked = False
+        if any(type(record) in {Owned, ConfigRecord} for persist in persists for record in persist.put):
+            self.on_ownership(self)
+        if any(
+            type(record) is Left and record.peer == self.life
+            for persist in persists
+            for record in persist.put
+        ):
+            self.on_left(self)
+
+    def _perform(self, effects: Sequence[Effect]) -> None:
+        for number, effect in enumerate(effects):
+            if type(effect) is not Persist:
+                if self._dies(effects, number):
+                    return
+                self._step(effect)
+                if self.node is None:  # a callback has ended the daemon
+                    return
+
+    def _step(self, effect: Effect) -> None:
+        match effect:
+            case Send():
+                self._trace.note(self.name, "send", effect.packet)
+                if self._port is not None:
+                    self._port.send(effect)
+            case Persist():
+                try:
+                    self.disk.write([effect])
+                except StorageError as error:
+                    self._fail(error)
+                    return
+                self._wrote([effect])
+            case Reply():
+                self._reply(effect)
+            case Restart():
+                self._restart(effect)
+            case Stop():
+                if self._port is not None:
+                    self._port.close()
+                self._end("left")
+                self.disk.close()
+            case Report():
+                self._report(effect)
+
+    def _report(self, report: Report) -> None:
+        self._trace.note(self.name, "report", (report.event, report.fields))
+        self.reports[report.event] += 1
+        self.on_report(self, report)
+        if report.event == "ready":
+            self.on_ownership(self)
+
+    def _reply(self, reply: Reply) -> None:
+        self._trace.note(self.name, "reply", (reply.request_id, reply.answer))
+        waiting = self._waiting.pop(reply.request_id, None)
+        if waiting is not None:
+            answered = Answered(reply.answer, immediate=not waiting.handed, free_before=waiting.free_before)
+            # Not from within: the client's next request is another input, and this batch is not done yet.
+            self._timeline.after(0.0, waiting.then, answered)
+
+    def _dies(self, effects: Sequence[Effect], number: int) -> bool:
+        """Whether the daemon is killed before the effect with this number."""
+        if not self.mortality or type(effects[number]) is HangUp:  # a `HangUp` does nothing here
+            return False
+        told = number and type(effects[number]) is Persist and type(effects[number - 1]) is not Persist
+        if self._rng.random() >= self.mortality * (HASTE if told else 1):
+            return False
+        self._trace.note(self.name, "dies", (number, len(effects)))
+        before = "Persist" if type(effects[number]) is Persist else type(effects[number]).__name__
+        self.reports[f"death-before-{before.lower()}"] += 1
+        for effect in effects[number:]:
+            if type(effect) is Report:  # the log lacks the event, but the disk has it
+                self.on_report(self, effect)
+        self.kill("died between two effects")
+        return True
+
+    def _fail(self, error: StorageError) -> None:
+        """End the daemon because its disk failed."""
+        self._trace.note(self.name, "refused", str(error))
+        self.reports["storage-error"] += 1
+        self.kill("ended: the disk refused")
+
+    # Time
+
+    def _arm(self) -> None:
+        """Plan the next wake, unless an earlier one is planned, which will plan it."""
+        if self.node is None or self.paused or self._busy:
+            return
+        due = self._due
+        if due == math.inf:
+            return
+        when = max(self.clock.when(due), self._timeline.now)
+        if when < self._armed:
+            self._armed = when
+            self._timeline.at(when, self._timer, self._starts, when)
+
+    def _timer(self, starts: int, when: float) -> None:
+        if starts != self._starts or when != self._armed or self.node is None:
+            return
+        self._armed = math.inf
+        due = self._due
+        # Rounding may make the clock read slightly less than the planned time.
+        if self.clock.when(due) <= self._timeline.now:
+            self._local = max(self._local, due)
+        self._pump()
+
+
+def _ends(effects: Sequence[Effect]) -> bool:
+    """Whether these effects ask for a node with a new identity."""
+    return bool(effects) and type(effects[-1]) is Restart

@@ -1,0 +1,200 @@
+"""
+An operator who changes pools: creates, grows, shrinks, disables, enables and deletes them.
+
+All pools take their addresses from one small space, so the ranges of one pool soon belong to another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from random import Random
+
+from ring.address import Range, parse_range, subtract
+from simulations.simulator.policies import drawn_policies, trimmed
+from simulations.simulator.pools import rings_of
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.nesting import PARENTS, Kind
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.requests.pools import ChangePool
+from weaveipam.core.protocol.values import Allocation, Order, Pool, PoolRange
+
+NAMES = ("amber", "coral", "ivory", "olive")
+"""Names of new pools."""
+STOCK = {
+    "default": ("10.50.0.0/28", "10.50.0.16/29", "10.50.0.24-10.50.0.39", "fd00:50::/124"),
+    "red": ("10.50.0.0/28", "10.50.0.16/28"),
+    "nest": (
+        "10.50.0.0/26",
+        "10.50.0.0/27",
+        "10.50.0.32/27",
+        "10.50.0.0/28",
+        "10.50.0.32/28",
+        "10.50.0.8/29",
+    ),
+}
+"""The ranges for new pools, by network; networks are independent of each other."""
+NESTED = "nest"
+"""The network whose pools have kinds, and are nested if the drawn kinds allow it."""
+OWN = 0.8
+"""Chance to change a pool that an operator created, if there is one, instead of an initial one."""
+DRAIN = 0.4
+"""Chance to wait for the users of the addresses that are removed."""
+WAITS_S = (0.5, 3.0, 10.0)
+"""How long a change may take."""
+CARVED = 0.3
+"""Chance that a change comes with a request for a pool in any free block of another one."""
+NETWORK_ENDS = 0.1
+"""Chance that a change comes with an attempt to delete a network, which may have pools."""
+SMALLEST = 2
+"""Addresses of a pool that is created in any free block."""
+NEAR_FULL = 3
+"""From this many created pools on, new ones are rare."""
+
+
+_KINDS = (*(Kind.AGGREGATE.value,) * 3, *(kind.value for kind in Kind))
+"""Most must be aggregates, as no other kind can stand alone."""
+
+
+def _pieces(network: str) -> list[PoolRange]:
+    pieces = []
+    for text in STOCK[network]:
+        family, held = parse_range(text)
+        pieces.append(PoolRange(family, held, family.bits))
+    return pieces
+
+
+def _pool(name: str, network: str, pieces: Sequence[PoolRange]) -> Pool:
+    return Pool(name, network, tuple(sorted(pieces, key=lambda piece: (piece.family, piece.range))))
+
+
+RINGS = rings_of(_pool(network, network, _pieces(network)) for network in STOCK)
+"""Every ring that may contain addresses of these pools."""
+
+
+def drawn_change(pools: Sequence[Pool], rng: Random, *, name: str = "", policies: bool = False) -> ChangePool:
+    """
+    A random change that an operator may make.
+
+    Args:
+        pools: The existing pools.
+        rng: Decides which change.
+        name: Of the pool; drawn if none is given.
+        policies: Whether a new pool has policies that say who gets its addresses.
+    """
+    pools = [pool for pool in pools if not is_for_names(pool)]
+    own = [pool for pool in pools if pool.name in NAMES]
+    free = [name for name in NAMES if name not in {pool.name for pool in pools}]
+    if not name:
+        fresh = not own or (free and rng.random() < (1 / 3 if len(own) < NEAR_FULL else 0.1))
+        among = own if own and rng.random() < OWN else list(pools)
+        name = rng.choice(free) if fresh or not among else rng.choice(among).name
+    base = next((pool for pool in pools if pool.name == name), None)
+    wanted = _made(name, rng) if base is None else rng.choice(KINDS)(base, rng)
+    if base is None and wanted is not None and policies:
+        wanted = drawn_policies(wanted, rng)
+    return ChangePool(name, base, wanted, drain=rng.random() < DRAIN, wait_s=rng.choice(WAITS_S))
+
+
+def drawn_block(pools: Sequence[Pool], rng: Random) -> Allocate | None:
+    """A request for a free block of a pool, in which to create another pool; None: no pool can have one."""
+    free = [name for name in NAMES if name not in {pool.name for pool in pools}]
+    parents = [
+        (pool.name, addresses)
+        for pool in pools
+        for addresses in pool.ranges
+        if pool.kind in PARENTS[Kind.POOL] and addresses.range.size > SMALLEST
+    ]
+    if not parents or not free:
+        return None
+    parent, one = rng.choice(parents)
+    size = one.range.size >> rng.randint(1, (one.range.size // SMALLEST).bit_length() - 1)
+    want = Want(one.family, (parent,), prefix_length=one.family.bits - size.bit_length() + 1, kind=Kind.POOL)
+    return Allocate(rng.choice(free), NESTED, (want,), dry_run=True)
+
+
+def pool_of_block(found: Allocation) -> ChangePool:
+    """The new pool in a block that was found; its name is the key of the request for the block."""
+    pieces = [PoolRange(address.family, address.range, address.family.bits) for address in found.addresses]
+    made = replace(_pool(found.key, found.network, pieces), kind=Kind.POOL.value)
+    return ChangePool(made.name, None, made)
+
+
+def _made(name: str, rng: Random) -> Pool:
+    """A pool of one or two free or used pieces of the pool space; of one, if it has a kind."""
+    network = rng.choice(list(STOCK))
+    first = rng.choice(_pieces(network))
+    if network == NESTED:
+        return replace(_pool(name, network, [first]), kind=rng.choice(_KINDS))
+    others = [piece for piece in _pieces(network) if piece.family is first.family and piece != first]
+    return _pool(name, network, [first, *rng.sample(others, min(len(others), rng.randint(0, 1)))])
+
+
+def _grown(pool: Pool, rng: Random) -> Pool:
+    """The pool with one more piece that it does not contain yet; or as another piece, if it has a kind."""
+    if pool.kind:
+        return _with(pool, [rng.choice(_pieces(pool.network))])
+    family = pool.ranges[0].family
+    pieces = (
+        [piece for piece in _pieces(pool.network) if piece.family is family] if pool.network in STOCK else []
+    )
+    held = [addresses.range for addresses in pool.ranges]
+    fresh = [piece for piece in pieces if subtract((piece.range,), held) == (piece.range,)]
+    return _with(pool, [*pool.ranges, rng.choice(fresh)]) if fresh else pool
+
+
+def _shrunk(pool: Pool, rng: Random) -> Pool:
+    """The pool without one of its ranges, or without half of one."""
+    number = rng.randrange(len(pool.ranges))
+    one = pool.ranges[number]
+    others = [*pool.ranges[:number], *pool.ranges[number + 1 :]]
+    if one.range.size == 1 or (others and rng.random() < 1 / 2):
+        return _with(pool, others or [one])
+    middle = one.range.start + one.range.size // 2
+    half = rng.choice((Range(one.range.start, middle), Range(middle, one.range.stop)))
+    excluded = tuple(both for addresses in one.excluded if (both := addresses.meet(half)))
+    return _with(pool, [*others, replace(one, range=half, gateway=None, excluded=excluded)])
+
+
+def _set_aside(pool: Pool, rng: Random) -> Pool:
+    """The pool with one excluded address, or without exclusions."""
+    number = rng.randrange(len(pool.ranges))
+    one = pool.ranges[number]
+    where = rng.randrange(one.range.start, one.range.stop)
+    excluded = () if one.excluded else (Range(where, where + 1),)
+    others = [*pool.ranges[:number], *pool.ranges[number + 1 :]]
+    return _with(pool, [*others, replace(one, gateway=None, excluded=excluded)])
+
+
+def _with(pool: Pool, ranges: Sequence[PoolRange]) -> Pool:
+    return trimmed(replace(pool, ranges=_pool(pool.name, pool.network, ranges).ranges))
+
+
+def _switched(pool: Pool, _rng: Random) -> Pool:
+    """The pool disabled, or enabled."""
+    return replace(pool, disabled=not pool.disabled)
+
+
+def _reordered(pool: Pool, _rng: Random) -> Pool:
+    """The pool with sequential allocation switched on or off. A sequential pool cannot have `block_size`."""
+    if pool.order is Order.SEQUENTIAL:
+        return replace(pool, order=Order.SPREAD)
+    return replace(pool, order=Order.SEQUENTIAL, block_size=())
+
+
+def _dropped(_pool: Pool, _rng: Random) -> None:
+    """None: the pool is deleted."""
+
+
+KINDS: tuple[Callable[[Pool, Random], Pool | None], ...] = (
+    _grown,
+    _grown,
+    _shrunk,
+    _shrunk,
+    _set_aside,
+    _switched,
+    _reordered,
+    _dropped,
+    _dropped,
+)
+"""Possible changes of an existing pool."""

@@ -1,0 +1,450 @@
+"""Perform one run, from its plan to its outcome."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from random import Random
+from types import ModuleType
+
+from ring.address import Family, format_range
+from simulations import scenarios
+from simulations.checkers.cooldown import DRIFT_MARGIN
+from simulations.checkers.names import STORED_S
+from simulations.checkers.together import AllCheckers, all_checkers
+from simulations.simulator import faults, landmarks, policies
+from simulations.simulator.absence import has_majority, help_without_majority
+from simulations.simulator.clients import Habits
+from simulations.simulator.cluster_keys import NameClients
+from simulations.simulator.facts import Connected
+from simulations.simulator.inspections import Inspectors
+from simulations.simulator.machine import Machine, NodeError
+from simulations.simulator.outcome import Outcome, percentiles
+from simulations.simulator.plan import SWARM, Plan
+from simulations.simulator.releases import RELEASES
+from simulations.simulator.removal import Attendant
+from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.views import is_ready, members_of
+from simulations.simulator.world import Layout, World
+from simulations.sources import commit
+from weaveipam.config.pools import parse_pools
+from weaveipam.core.protocol.codec import WIRE
+from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
+from weaveipam.core.state.settings import AllocationSettings
+
+CLOCKS = frozenset({"clock-jump"})
+"""Faults after which the cooldown of an address cannot be checked."""
+QUICK_MAX = 12
+"""Up to this many machines, a run may use the quick preset; larger runs use a network's preset."""
+STEPWISE = 0.3
+"""Chance of a machine to perform one effect after the other."""
+SEALED = 0.5
+"""Chance of a run whose packets are sealed."""
+AGREEING = 0.25
+"""Chance of a run whose daemons form their cluster by agreement, if none of them loses its disk."""
+FORGETTING = frozenset({"disk-loss", "roll-back"})
+"""Faults after which a daemon has lost its promises."""
+CHOOSY = (0.2, 0.6)
+"""Chances of a client to use the policies of pools in its requests, if they have any."""
+NAMING = 1 / 3
+"""Chance of a run whose clients use names."""
+PREPARED = 0.5
+"""Chance of such a run to begin with a pool for names. In the others, the daemons create it."""
+STICKY = 0.3
+"""Chance of a client in such a run to use a name."""
+INSPECTED = 0.1
+"""Chance of a run whose operators check the network."""
+CLUSTER_KEYS = 2 / 3
+"""Chance of such a run to have cluster-wide keys and shared addresses as well."""
+BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
+"""Chances of a run that its first pool has one of these settings."""
+BLOCKS_POOL_MIN = 64
+"""Smaller pools have no blocks."""
+CORES = 0.4
+"""Chance of a run to end with only some of its machines."""
+REMOVED_CORES = 0.5
+"""Chance that such a run has the other machines removed."""
+WAITING = frozenset({"roll-back", "pools"})
+"""Faults after which the remaining daemons rightly wait for lost ones for ever."""
+LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
+"""The ranges of the pool that is created and widened at the end."""
+SPREAD_S = 0.5
+"""Seconds in which a decision reaches all members that are connected."""
+REMOVAL_S = 120.0
+"""Seconds within which the last removal is done."""
+NEGLECTED = 0.75
+"""Chance that machines which are off are not removed at the end either, if the others can do without them."""
+CORE = "core"
+"""Used instead of a fault's name: at the end only some machines are repaired, and the others are lost."""
+
+
+def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outcome:
+    """
+    The outcome of a plan; equal for equal plans, apart from the seconds that the run took.
+
+    Args:
+        plan: What to run.
+        watch: Called now and then with the share that is done, 0 to 1.
+
+    Raises:
+        KeyError: no such scenario.
+    """
+    began = time.monotonic()
+    if plan.scenario == SWARM:
+        stage, strengths = _swarm(plan, watch)
+    else:
+        stage, strengths = _scenario(plan, watch)
+    return _outcome(plan, stage, strengths, time.monotonic() - began)
+
+
+def pools_of(tables: Sequence[tuple[str, str]], **keys: str) -> tuple[Pool, ...]:
+    """Pools from names and ranges (`10.32.0.0/24`, or several joined by commas), with the same other keys."""
+    problems: list[str] = []
+    given = {key: value for key, value in keys.items() if value}
+    named = [{"name": name, "ranges": ranges.split(","), **given} for name, ranges in tables]
+    pools = parse_pools("pool", named, problems)
+    assert not problems, problems
+    return pools
+
+
+def _scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
+    scenario: ModuleType = scenarios.load(plan.scenario)
+    nodes = plan.nodes or scenario.NODES
+    seconds = 60 * (plan.minutes or scenario.MINUTES)
+    preset = _preset(nodes, getattr(scenario, "PRESET", "test"))
+    ring = getattr(scenario, "KEYRING", None) or _keyring(f"{plan.seed}/{plan.scenario}")
+    keys = {key: getattr(scenario, key.upper(), "") for key in ("per_node", "block_size")}
+    pools = pools_of([("default", scenarios.pool(scenario))], **keys)
+    wire = RELEASES[scenario.RELEASE] if hasattr(scenario, "RELEASE") else WIRE
+    layout = Layout(
+        pools=pools,
+        preset=preset,
+        probe_interval_s=getattr(scenario, "PROBE_INTERVAL_S", 0.0),
+        wire=wire,
+        keyring=ring,
+        consensus=getattr(scenario, "CONSENSUS", False),
+        subnet_length=getattr(scenario, "SUBNET_LENGTH", 0),
+        clocks_set=getattr(scenario, "CLOCKS_SET", False),
+    )
+    stage = _stage(f"{plan.seed}/{plan.scenario}", layout, seconds, watch, cooldown_s=_cooldown_s(preset))
+    guarded(stage, lambda: _play(stage, scenario, nodes))
+    return stage, {"seal": _seal(layout)}
+
+
+def _play(stage: SimulatedStage, scenario: ModuleType, nodes: int) -> None:
+    stage.form(nodes, wait=getattr(scenario, "FORMED", True))
+    scenario.play(stage)
+    stage.judge()
+
+
+def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
+    seed = str(plan.seed)
+    rng = Random(f"{seed}/swarm")
+    nodes = rng.choice((3, 3, 4, 5, 6, 7, 9))
+    preset = rng.choice(("test", "test", "test", "test", "lan"))
+    seconds = rng.uniform(30.0, 60.0)
+    pools, size = _draw_pools(rng)
+    pools = (_in_blocks(pools[0], Random(f"{seed}/blocks")), *pools[1:])
+    habits = _for_a_time(seed, _draw_habits(rng, size))
+    node_labels: tuple[policies.Labels, ...] = ()
+    rules = Random(f"{seed}/policies")
+    if rules.random() < policies.CHANCE:
+        pools = tuple(policies.drawn_policies(pool, rules) for pool in pools)
+        node_labels = policies.drawn_node_labels(rules)
+        habits = replace(habits, choosy=rules.choice(CHOOSY))
+    if Random(f"{seed}/names").random() < NAMING:
+        if Random(f"{seed}/pool-for-names").random() < PREPARED:
+            pools = (*pools, *pools_of([("names", "100::/64")]))
+        habits = replace(habits, sticky=STICKY)
+    seconds = seconds if plan.minutes is None else 60 * plan.minutes
+    nodes = nodes if plan.nodes is None else plan.nodes
+    preset = _preset(nodes, preset)
+    drawn = faults.draw(seed, plan.faults)
+    layout = Layout(
+        pools=pools,
+        preset=preset,
+        seeds=rng.choice((1, 2, 3, 3)),
+        consensus=_agrees(seed, drawn),
+        keyring=_keyring(seed),
+        node_labels=node_labels,
+    )
+    cooldown_s = 0.0 if CLOCKS & set(drawn) else DRIFT_MARGIN * _cooldown_s(preset)
+    stage = _stage(seed, layout, seconds, watch, cooldown_s=cooldown_s)
+    if habits.sticky:
+        stage.world.rings = tuple(sorted({*stage.world.rings, RingId(DEFAULT_NETWORK, Family.V6)}))
+    stage.world.sure_part = 0.0 if CLOCKS & set(drawn) else DRIFT_MARGIN
+    strengths: dict[str, str] = {}
+    guarded(stage, lambda: strengths.update(_live(stage, seed, nodes, drawn, habits, plan)))
+    return stage, {
+        "preset": preset,
+        "first pools": f"{len(pools)} of {size} addresses" + (", with policies" if node_labels else ""),
+        "clients": _described(habits),
+        "seal": _seal(layout),
+        "birth": "by agreement" if layout.consensus else f"by {layout.seeds} seeds",
+        **strengths,
+    }
+
+
+def _live(
+    stage: SimulatedStage, seed: str, nodes: int, drawn: list[str], habits: Habits, plan: Plan
+) -> dict[str, str]:
+    """Play a run with random faults: start during faults, continue under faults, repair, judge."""
+    world, trouble = stage.world, stage.trouble
+    rng = Random(f"{seed}/life")
+    names = [f"n{number + 1}" for number in range(nodes)]
+    machines = world.found(names)
+    trouble.seeds = tuple(names[: world.layout.seeds])
+    trouble.downtime_s = rng.choice((0.3, 2.0, 8.0))
+    world.on_end = _caretaker(stage, Random(f"{seed}/caretaker"))
+    for machine in machines:
+        machine.stepwise = rng.random() < STEPWISE
+    stage.observer.start()
+    strengths = faults.begin(drawn, trouble, seed)
+    for machine in machines:
+        world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), trouble.settle_down, machine)
+    stage.clients.load(habits)
+    if habits.sticky and Random(f"{seed}/keys").random() < CLUSTER_KEYS:
+        named = NameClients(stage.clients, Random(f"{seed}/key-clients"))
+        named.start()
+        world.timeline.after(stage.seconds, named.stop)
+        strengths["keys"] = "cluster-wide keys, remote releases and shared addresses"
+    if Random(f"{seed}/inspected").random() < INSPECTED:
+        inspectors = Inspectors(stage.clients, Random(f"{seed}/inspectors"))
+        inspectors.start()
+        world.timeline.after(stage.seconds, inspectors.stop)
+    stage.run(stage.seconds)
+    cored = (plan.faults is None or CORE in plan.faults) and WAITING.isdisjoint(drawn)
+    core = _core(stage, Random(f"{seed}/core")) if cored else None
+    removes = "remove" in drawn
+    if core is not None:
+        removes = removes or Random(f"{seed}/last-word").random() < REMOVED_CORES
+        strengths[CORE] = f"only {', '.join(core)} are healed"
+        _abandon(stage, core)
+    faults.end(trouble)
+    remove_all = partial(_remove_all, stage, Random(f"{seed}/removal"))
+    if trouble.off and ("roll-back" in drawn or Random(f"{seed}/neglect").random() >= NEGLECTED):
+        trouble.off.clear()
+        removes = True
+    if removes:
+        remove_all()
+    help_without_majority(trouble, remove_all)
+    Attendant(trouble, Random(f"{seed}/attendant")).look()
+    stage.judge()
+    is_away = bool(trouble.gone - trouble.removed) or world.forgetful
+    if is_away and not stage.checkers.violations and has_majority(world):
+        _grow(stage, Random(f"{seed}/growth"))
+    return strengths
+
+
+def _grow(stage: SimulatedStage, rng: Random) -> None:
+    """
+    Ask for all that most members can do without the others: a new pool, a new member, and a new name.
+
+    Then remove that member with all that are away, and ask for its name again.
+    """
+    world = stage.world
+    names = [machine.name for machine in world.running()]
+    world.layout = replace(world.layout, wire=world.machines[names[0]].settings.wire)
+    stage.expect_majority()
+    for count in range(len(LAST_RANGES)):
+        stage.set_pool("last", LAST_RANGES[: count + 1], rng.choice(names))
+        stage.run(SPREAD_S)
+    (new,) = stage.join(1)
+    for at in (new, rng.choice(names), new):
+        stage.use_name("last", at, "last")
+    stage.run(STORED_S)
+    world.hear(Connected(world.now, holds=False))
+    stage.trouble.count("served-by-majority")
+    stage.trouble.off.clear()
+    stage.lose(new)
+    lost = sorted(stage.trouble.gone - stage.trouble.removed)
+    stage.claim("all lost daemons can be removed", stage.remove(lost, rng.choice(names), REMOVAL_S))
+    stage.use_name("last", rng.choice(names), "last")
+
+
+def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:
+    """Machines that go on alone: all serve, and one of them has met the others. None: all machines."""
+    machines = stage.world.machines
+    gone = stage.trouble.gone
+    served = [
+        name
+        for name, machine in machines.items()
+        if machine.running and name not in gone and is_ready(machine)
+    ]
+    if rng.random() >= CORES or not served:
+        return None
+    first = rng.choice(served)
+    met = members_of(machines[first])
+    others = [name for name in served if name in met and name != first]
+    most = max(0, min(len(others), len(machines) - len(gone) - 2))  # at least one machine must be lost
+    return sorted([first, *rng.sample(others, rng.randint(0, most))])
+
+
+def _abandon(stage: SimulatedStage, core: Sequence[str]) -> None:
+    lost = [
+        machine for name, machine in stage.world.machines.items() if name not in {*core, *stage.trouble.gone}
+    ]
+    stage.trouble.lose(lost)
+
+
+def _remove_all(stage: SimulatedStage, rng: Random) -> None:
+    """Have all lost daemons removed, but for those that nobody removes."""
+    trouble, machines = stage.trouble, stage.world.machines
+    left = [name for name in machines if name not in trouble.gone]
+    if trouble.gone - trouble.off:
+        trouble.remove(trouble.gone - trouble.off, rng.choice(left), rng)
+
+
+def _caretaker(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], None]:
+    """Restart ended daemons after a while, as service managers do."""
+
+    def care(machine: Machine, _how: str) -> None:
+        delay_s = rng.expovariate(1 / stage.trouble.downtime_s)
+        stage.world.timeline.after(delay_s, stage.trouble.settle_down, machine)
+
+    return care
+
+
+def guarded(stage: SimulatedStage, play: Callable[[], None]) -> None:
+    """Run `play`: an exception of a node becomes a violation and ends the run; others propagate."""
+    try:
+        play()
+    except NodeError as error:
+        stage.checkers.report("node", stage.world.now, str(error))
+
+
+def _stage(
+    seed: str, layout: Layout, seconds: float, watch: Callable[[float], None], *, cooldown_s: float
+) -> SimulatedStage:
+    checkers = AllCheckers(all_checkers(cooldown_s))
+    world = World(seed, layout, checkers.hear)
+    checkers.on_first = world.trace.freeze
+    return SimulatedStage(world, checkers, Random(f"{seed}/stage"), seconds, watch)
+
+
+def _preset(nodes: int, wanted: str) -> str:
+    """The preset for this many daemons: the quick one is for few."""
+    return "lan" if wanted == "test" and nodes > QUICK_MAX else wanted
+
+
+def _keyring(seed: str) -> KeyRing:
+    """One key or none: without a key the daemons also receive duplicated packets, which a seal rejects."""
+    rng = Random(f"{seed}/keyring")
+    return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < SEALED else UNSEALED
+
+
+def _agrees(seed: str, drawn: Sequence[str]) -> bool:
+    """Whether daemons form their cluster by agreement; this requires that none loses its disk before that."""
+    return Random(f"{seed}/birth").random() < AGREEING and not FORGETTING & set(drawn)
+
+
+def _seal(layout: Layout) -> str:
+    return "none" if layout.keyring == UNSEALED else f"key {layout.keyring.used.id}"
+
+
+def _cooldown_s(preset: str) -> float:
+    return AllocationSettings.preset(preset).cooldown_s
+
+
+def _draw_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
+    length = rng.choice((24, 25, 26, 27, 28))
+    tables = [("blue", f"10.32.0.0/{length}")]
+    size = 1 << (32 - length)
+    if rng.random() < 1 / 4:
+        tables.append(("green", "10.40.0.16-10.40.0.47"))
+    if rng.random() < 1 / 4:
+        tables.append(("violet", "fd00:1::/122"))
+    return pools_of(tables), size
+
+
+def _in_blocks(pool: Pool, rng: Random) -> Pool:
+    """The same pool, perhaps with blocks of a quarter or an eighth of its first range."""
+    first = pool.ranges[0]
+    length = first.family.bits - first.range.size.bit_length() + 1 + rng.choice((2, 3))
+    for key, chance in BLOCKS:
+        if rng.random() < chance and first.range.size >= BLOCKS_POOL_MIN:
+            return pools_of([(pool.name, format_range(first.family, first.range))], **{key: f"/{length}"})[0]
+    return pool
+
+
+def _draw_habits(rng: Random, size: int) -> Habits:
+    hold_s = rng.choice((0.5, 3.0, 20.0))
+    occupancy = rng.choice((0.1, 0.5, 0.9, 1.2))
+    return Habits(
+        adds_per_s=min(15.0, occupancy * size / hold_s),
+        hold_s=hold_s,
+        repeat=rng.choice((0.0, 0.1, 0.5)),
+        vanish=rng.choice((0.0, 0.05, 0.3)),
+        cross=rng.choice((0.0, 0.05, 0.3)),
+        durable=rng.choice((0.0, 0.2)),
+        block=rng.choice((0.0, 0.05, 0.2)),
+        wait_s=rng.choice((1.0, 8.0)),
+        pair=rng.choice((0.0, 0.0, 0.1)),
+    )
+
+
+def _for_a_time(seed: str, habits: Habits) -> Habits:
+    """The same habits, but some clients request temporary allocations; drawn independently of all else."""
+    rng = Random(f"{seed}/ttl")
+    return replace(habits, ttl=rng.choice((0.0, 0.0, 0.3)), ttl_s=rng.choice((6, 20)))
+
+
+def _described(habits: Habits) -> str:
+    chances = {
+        "ask twice": habits.repeat,
+        "vanish": habits.vanish,
+        "cross": habits.cross,
+        "durable": habits.durable,
+        "blocks": habits.block,
+        "of every pool": habits.pair,
+        f"for {habits.ttl_s} s": habits.ttl,
+        "choosy": habits.choosy,
+        "in a name": habits.sticky,
+    }
+    shown = ", ".join(f"{chance:.0%} {name}" for name, chance in chances.items() if chance)
+    return f"{habits.adds_per_s:.1f} a second, who stay {habits.hold_s:g} s" + (f"; {shown}" if shown else "")
+
+
+def _outcome(plan: Plan, stage: SimulatedStage, strengths: Mapping[str, str], wall_s: float) -> Outcome:
+    world, observer = stage.world, stage.observer
+    sent = sum(world.network.sent_bytes.values())
+    nodes = len(world.machines)
+    chart = observer.chart()
+    return Outcome(
+        seed=plan.seed,
+        scenario=plan.scenario,
+        nodes=nodes,
+        virtual_seconds=round(world.now, 3),
+        wall_seconds=round(wall_s, 3),
+        events=world.timeline.events_count,
+        violations=tuple(stage.checkers.violations),
+        trace_hash=world.trace.digest(),
+        allocations=world.given_count,
+        failures_by_reason=dict(sorted(world.failures.items())),
+        gossip_bytes_per_node_per_second=round(sent / max(1, nodes) / max(world.now, 1e-9), 1),
+        convergence_seconds=percentiles(observer.spells),
+        ring_runs_max=observer.samples.runs_max,
+        ring_runs_final=observer.samples.runs_final,
+        reached=_reached(stage),
+        faults=dict(strengths),
+        replay=plan.command(),
+        commit=commit(),
+        tail=world.trace.tail,
+        chart=chart,
+    )
+
+
+def _reached(stage: SimulatedStage) -> dict[str, int]:
+    counts: Counter[str] = Counter(stage.trouble.counts)
+    counts.update(stage.world.network.counters)
+    counts.update(stage.clients.counters)
+    counts.update(stage.world.counters)
+    for machine in stage.world.machines.values():
+        counts.update(machine.reports)
+        counts.update(machine.disk.counters)
+    counts["exhausted"] = stage.world.failures.get("exhausted", 0)
+    return landmarks.reached(counts)

@@ -1,0 +1,182 @@
+"""Run plans, write the requested files, print the summary, and return the exit status."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Protocol, TextIO
+
+from simulations.progress import Meter
+from simulations.report.words import noun
+from simulations.simulator.cluster_dask import run_on
+from simulations.simulator.many import attempt, cores, run_all
+from simulations.simulator.outcome import Outcome
+from simulations.simulator.plan import Plan
+from simulations.simulator.shrink import HeldError, shrink
+from simulations.simulator.summary import of_many, of_one
+
+EXIT_HELD, EXIT_VIOLATED, EXIT_CANNOT, EXIT_INTERRUPTED = 0, 1, 2, 130
+
+STDOUT = "-"
+"""Used instead of a file's name."""
+
+DRAWN_MAX = 20
+"""Number of runs with charts: up to this many failed ones, and up to this many of the first others."""
+
+_FAILED_SHOWN_MAX = 5
+
+
+class Run(Protocol):
+    """Runs a plan; a function at the top of a module, so that other processes can import it."""
+
+    def __call__(self, plan: Plan, watch: Callable[[float], None] = ...) -> Outcome:
+        """The outcome; `watch` is called now and then with the share that is done."""
+        ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SessionOptions:
+    """How to run the plans, and where to write their outcomes."""
+
+    json_file: str | None = None
+    html_file: str | None = None
+    shrink: bool = False
+    stop_at_first: bool = False
+    jobs: int | None = None
+    """Number of processes; None: one per core."""
+    dask: str | None = None
+    """The scheduler of a Dask cluster; None: this machine."""
+    faults: Collection[str] = ()
+    """The names of random faults that can be left out."""
+
+    @property
+    def screen(self) -> TextIO:
+        """The stream for messages: standard error if JSON goes to standard output."""
+        return sys.stderr if self.json_file == STDOUT else sys.stdout
+
+
+@dataclass(slots=True)
+class _Played:
+    outcomes: list[Outcome] = field(default_factory=list)
+    interrupted: bool = False
+    wall_seconds: float = 0.0
+
+
+def carry_out(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
+    """
+    Run all plans, and return the exit status.
+
+    Args:
+        plans: At least one.
+        run: Runs one of them.
+        options: What else to do.
+
+    Raises:
+        ClusterError: the Dask cluster cannot be used; nothing was run.
+    """
+    played = _play(plans, run, options)
+    outcomes = sorted(played.outcomes, key=lambda outcome: outcome.seed)
+    if len(plans) == 1:
+        lines = [line for outcome in outcomes for line in of_one(outcome)]
+    else:
+        lines = of_many(outcomes, played.wall_seconds) if outcomes else []
+    _say(lines, options.screen)
+    if played.interrupted:
+        made = f"{len(outcomes)} of {noun(len(plans), 'run')} were made"
+        _say([f"interrupted: {made}; the first is `{plans[0].command()}`"], sys.stderr)
+    _write(outcomes, options)
+    failure = next((outcome for outcome in outcomes if not outcome.held), None)
+    if failure is None:
+        return EXIT_INTERRUPTED if played.interrupted else EXIT_HELD
+    if options.shrink and not played.interrupted:
+        _shrink(next(plan for plan in plans if plan.seed == failure.seed), run, options)
+    return EXIT_VIOLATED
+
+
+def conclude(outcome: Outcome, options: SessionOptions) -> int:
+    """Write and print the outcome of one run that was made elsewhere, and return the exit status."""
+    _say(of_one(outcome), options.screen)
+    _write([outcome], options)
+    return EXIT_HELD if outcome.held else EXIT_VIOLATED
+
+
+def write_json(outcomes: Sequence[Outcome], file: str) -> None:
+    """Write an array with a line for each outcome; to standard output if the file is `STDOUT`."""
+    lines = (json.dumps(replace(outcome, chart=None).document(), sort_keys=True) for outcome in outcomes)
+    text = "[\n" + ",\n".join(lines) + "\n]\n"
+    if file == STDOUT:
+        sys.stdout.write(text)
+        sys.stdout.flush()
+    else:
+        Path(file).write_text(text)
+
+
+def _write(outcomes: Sequence[Outcome], options: SessionOptions) -> None:
+    if options.json_file is not None:
+        write_json(outcomes, options.json_file)
+    if options.html_file is not None and outcomes:
+        from simulations.report import render  # noqa: PLC0415 - most runs draw nothing
+
+        Path(options.html_file).write_text(render(outcomes), encoding="utf-8")
+
+
+def _play(plans: Sequence[Plan], run: Run, options: SessionOptions) -> _Played:
+    played = _Played()
+    began = time.monotonic()
+    try:
+        if len(plans) == 1 and options.dask is None:
+            with Meter(f"seed {plans[0].seed}", sys.stderr) as meter:
+                played.outcomes.append(attempt(plans[0], partial(run, watch=meter.show)))
+        else:
+            _play_many(plans, run, options, played.outcomes)
+    except KeyboardInterrupt:
+        played.interrupted = True
+    played.wall_seconds = time.monotonic() - began
+    return played
+
+
+def _play_many(plans: Sequence[Plan], run: Run, options: SessionOptions, outcomes: list[Outcome]) -> None:
+    draw = options.html_file is not None
+    if options.dask is None:
+        results = run_all(plans, run, options.jobs or cores(), draw=draw)
+    else:
+        results = run_on(options.dask, plans, run, draw=draw)
+    failed: list[str] = []
+    with closing(results), Meter(f"{len(plans)} runs", sys.stderr) as meter:
+        for outcome in results:
+            rank = len(outcomes) if outcome.held else len(failed)
+            outcomes.append(outcome if rank < DRAWN_MAX else replace(outcome, chart=None))
+            if not outcome.held:
+                failed.append(str(outcome.seed))
+            shown = ", ".join(failed[:_FAILED_SHOWN_MAX])
+            meter.show(len(outcomes) / len(plans), f"failed: {shown}" if failed else "")
+            if failed and options.stop_at_first:
+                return
+
+
+def _shrink(plan: Plan, run: Run, options: SessionOptions) -> None:
+    screen = options.screen
+
+    def say(line: str) -> None:
+        _say([f"  {line}"], screen)
+
+    _say(["", "looking for the smallest run that fails like it:"], screen)
+    try:
+        smallest = shrink(plan, partial(attempt, run=run, draw=False), say, faults=options.faults)
+    except HeldError as error:
+        _say([f"{error}: the failure is not one of the run itself, but of where it was made"], screen)
+    except KeyboardInterrupt:
+        _say(["interrupted: the last one is the smallest so far"], screen)
+    else:
+        _say(["", "to replay the smallest one:", "", f"  {smallest.command()}"], screen)
+
+
+def _say(lines: Sequence[str], screen: TextIO) -> None:
+    if lines:
+        print("\n".join(lines), file=screen, flush=True)

@@ -1,0 +1,149 @@
+"""The printed summary of runs: the verdict, the main numbers, and how to repeat a failure."""
+
+from __future__ import annotations
+
+import shutil
+import textwrap
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+from simulations.report.words import count, duration, moment, noun, size
+from simulations.simulator.outcome import Outcome
+
+TOLD_MAX = 1
+"""Of many runs, number of failed ones that are printed in full; the others have a line each."""
+
+VIOLATIONS_MAX = 10
+"""Violations of one run that are printed; JSON has all of them."""
+
+_LABEL_COLUMNS = 15
+_COLUMNS_MIN, _COLUMNS_MAX = 60, 110
+
+
+def of_one(outcome: Outcome) -> list[str]:
+    """The verdict of a run and its numbers; if it failed, the violations and the command that repeats it."""
+    head = f"{outcome.scenario}, seed {outcome.seed}, {noun(outcome.nodes, 'node')}"
+    took = f"{duration(outcome.virtual_seconds)} in {duration(outcome.wall_seconds)}"
+    lines = [f"{_verdict(outcome)}: {head}, {took}, {noun(outcome.events, 'event')}"]
+    lines += _row("allocations", _given(outcome.allocations, outcome.failures_by_reason))
+    lines += _row("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s by each node")
+    spells = [f"{name} {duration(taken_s)}" for name, taken_s in outcome.convergence_seconds.items()]
+    lines += _row("convergence", ", ".join(spells))
+    lines += _row(
+        "ring", f"{_runs(outcome.ring_runs_max)} at most, {count(outcome.ring_runs_final)} at the end"
+    )
+    drawn = "; ".join(f"{name} {strength}".strip() for name, strength in outcome.faults.items())
+    lines += _row("drawn", drawn)
+    lines += _reached(outcome.reached)
+    for sentence in outcome.unavailable:
+        lines += _row("not done", sentence)
+    lines += _row("trace", outcome.trace_hash)
+    return lines if outcome.held else [*lines, "", *of_failure(outcome)]
+
+
+def of_many(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
+    """
+    The verdict of many runs, sums over all of them, and the failures.
+
+    Args:
+        outcomes: At least one.
+        wall_s: How long all of them took together.
+    """
+    failures = [outcome for outcome in outcomes if not outcome.held]
+    verdict = (
+        f"FAILED: {count(len(failures))} of {noun(len(outcomes), 'run')}"
+        if failures
+        else (f"held: {noun(len(outcomes), 'run')}")
+    )
+    virtual = duration(sum(outcome.virtual_seconds for outcome in outcomes))
+    events = noun(sum(outcome.events for outcome in outcomes), "event")
+    lines = [f"{verdict}, {virtual} in {duration(wall_s)}, {events}"]
+    refused = _sums(outcome.failures_by_reason for outcome in outcomes)
+    lines += _row("allocations", _given(sum(outcome.allocations for outcome in outcomes), refused))
+    slowest = [
+        outcome.convergence_seconds["max"] for outcome in outcomes if "max" in outcome.convergence_seconds
+    ]
+    lines += _row("convergence", f"{duration(max(slowest))} at most" if slowest else "")
+    lines += _row("ring", f"{_runs(max(outcome.ring_runs_max for outcome in outcomes))} at most")
+    drawn = Counter(name for outcome in outcomes for name in outcome.faults)
+    lines += _row("drawn", ", ".join(f"{name} {count(runs)}" for name, runs in sorted(drawn.items())))
+    reached = _sums(outcome.reached for outcome in outcomes)
+    lines += _reached(reached) + _never_reached(reached)
+    lines += _row(
+        "failed by", ", ".join(f"{name} {count(runs)}" for name, runs in _checkers(failures).items())
+    )
+    for failure in failures[:TOLD_MAX]:
+        lines += ["", *of_failure(failure)]
+    if failures[TOLD_MAX:]:
+        lines += ["", "failed too:"]
+        lines += [f"  {failure.replay}  # {failure.violations[0].checker}" for failure in failures[TOLD_MAX:]]
+    return lines
+
+
+def of_failure(outcome: Outcome) -> list[str]:
+    """Everything that is needed to repeat the failure, and the events before it."""
+    lines = [f"seed {outcome.seed} failed, commit {outcome.commit or 'unknown'}; to replay it:", ""]
+    lines += [f"  {outcome.replay}", "", "violations:"]
+    for violation in outcome.violations[:VIOLATIONS_MAX]:
+        lines.append(f"  {moment(violation.at)}  {violation.checker}: {violation.text}")
+    if len(outcome.violations) > VIOLATIONS_MAX:
+        lines.append(f"  and {count(len(outcome.violations) - VIOLATIONS_MAX)} more")
+    if outcome.tail:
+        lines += ["", "the last events before the first of them:", *(f"  {line}" for line in outcome.tail)]
+    return lines
+
+
+def _verdict(outcome: Outcome) -> str:
+    return "held" if outcome.held else f"FAILED by {outcome.violations[0].checker}"
+
+
+def _given(allocations: int, failures: Mapping[str, int]) -> str:
+    reasons = ", ".join(f"{reason} {count(times)}" for reason, times in sorted(failures.items()) if times)
+    refused = sum(failures.values())
+    return f"{count(allocations)}, {count(refused)} refused" + (f" ({reasons})" if reasons else "")
+
+
+def _runs(number: int) -> str:
+    return noun(number, "run")
+
+
+def _reached(reached: Mapping[str, int]) -> list[str]:
+    """The rare situations that were reached, and how many there are."""
+    often = [f"{name} {count(times)}" for name, times in sorted(reached.items()) if times]
+    return _row("reached", f"{len(often)} of {len(reached)}: {', '.join(often) or 'none'}" if reached else "")
+
+
+def _never_reached(reached: Mapping[str, int]) -> list[str]:
+    never = [name for name, times in sorted(reached.items()) if not times]
+    warning = ", ".join(never) + " - these seeds prove nothing about them"
+    return _row("never reached", warning if never else "")
+
+
+def _sums(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
+    """Sums by name, including zeros."""
+    sums: dict[str, int] = {}
+    for each in counts:
+        for name, number in each.items():
+            sums[name] = sums.get(name, 0) + number
+    return sums
+
+
+def _checkers(failures: Sequence[Outcome]) -> dict[str, int]:
+    """For how many runs each checker failed first, the most frequent one first."""
+    return dict(Counter(failure.violations[0].checker for failure in failures).most_common())
+
+
+def _row(label: str, text: str) -> list[str]:
+    """A label and its text, wrapped to the screen; empty if there is no text."""
+    if not text:
+        return []
+    columns = min(max(shutil.get_terminal_size().columns, _COLUMNS_MIN), _COLUMNS_MAX)
+    indent = " " * (2 + _LABEL_COLUMNS)
+    return textwrap.wrap(
+        text,
+        columns,
+        initial_indent=f"  {label:<{_LABEL_COLUMNS}}",
+        subsequent_indent=indent,
+        break_on_hyphens=False,
+        break_long_words=False,
+    )

@@ -1,0 +1,50 @@
+"""The fault `upgrade`: daemons are restarted with other releases."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+from simulations.simulator.machine import Machine
+from simulations.simulator.releases import PREVIOUS, RELEASES
+from simulations.simulator.trouble import Trouble
+from weaveipam.core.protocol.codec import WIRE, Wire
+
+
+def change_releases(trouble: Trouble, rng: Random) -> str:
+    """
+    Upgrade and downgrade daemons, as `Fault.begin`.
+
+    A daemon that goes back to the previous release cannot learn a decision that a majority has made without
+    it. So all daemons are upgraded at the end if one has gone back, as `docs/reference/upgrades.md` advises.
+    """
+    mean_s, world = rng.choice((3.0, 10.0)), trouble.world
+    is_past = rng.random() < 2 / 3
+    older, newer = (PREVIOUS, WIRE) if is_past else (RELEASES["older"], RELEASES["newer"])
+    world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # in force from the next start on
+    for machine in world.machines.values():
+        machine.settings = replace(machine.settings, wire=world.layout.wire)
+    goals = rng.choice(((older, newer), (older, newer, newer, newer)))
+
+    def upgrade_all() -> None:
+        for machine in world.machines.values():
+            if machine.settings.wire is not newer:
+                _install(trouble, machine, newer)
+
+    def change(machine: Machine) -> None:
+        wire = rng.choice(goals)
+        if wire is PREVIOUS and machine.settings.wire is newer:
+            world.timeline.at(trouble.until, upgrade_all)
+        others = [other for other in world.running() if other.settings.wire is not wire]
+        for changed in others if wire is newer and rng.random() < 1 / 2 else [machine]:
+            _install(trouble, changed, wire)
+
+    trouble.strike(mean_s, rng, change)
+    return f"or downgrade, every {mean_s:g} s, with the {'previous' if is_past else 'next'} release"
+
+
+def _install(trouble: Trouble, machine: Machine, wire: Wire) -> None:
+    text = f"{machine.name} gets the release with wire version {wire.own.version}"
+    trouble.observer.mark("stop", text, [machine.name])
+    machine.stop()
+    machine.settings = replace(machine.settings, wire=wire)

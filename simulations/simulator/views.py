@@ -1,0 +1,141 @@
+"""What daemons show: answers to read-only requests, in the form that facts and samples need."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ring.address import Range
+from ring.ring import Run
+from simulations.simulator.facts import View
+from simulations.simulator.machine import Machine
+from simulations.simulator.pools import is_mixed, rings_of
+from weaveipam.core.protocol.codec import SINCE
+from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
+from weaveipam.core.protocol.requests.pools import GetPools
+from weaveipam.core.protocol.requests.pools import Pools as PoolsAnswer
+from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, RingView, Status
+from weaveipam.core.protocol.requests.status import Members as MembersAnswer
+from weaveipam.core.protocol.values import Allocation, MemberState, Order, Pool, RingId
+
+
+def addresses_of(allocation: Allocation) -> tuple[tuple[RingId, Range], ...]:
+    """The addresses of an allocation, in the form that facts use."""
+    return tuple(
+        (RingId(allocation.network, assigned.family), assigned.range) for assigned in allocation.given
+    )
+
+
+def runs_of(machine: Machine, ring: RingId) -> tuple[Run, ...]:
+    """The runs that a daemon shows; empty while it belongs to no cluster."""
+    answer = machine.show(GetRing(ring))
+    return answer.runs if isinstance(answer, RingView) else ()
+
+
+def is_ready(machine: Machine) -> bool:
+    """Whether a daemon says that it serves."""
+    answer = machine.show(GetStatus())
+    assert isinstance(answer, Status)
+    return answer.ready
+
+
+def pools_of(machine: Machine) -> tuple[Pool, ...]:
+    """The pools that a daemon shows."""
+    answer = machine.show(GetPools())
+    assert isinstance(answer, PoolsAnswer)
+    return tuple(pool.pool for pool in answer.pools)
+
+
+def owns(machine: Machine) -> bool:
+    """Whether a daemon confirms the ownership that it shows: it serves, or is leaving."""
+    answer = machine.show(GetStatus())
+    assert isinstance(answer, Status)
+    return answer.ready or answer.state == "leaving"
+
+
+def members_of(machine: Machine) -> frozenset[str]:
+    """The names of all members that a daemon knows, in whatever state, itself included."""
+    answer = machine.show(GetMembers())
+    assert isinstance(answer, MembersAnswer)
+    return frozenset(member.peer.name for member in answer.members)
+
+
+def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tuple[Range, ...]] | None:
+    """The ranges that a daemon shows as its own, by ring; None while it does not serve."""
+    if not owns(machine):
+        return None
+    return {
+        ring: tuple(Range(run.start, run.stop) for run in runs_of(machine, ring) if run.owner == machine.life)
+        for ring in rings
+    }
+
+
+def free_for(machine: Machine, request: Allocate) -> int | None:
+    """
+    Free addresses that a daemon shows for a request for any one address; None: it does not show that.
+
+    It shows none for other requests and for pools of both families. Nor does it show how near it is to a
+    pool's limit, or whether other daemons have a lower address of a pool with sequential allocation.
+    """
+    if len(request.wants) != 1 or not is_ready(machine):
+        return None
+    (want,) = request.wants
+    if want.within or want.prefix_length is not None or want.family is not None or want.index is not None:
+        return None
+    if request.name or want.fallback or not want.pools:
+        return None
+    answer = machine.show(GetPools())
+    assert isinstance(answer, PoolsAnswer)
+    asked = [pool for pool in answer.pools if pool.pool.name in want.pools]
+    return (
+        None
+        if any(_is_hidden(pool_use.pool) for pool_use in asked)
+        else sum(pool_use.free for pool_use in asked)
+    )
+
+
+def _is_hidden(pool: Pool) -> bool:
+    limited = pool.node_limit is not None or bool(pool.per_node)
+    return is_mixed(pool) or limited or pool.order is Order.SEQUENTIAL
+
+
+def has_profiles(machine: Machine) -> bool:
+    """Whether the release of a daemon publishes and spreads profiles."""
+    return machine.settings.wire.own.version >= SINCE["Profile"]
+
+
+def view_of(machine: Machine, rings: tuple[RingId, ...]) -> View:
+    """Everything that a daemon shows: of these rings, and of those that it has for names."""
+    status = machine.show(GetStatus())
+    members = machine.show(GetMembers())
+    leases = machine.show(GetAllocations())
+    assert isinstance(status, Status)
+    assert isinstance(members, MembersAnswer)
+    counted = [pool for pool in status.pools if not is_for_names(pool.pool)]
+    for_names = rings_of(use.pool for use in status.pools if is_for_names(use.pool))
+    alive = [member for member in members.members if member.state is MemberState.ALIVE]
+    profiles = {member.peer.name: member.profile for member in alive if member.profile}
+    return View(
+        life=machine.life,
+        serving=status.ready or status.state == "leaving",
+        rings={ring: runs_of(machine, ring) for ring in sorted({*rings, *for_names})},
+        free={pool.pool.name: pool.free for pool in status.pools},
+        used={pool.pool.name: pool.used for pool in status.pools},
+        size=sum(pool_use.size for pool_use in counted),
+        unreachable=sum(pool_use.unreachable for pool_use in counted),
+        keys=frozenset(allocation.key for allocation in leases.allocations if not allocation.waits)
+        if isinstance(leases, Allocations)
+        else frozenset(),
+        alive=frozenset(member.peer.name for member in alive),
+        outgoing=status.outgoing,
+        conflicts=status.conflicts,
+        twice=status.twice,
+        foreign=status.foreign,
+        unadopted=status.unadopted,
+        lent=status.lent,
+        withheld=sum(pool_use.withheld for pool_use in counted),
+        reserved=sum(pool_use.reserved for pool_use in counted),
+        pools=tuple(pool.pool for pool in status.pools),
+        cooling=frozenset(pool.pool.name for pool in status.pools if pool.cooling),
+        profiles=profiles if has_profiles(machine) else None,
+    )

@@ -1,0 +1,243 @@
+"""
+Kubernetes nodes without kubelets on one segment, and a client beside them, for the addresses of Services.
+
+Each node has a real daemon and routes process. A server that answers with the node's name stands for
+kube-proxy and the pods. This module writes the objects that controllers would.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import select
+import shutil
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, fields, replace
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from simulations.testbeds.hosts.closable import Closable
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.routed import RoutesProcess
+from simulations.testbeds.hosts.segments import Segments
+from simulations.testbeds.installation import NAMESPACE, apply, install
+from weaveipam.kube.access import ACCOUNT, from_kubeconfig
+from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, text_of
+from weaveipam.kube.client import NODES, Client
+from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.objects import Condition, with_conditions
+
+T = TypeVar("T")
+
+PORT = 80
+OTHER_PORT = 22
+"""Of a program that listens at all addresses of each node. No Service has it."""
+PATIENCE_S = 90.0
+_SPACE = "default"
+_TRY_S = 0.1
+"""Seconds for one attempt of the client."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _PodPlan(DaemonPlan):
+    """A daemon that finds the API server and its account as in a pod."""
+
+    account: Path
+    port: int
+
+    def command(self) -> list[str]:
+        """The argument list."""
+        script = f'mount -t tmpfs none /run && mkdir -p {ACCOUNT} && cp "$0"/* {ACCOUNT} && exec env "$@"'
+        apart = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, str(self.account)]
+        variables = ["KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={self.port}"]
+        return [*apart, *variables, *DaemonPlan.command(self), "--kubernetes"]
+
+
+class AnnouncingCluster(Closable):
+    """Node N has 172.30.0.N and fd30:0::N. `close` removes everything but the objects."""
+
+    def __init__(
+        self, directory: Path, kubeconfig: Path, count: int, preset: str, arguments: Sequence[str] = ()
+    ) -> None:
+        """
+        Builds the nodes and their objects; no daemon runs yet.
+
+        Args:
+            directory: For all files.
+            kubeconfig: Of a `simulations.testbeds.apiserver.ApiServer` without Services.
+            count: Of the nodes.
+            preset: Of the daemons.
+            arguments: Of the routes processes, besides the pool.
+        """
+        self._access = from_kubeconfig([kubeconfig])
+        self.has_api_server = True
+        """Whether the nodes reach the API server."""
+        names = [f"node-{number}" for number in range(1, count + 1)]
+        port = int(self._access.server.rpartition(":")[2])
+        with ExitStack() as stack:
+            self.lab = stack.enter_context(Segments())
+            self._client = self.lab.add("client", 0, 100)
+            self._hosts = {name: self.lab.add(name, 0, number) for number, name in enumerate(names, 1)}
+            for name, host in self._hosts.items():
+                for number in (PORT, OTHER_PORT):
+                    _serve(stack, host, ("::", number), partial(_greet, name))
+                _serve(stack, host, ("::ffff:127.0.0.1", port), partial(self._forward, port))
+            account = self._install(directory / "account", kubeconfig.with_name("ca.crt"))
+            self.daemons: dict[str, Daemon] = {}
+            self.routes: dict[str, RoutesProcess] = {}
+            for plan in plan_cluster(names, self.lab, directory, ("pods=10.32.0.0/16",)):
+                values = {field.name: getattr(plan, field.name) for field in fields(plan)}
+                daemon = Daemon(replace(_PodPlan(**values, account=account, port=port), preset=preset))
+                self.daemons[plan.name] = stack.enter_context(daemon)
+                self.routes[plan.name] = stack.enter_context(
+                    RoutesProcess(daemon, ["--pool=pods", *arguments])
+                )
+            self._stack = stack.pop_all()
+
+    def _install(self, account: Path, authority: Path) -> Path:
+        addresses = {name: f"172.30.0.{number}" for number, name in enumerate(self._hosts, 1)}
+        for name in addresses:
+            self.administer(partial(Client.create, kind=NODES, new={"metadata": {"name": name}}))
+        account.mkdir(parents=True)
+        (account / "token").write_text(self.administer(lambda client: install(client, addresses)))
+        (account / "namespace").write_text(NAMESPACE)
+        shutil.copy(authority, account)
+        return account
+
+    def administer(self, act: Callable[[Client], Awaitable[T]]) -> T:
+        """The result of an administrator's request."""
+
+        async def run() -> T:
+            async with Client(self._access) as client:
+                return await act(client)
+
+        return asyncio.run(run())
+
+    def allow(self, manifest: Path) -> None:
+        """Applies the manifest with the rights to announce."""
+        self.administer(lambda client: apply(client, manifest))
+
+    def add_service(
+        self, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
+    ) -> None:
+        """Creates a Service with its addresses, and a ready endpoint on each of these nodes."""
+        about = {"name": name, "labels": {LABEL: "true"}}
+        spec = {"type": "LoadBalancer", "selector": {"app": name}, "ports": [{"port": PORT}]}
+        record = Condition(RECORD, True, "Assigned", text_of(addresses))
+        status = {
+            "loadBalancer": {"ingress": [{"ip": entry.address} for entry in addresses]},
+            "conditions": with_conditions({"metadata": {"generation": 0}}, record),
+        }
+        labels = {LABEL: "true", "kubernetes.io/service-name": name}
+
+        async def create(client: Client) -> None:
+            service = {"metadata": about, "spec": {**spec, "externalTrafficPolicy": policy}}
+            await client.create(SERVICES, service, _SPACE)
+            await client.patch(SERVICES, name, {"status": status}, _SPACE, part="status")
+            endpoints = {"metadata": {"name": name, "labels": labels}, "addressType": "IPv4"}
+            await client.create(SLICES[0], {**endpoints, "endpoints": _endpoints(nodes)}, _SPACE)
+
+        self.administer(create)
+
+    def move_endpoints(self, name: str, nodes: Iterable[str]) -> None:
+        """Replaces the endpoints of a Service."""
+        self.administer(
+            lambda client: client.patch(SLICES[0], name, {"endpoints": _endpoints(nodes)}, _SPACE)
+        )
+
+    def start(self, *names: str) -> None:
+        """Connects these nodes, starts their processes, and waits until the daemons are ready."""
+        for name in names:
+            self.lab.heal(name)
+            self.daemons[name].start()
+            self.routes[name].start()
+        for name in names:
+            self.daemons[name].wait_ready(PATIENCE_S)
+
+    def kill(self, name: str) -> None:
+        """Takes a node off the network and kills its processes, as a power cut does."""
+        self.lab.cut(name)
+        self.daemons[name].kill()
+        self.routes[name].kill()
+
+    def reach(self, address: str, port: int = PORT) -> str | None:
+        """The node that answers the client at an address; None if none does at once."""
+
+        def connect() -> str | None:
+            with suppress(OSError), socket.create_connection((address, port), _TRY_S) as connection:
+                connection.settimeout(1)
+                return connection.recv(64).decode() or None
+            return None
+
+        return within(self._client, connect)
+
+    def ip(self, name: str, *words: str) -> Any:
+        """The decoded output of `ip -json` on a node, or on `client`."""
+        command = ["ip", "-json", "-netns", self._hosts.get(name, self._client), *words]
+        return json.loads(subprocess.run(command, check=True, capture_output=True).stdout or "null")
+
+    def holders(self, address: str) -> list[str]:
+        """The nodes that have an address."""
+        return [name for name in self._hosts if any(self.ip(name, "address", "show", "to", address))]
+
+    def wait(self, look: Callable[[], T | None], what: str) -> T:
+        """
+        The first true result of a function.
+
+        Raises:
+            TimeoutError: there was none in time. The message has the logs of the routes processes.
+        """
+        until = time.monotonic() + PATIENCE_S
+        while not (found := look()):
+            if time.monotonic() > until:
+                logs = [f"{name}:\n{routes.log.read_text()[-1500:]}" for name, routes in self.routes.items()]
+                raise TimeoutError("\n".join([f"waited in vain until {what}", *logs]))
+            time.sleep(0.05)
+        return found
+
+    def close(self) -> None:
+        """Ends everything; may be called repeatedly."""
+        self._stack.close()
+
+    def _forward(self, port: int, near: socket.socket) -> None:
+        """Connects a node's loopback to the API server, which is on that of this machine."""
+        with socket.create_connection(("127.0.0.1", port)) as far:
+            while self.has_api_server:
+                for source in select.select([near, far], [], [], 0.2)[0]:
+                    if not (data := source.recv(1 << 16)):
+                        return
+                    (far if source is near else near).sendall(data)
+
+
+def _endpoints(nodes: Iterable[str]) -> list[dict[str, Any]]:
+    return [{"addresses": [f"10.32.0.{number}"], "nodeName": node} for number, node in enumerate(nodes, 1)]
+
+
+def _greet(name: str, connection: socket.socket) -> None:
+    connection.sendall(name.encode())
+
+
+def _serve(stack: ExitStack, host: str, at: tuple[str, int], handle: Callable[[socket.socket], None]) -> None:
+    """Listens on a host until the stack ends, and handles each connection in a thread."""
+    listener = within(host, lambda: socket.create_server(at, family=socket.AF_INET6, dualstack_ipv6=True))
+    stack.enter_context(listener)
+    stack.callback(listener.shutdown, socket.SHUT_RDWR)
+
+    def talk(connection: socket.socket) -> None:
+        with suppress(OSError), connection:
+            handle(connection)
+
+    def accept() -> None:
+        with suppress(OSError):
+            while True:
+                threading.Thread(target=talk, args=(listener.accept()[0],), daemon=True).start()
+
+    threading.Thread(target=accept, daemon=True).start()

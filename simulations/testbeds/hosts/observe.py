@@ -1,0 +1,103 @@
+"""
+What real daemons show over HTTP, in the form that facts need.
+
+Daemons are asked one after the other, so their answers may be from different moments; `look` asks again to
+find out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from ring.address import Family, parse_range
+from ring.ring import Peer, Run, Token
+from simulations.simulator.facts import View
+from simulations.testbeds.hosts.host import Host
+from simulations.testbeds.hosts.processes import HttpError, http_request
+from weaveipam.core.protocol.values import RingId
+
+ANSWER_S = 3.0
+"""Timeout of a request; later answers are ignored."""
+
+_ATTEMPTS = 4
+
+Rings = Mapping[RingId, tuple[Run, ...]]
+
+
+def look(hosts: Iterable[Host], rings: Sequence[RingId]) -> tuple[dict[str, View], bool]:
+    """
+    What each running daemon shows, by host, and whether their rings are from one moment.
+
+    They are if all rings are unchanged when asked for again after all have answered: statements about
+    addresses only grow, so the rings were the same in between.
+    """
+    hosts = list(hosts)
+    views: dict[str, View] = {}
+    for _ in range(_ATTEMPTS):
+        views = {host.name: view for host in hosts if (view := _view(host, rings)) is not None}
+        again = {host.name: _rings_of(host, rings) for host in hosts if host.name in views}
+        if all(view.rings == again[name] for name, view in views.items()):
+            return views, True
+    return views, False
+
+
+def _view(host: Host, rings: Sequence[RingId]) -> View | None:
+    """None if the daemon does not answer."""
+    try:
+        status = _get(host, "/v1/status")
+        members = _get(host, "/v1/members")
+        allocations = _get(host, "/v1/allocations")
+    except (HttpError, OSError):
+        return None
+    shown = _rings_of(host, rings)
+    if shown is None:
+        return None
+    return View(
+        life=_peer(status["name"], status["incarnation"]),
+        serving=status["ready"],
+        rings=shown,
+        free={pool["name"]: pool["free"] for pool in status["pools"]},
+        used={pool["name"]: pool["used"] for pool in status["pools"]},
+        size=sum(pool["size"] for pool in status["pools"]),
+        unreachable=sum(pool["unreachable"] for pool in status["pools"]),
+        keys=frozenset(allocation["key"] for allocation in allocations),
+        alive=frozenset(member["name"] for member in members if member["state"] == "alive"),
+        outgoing=status["outgoing"],
+        conflicts=tuple(status["conflicts"]),
+        twice=status["twice"],
+        foreign=status["foreign"],
+        unadopted=status["unadopted"],
+        lent=status["lent"],
+        withheld=sum(pool["withheld"] for pool in status["pools"]),
+    )
+
+
+def _rings_of(host: Host, rings: Sequence[RingId]) -> Rings | None:
+    try:
+        runs = _get(host, "/v1/ring")
+    except (HttpError, OSError):
+        return None
+    found: dict[RingId, list[Run]] = {ring: [] for ring in rings}
+    for run in runs:
+        found.setdefault(RingId(run["network"], Family(run["family"])), []).append(_run(run))
+    return {ring: tuple(ring_runs) for ring, ring_runs in found.items()}
+
+
+def _run(shown: Mapping[str, Any]) -> Run:
+    _, span = parse_range(shown["range"])
+    return Run(
+        span.start,
+        span.stop,
+        Token(shown["generation"], shown["epoch"]),
+        _peer(shown["owner"], shown["owner_incarnation"]),
+        _peer(shown["author"], shown["author_incarnation"]),
+    )
+
+
+def _peer(name: str, incarnation: str) -> Peer:
+    return Peer(name, int(incarnation, 16))
+
+
+def _get(host: Host, path: str) -> Any:
+    return http_request(host.daemon.socket, "GET", path, timeout_s=ANSWER_S)

@@ -1,0 +1,227 @@
+"""
+Play a scenario with real daemons, and return its outcome as a simulated run does.
+
+This module is responsible for the whole run, and for removing everything afterwards.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from types import ModuleType
+
+from simulations import scenarios
+from simulations.checkers.bounded import quiet_s
+from simulations.simulator import landmarks
+from simulations.simulator.outcome import Outcome, percentiles
+from simulations.simulator.stage import CannotError
+from simulations.sources import commit
+from simulations.testbeds.hosts.impair import Segment
+from simulations.testbeds.hosts.namespaces import remove_leftovers, why_unavailable
+from simulations.testbeds.hosts.processes import DaemonError
+from simulations.testbeds.hosts.stage import HostStage, Setting
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.errors import ConfigError
+
+NODES_MAX = 6
+"""Default limit of the number of daemons: each is a process of its own."""
+
+MINUTES_MAX = 1.0
+"""Default limit of a scenario's duration."""
+
+PRESET = "test"
+"""Preset of the daemons, whatever the scenario says: these runs take minutes, on one machine."""
+
+_RUNNING = re.compile(r"weaveipam-hosts-(\d+)-")
+"""How the name of a directory begins while it is in use, with the id of the process."""
+
+
+def play(
+    scenario: str,
+    *,
+    nodes: int | None = None,
+    minutes: float | None = None,
+    seed: int = 0,
+    watch: Callable[[float], None] = lambda _: None,
+) -> Outcome:
+    """
+    The outcome of a scenario on real hosts, once the cluster has settled afterwards.
+
+    Everything is removed at the end, even after an interruption.  Only after a violation the daemons' logs
+    and data stay, and the last line of `Outcome.tail` names their directory.
+
+    Args:
+        scenario: Its name.
+        nodes: None: as many as the scenario says, but no more than `NODES_MAX`.
+        minutes: As above, but `MINUTES_MAX`; forming and settling take longer.
+        seed: Of the clients' requests; real runs are not repeatable.
+        watch: Called with the share of the scenario's time that has passed, 0 to 1.
+
+    Raises:
+        CannotError: there is no such scenario, or it cannot be played here; the message says why.
+        KeyboardInterrupt: SIGINT or SIGTERM arrived.
+    """
+    module = _load(scenario)
+    reason = why_unavailable()
+    if reason is not None:
+        raise CannotError(f"real hosts cannot be had here: {reason}")
+    remove_leftovers()
+    _remove_directories()
+    began = time.monotonic()
+    with _tidy() as stack:
+        directory = Path(tempfile.mkdtemp(prefix=f"weaveipam-hosts-{os.getpid()}-"))
+        stack.callback(shutil.rmtree, directory, ignore_errors=True)
+        segment = stack.enter_context(Segment())
+        stage = HostStage(_setting(module, nodes, minutes, seed, directory), segment, watch)
+        stack.callback(stage.close)
+        _shorter(stage, module, nodes, minutes)
+        _perform(stage, module)
+        stage.close()
+        reached, tail = _reached(directory), stage.journal.tail
+        if stage.journal.checkers.violations:
+            tail = (*tail, f"the daemons' logs and data are in {_keep(directory)}")
+        return _outcome(stage, scenario, seed, reached, tail, time.monotonic() - began)
+
+
+def _load(scenario: str) -> ModuleType:
+    try:
+        module = scenarios.load(scenario)
+    except LookupError as error:
+        raise CannotError(str(error.args[0])) from None
+    if hasattr(module, "PER_NODE") or hasattr(module, "SUBNET_LENGTH"):
+        raise CannotError(f"{scenario} plays in virtual time only: daemons on real hosts get a plain pool")
+    missing = scenarios.missing(module)
+    if missing is not None:
+        raise CannotError(f"{scenario} {missing}")
+    return module
+
+
+def _setting(
+    module: ModuleType, nodes: int | None, minutes: float | None, seed: int, directory: Path
+) -> Setting:
+    pool = scenarios.pool(module)
+    return Setting(
+        nodes=nodes or min(module.NODES, NODES_MAX),
+        seconds=60 * (minutes or min(module.MINUTES, MINUTES_MAX)),
+        pool=parse_pool({"name": "default", "ranges": [pool]}),
+        pool_text=f"default={pool}",
+        preset=PRESET,
+        rest_s=quiet_s(AllocationSettings.preset(PRESET)),
+        seed=seed,
+        directory=directory,
+        keyring=getattr(module, "KEYRING", None),
+        consensus=getattr(module, "CONSENSUS", False),
+        formed=getattr(module, "FORMED", True),
+    )
+
+
+def _shorter(stage: HostStage, module: ModuleType, nodes: int | None, minutes: float | None) -> None:
+    """Report where the run is smaller than its scenario, unless the user asked for that."""
+    if nodes is None and module.NODES > NODES_MAX:
+        stage.lack(f"the scenario is written for {module.NODES} daemons, here there were {NODES_MAX}")
+    if minutes is None and module.MINUTES > MINUTES_MAX:
+        stage.lack(f"the scenario is written for {module.MINUTES:g} minutes, here it had {MINUTES_MAX:g}")
+
+
+def _perform(stage: HostStage, module: ModuleType) -> None:
+    try:
+        stage.open()
+        module.play(stage)
+        stage.judge()
+    except DaemonError as error:  # it exited by itself, or never served
+        stage.journal.accuse("liveness", str(error).partition(";")[0])
+    except ConfigError as error:
+        raise CannotError(str(error)) from None
+
+
+def _outcome(
+    stage: HostStage, scenario: str, seed: int, reached: dict[str, int], tail: tuple[str, ...], wall_s: float
+) -> Outcome:
+    chart, journal = stage.watcher.chart(), stage.journal
+    nodes, seconds = len(stage.names), stage.journal.now
+    last = chart.samples[-1] if chart.samples else None
+    sent = sum(last.sent_bytes) if last is not None else 0
+    minutes = f"{stage.seconds / 60:g}"
+    words = ["python", "-m", "simulations", "hosts", "--scenario", scenario, "--seed", str(seed)]
+    return Outcome(
+        seed=seed,
+        scenario=scenario,
+        nodes=nodes,
+        virtual_seconds=round(seconds, 3),
+        wall_seconds=round(wall_s, 3),
+        events=journal.facts_count,
+        violations=tuple(journal.checkers.violations),
+        trace_hash="",
+        allocations=journal.given_count,
+        failures_by_reason=dict(sorted(journal.failures.items())),
+        gossip_bytes_per_node_per_second=round(sent / nodes / seconds, 1),
+        convergence_seconds=percentiles(stage.watcher.spells),
+        ring_runs_max=stage.watcher.samples.runs_max,
+        ring_runs_final=stage.watcher.samples.runs_final,
+        reached=reached,
+        faults={},
+        unavailable=tuple(stage.unavailable),
+        replay=shlex.join([*words, "--nodes", str(stage.nodes), "--minutes", minutes]),
+        commit=commit(),
+        tail=tail,
+        chart=chart,
+    )
+
+
+def _reached(directory: Path) -> dict[str, int]:
+    """The landmarks in the daemons' logs; those that only a simulation can see are left out."""
+    counts: Counter[str] = Counter()
+    for log in sorted(directory.glob("*/agent.log")):
+        for line in log.read_text(errors="replace").splitlines():
+            try:
+                counts[json.loads(line)["event"]] += 1
+            except (ValueError, KeyError, TypeError):
+                continue  # a traceback, or an incomplete line of a killed daemon
+    return {name: number for name, number in landmarks.reached(counts).items() if number}
+
+
+@contextmanager
+def _tidy() -> Iterator[ExitStack]:
+    """A stack that is always unwound: SIGINT and SIGTERM raise KeyboardInterrupt, but not during cleanup."""
+    numbers = (signal.SIGINT, signal.SIGTERM)
+    if threading.current_thread() is not threading.main_thread():
+        with ExitStack() as stack:  # the caller handles signals
+            yield stack
+        return
+    before = {number: signal.signal(number, signal.default_int_handler) for number in numbers}
+    stack = ExitStack()
+    try:
+        yield stack
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_IGN)
+        try:
+            stack.close()
+        finally:
+            for number in numbers:
+                signal.signal(number, before[number])
+
+
+def _keep(directory: Path) -> Path:
+    """Rename the directory, so that no later run takes it for a leftover."""
+    return directory.rename(directory.with_name(directory.name.replace("-hosts-", "-kept-")))
+
+
+def _remove_directories() -> None:
+    """Remove the directories of runs that were killed."""
+    for found in Path(tempfile.gettempdir()).glob("weaveipam-hosts-*"):
+        match = _RUNNING.match(found.name)
+        if match is not None and not Path("/proc", match[1]).exists():
+            shutil.rmtree(found, ignore_errors=True)

@@ -1,0 +1,70 @@
+"""Archives of container images in the layout of the Open Container Initiative, for `ctr images import`."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import platform
+import tarfile
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+
+from simulations.testbeds.kubernetes import layers
+
+_OCI = "application/vnd.oci.image"
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+def write(
+    archive: Path,
+    names: Sequence[str],
+    settings: Mapping[str, object],
+    digests: Mapping[Path, str],
+    left_out: Collection[Path] = (),
+) -> None:
+    """
+    Writes one image for the architecture of this machine.
+
+    Args:
+        archive: The file to write.
+        names: Of the image, each with registry and tag.
+        settings: How containers start: `Env`, `Cmd` and so on.
+        digests: Of the layers, by their files, the lowest first.
+        left_out: Layers that the reader has already.
+    """
+    machine = platform.machine()
+    configuration = {
+        "architecture": _ARCHITECTURES.get(machine, machine),
+        "os": "linux",
+        "config": settings,
+        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in digests.values()]},
+    }
+    config = json.dumps(configuration).encode()
+    manifest = {
+        "schemaVersion": 2,
+        "mediaType": f"{_OCI}.manifest.v1+json",
+        "config": _described(config, "config.v1+json"),
+        "layers": [
+            {"mediaType": f"{_OCI}.layer.v1.tar", "digest": f"sha256:{digest}", "size": path.stat().st_size}
+            for path, digest in digests.items()
+        ],
+    }
+    text = json.dumps(manifest).encode()
+    pointer = _described(text, "manifest.v1+json")
+    pointers = [{**pointer, "annotations": {"io.containerd.image.name": name}} for name in names]
+    with tarfile.open(archive, "w") as image:
+        layers.add_text(image, "oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
+        for path, digest in digests.items():
+            if path not in left_out:
+                image.add(path, f"blobs/sha256/{digest}")
+        for content in (config, text):
+            layers.add_text(image, f"blobs/sha256/{hashlib.sha256(content).hexdigest()}", content)
+        layers.add_text(image, "index.json", json.dumps({"schemaVersion": 2, "manifests": pointers}).encode())
+
+
+def _described(content: bytes, kind: str) -> dict[str, object]:
+    return {
+        "mediaType": f"{_OCI}.{kind}",
+        "digest": f"sha256:{hashlib.sha256(content).hexdigest()}",
+        "size": len(content),
+    }

@@ -1,0 +1,130 @@
+"""Faults of a cluster of real nodes: each one starts, lasts a while, and is repaired."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from random import Random
+
+from simulations.testbeds.kubernetes import controlgroups
+from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.looking import objects
+from simulations.testbeds.kubernetes.node import CONTAINERD, KUBELET, Node
+from simulations.testbeds.kubernetes.outages import OUTAGES, Say
+
+Fault = Callable[[Cluster, Random, Say], None]
+
+_WHILE_S = 5.0
+"""Seconds for which a component is down."""
+_CUT_S = 15.0
+"""How long the nodes are cut in two: long enough for daemons to declare each other dead."""
+
+DAEMONS = ("--namespace=kube-system", "--selector=app.kubernetes.io/name=weaveipam")
+
+
+def _kill_daemon(cluster: Cluster, chance: Random, say: Say) -> None:
+    node = chance.choice(cluster.nodes)
+    say(f"kill the daemon of {node.name}")
+    kill_container(cluster, node, "weaveipam")
+
+
+def _kill_routes(cluster: Cluster, chance: Random, say: Say) -> None:
+    node = chance.choice(cluster.nodes)
+    say(f"kill the routes process of {node.name}")
+    kill_container(cluster, node, "routes")
+
+
+def _kill_kubelet(cluster: Cluster, chance: Random, say: Say) -> None:
+    node = chance.choice(cluster.nodes)
+    say(f"kill the kubelet of {node.name} for {_WHILE_S:.0f} s")
+    node.kill(KUBELET)
+    time.sleep(_WHILE_S)
+    node.start_kubelet()
+
+
+def _kill_containerd(cluster: Cluster, chance: Random, say: Say) -> None:
+    node = chance.choice(cluster.nodes)
+    say(f"kill containerd of {node.name} for {_WHILE_S:.0f} s")
+    node.kill(CONTAINERD)
+    time.sleep(_WHILE_S)
+    node.start_containerd()
+
+
+def _stop_api_server(cluster: Cluster, _chance: Random, say: Say) -> None:
+    say(f"stop the API server for {_WHILE_S:.0f} s, and kill every daemon meanwhile")
+    pids = [pid for node in cluster.nodes for pid in container_processes(cluster, node, "weaveipam")]
+    cluster.control.stop_api_server()
+    for pid in pids:
+        _kill(pid)
+    time.sleep(_WHILE_S)
+    cluster.control.start_api_server()
+    cluster.control.wait_answering()
+
+
+def _cut_in_two(cluster: Cluster, chance: Random, say: Say) -> None:
+    nodes = cluster.nodes
+    away = chance.sample(nodes, max(1, len(nodes) // 2))
+    say(f"cut {', '.join(sorted(node.name for node in away))} off from all others for {_CUT_S:.0f} s")
+    numbers = [node.number for node in away]
+    cluster.network.cut(numbers)
+    time.sleep(_CUT_S)
+    cluster.network.heal(numbers)
+
+
+def _power_cut(cluster: Cluster, chance: Random, say: Say) -> None:
+    node = chance.choice(cluster.nodes)
+    say(f"cut the power of {node.name}")
+    node.halt()
+    cluster.resume(node)
+
+
+def _replace_node(cluster: Cluster, chance: Random, say: Say) -> None:
+    node = chance.choice(cluster.nodes)
+    say(f"delete {node.name} for ever, and start another node of that name with an empty disk")
+    node.halt()
+    cluster.control.kubectl(["delete", "node", node.name])
+    cluster.replace(node)
+
+
+def _rolling_update(cluster: Cluster, _chance: Random, say: Say) -> None:
+    say("restart the DaemonSet, node by node")
+    for verb in ("restart", "status"):
+        cluster.control.kubectl(["rollout", verb, "daemonset/weaveipam", "--namespace=kube-system"])
+
+
+FAULTS: Mapping[str, Fault] = {
+    **OUTAGES,
+    "api-server": _stop_api_server,
+    "containerd": _kill_containerd,
+    "daemon": _kill_daemon,
+    "kubelet": _kill_kubelet,
+    "partition": _cut_in_two,
+    "power-cut": _power_cut,
+    "replace-node": _replace_node,
+    "rolling-update": _rolling_update,
+    "routes": _kill_routes,
+}
+"""By the names that `--faults` takes."""
+
+
+def container_processes(cluster: Cluster, node: Node, container: str) -> list[int]:
+    """The processes of one of weaveipam's containers on a node; errors as of `objects`."""
+    for pod in objects(cluster, "pods", *DAEMONS[1:], f"--field-selector=spec.nodeName={node.name}"):
+        for status in pod["status"].get("containerStatuses") or ():
+            if status["name"] == container and status.get("containerID"):
+                return controlgroups.processes(node.group, status["containerID"].rpartition("/")[2])
+    return []
+
+
+def kill_container(cluster: Cluster, node: Node, container: str) -> None:
+    """Kills a container's processes by `SIGKILL`; the kubelet starts it again. Errors as of `objects`."""
+    for pid in container_processes(cluster, node, container):
+        _kill(pid)
+
+
+def _kill(pid: int) -> None:
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGKILL)

@@ -1,0 +1,46 @@
+"""Write the two scripts in a cluster's directory with which people and tests use it."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+from simulations.testbeds.kubernetes.layout import Layout
+from simulations.testbeds.kubernetes.network import Network
+from simulations.testbeds.kubernetes.programs import program
+
+KUBECTL, NODE = "kubectl", "node"
+
+
+def write(layout: Layout, network: Network) -> None:
+    """Writes `kubectl`, and `node`, which runs a command on a node."""
+    command = [
+        program("nsenter"),
+        f"--net={network.control}",
+        program("kubectl"),
+        f"--kubeconfig={layout.kubeconfig()}",
+        # Other clusters have the same address.
+        f"--cache-dir={layout.directory / 'cache'}",
+    ]
+    _write(layout.directory / KUBECTL, f'exec {shlex.join(command)} "$@"\n')
+    _write(
+        layout.directory / NODE,
+        "# node NUMBER [COMMAND...]: runs a command on a node, or a shell\n"
+        f"read -r pid _ < {shlex.quote(str(layout.directory))}/node-$1/processes/init || exit 1\n"
+        "shift; [ $# -gt 0 ] || set -- sh\n"
+        f'exec {program("nsenter")} "--target=$pid" --mount --uts --net --pid -- "$@"\n',
+    )
+
+
+def usage(layout: Layout) -> str:
+    """How to use the cluster, for people."""
+    return (
+        f"  {layout.directory / KUBECTL} get nodes\n"
+        f"  {layout.directory / NODE} 1 ip route          a command on node-1; without one, a shell\n"
+        f"  {layout.logs}, {layout.directory}/node-*/log"
+    )
+
+
+def _write(path: Path, text: str) -> None:
+    path.write_text(f"#!/bin/sh\n{text}")
+    path.chmod(0o755)

@@ -1,0 +1,68 @@
+"""Run a plan, print the result, keep the logs of a failure, and return the exit status."""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from simulations.simulator.session import EXIT_HELD, EXIT_INTERRUPTED, EXIT_VIOLATED
+from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.measuring import measure
+from simulations.testbeds.kubernetes.play import Plan, keep_logs, play
+from simulations.testbeds.kubernetes.programs import CannotStartError
+
+
+def carry_out(plan: Plan, *, measuring: bool, keep: bool) -> int:
+    """
+    Makes one run and returns the exit status; removes the cluster afterwards.
+
+    Args:
+        plan: What to do.
+        measuring: Whether to measure instead of causing faults.
+        keep: Whether the cluster stays if a check fails.
+    """
+    cluster = Cluster(f"run-{os.getpid()}")
+    wrong: list[str] = []
+    try:
+        if measuring:
+            found = measure(cluster, plan, progress())
+            print("\n".join(number.line() for number in found))
+            return EXIT_HELD if all(number.holds for number in found) else EXIT_VIOLATED
+        wrong = play(cluster, plan, progress())
+    except CannotStartError as error:
+        wrong = [str(error)]
+    except KeyboardInterrupt:
+        print("interrupted", file=sys.stderr)
+        return EXIT_INTERRUPTED
+    finally:
+        wrong += _clear_up(cluster, keep=keep) if wrong else []
+        if cluster.exists and not (wrong and keep):
+            cluster.stop()
+    if not wrong:
+        print(f"held: seed {plan.seed}, {plan.nodes} nodes, {plan.count} faults")
+        return EXIT_HELD
+    print("\n".join([f"FAILED: seed {plan.seed}, {plan.nodes} nodes", *wrong]))
+    return EXIT_VIOLATED
+
+
+def progress() -> Callable[[str], None]:
+    """Prints sentences on standard error, each with the seconds since this call."""
+    began = time.monotonic()
+    return lambda text: print(f"{time.monotonic() - began:5.1f} s  {text}", file=sys.stderr, flush=True)
+
+
+def _clear_up(cluster: Cluster, *, keep: bool) -> list[str]:
+    """Keeps the logs, and prints where they are."""
+    if not cluster.exists:
+        return []
+    logs = Path(tempfile.mkdtemp(prefix="weaveipam-kubernetes-")) / "logs"
+    keep_logs(cluster, logs)
+    sentences = [f"The logs are in {logs}."]
+    if keep:
+        cluster.detach()
+        sentences.append(f"The cluster stays until `kubernetes down --name {cluster.layout.name}`.")
+    return sentences

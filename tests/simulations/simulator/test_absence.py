@@ -1,0 +1,58 @@
+"""Machines that are off and not removed: the others go on, and an operator helps only if they cannot."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+
+from simulations.simulator import faults
+from simulations.simulator.absence import PATIENCE_S, has_majority, help_without_majority
+from simulations.simulator.plan import Plan
+from simulations.simulator.run import run
+from simulations.simulator.simulated import SimulatedStage
+
+StageOf = Callable[..., SimulatedStage]
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(("off", "is_helped"), [(["n3"], False), (["n2", "n3"], True)])
+def test_an_operator_helps_only_without_a_majority(
+    stage_of: StageOf, off: list[str], is_helped: bool
+) -> None:
+    """Two of three electors need no operator, but one does."""
+    stage = stage_of()
+    stage.run(2.0)
+    stage.lose(*off)
+    stage.trouble.off.update(off)
+    calls: list[None] = []
+
+    help_without_majority(stage.trouble, lambda: calls.append(None))
+    stage.run(2 * PATIENCE_S)
+
+    assert has_majority(stage.world) != is_helped
+    assert (len(calls), not stage.trouble.off) == (is_helped, is_helped)
+
+
+def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: StageOf) -> None:
+    """The operator does not add that machine to the command."""
+    stage = stage_of()
+    first, second = stage.join(2)
+    stage.run(10.0)
+    stage.trouble.off.add(first)
+    stage.lose(first, second)
+
+    removal = stage.trouble.remove([second], "n1", Random(1))
+    stage.run(15.0)
+
+    assert (removal.is_resting, removal.done) == (True, False)
+
+
+def test_random_runs_end_with_requests_to_the_majority() -> None:
+    """One of the first runs with the fault gets a new member and a new pool without the lost machine."""
+    seeds = [seed for seed in range(1, 40) if faults.draw(str(seed), ("off",))]
+    outcomes = (run(Plan(seed=seed, faults=("off",), nodes=4, minutes=0.2)) for seed in seeds)
+
+    assert any(outcome.held and outcome.reached["served-by-majority"] for outcome in outcomes)

@@ -1,0 +1,25 @@
+"""The operators who check the network."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+
+from simulations.simulator.inspections import Inspectors
+from simulations.simulator.simulated import SimulatedStage
+
+
+@pytest.mark.slow
+def test_they_see_the_findings_of_members(stage_of: Callable[..., SimulatedStage]) -> None:
+    """Their requests reach all members, and disturb nothing."""
+    stage = stage_of()
+    inspectors = Inspectors(stage.clients, Random(1))
+    inspectors.start()
+    stage.run(10)
+    inspectors.stop()
+    stage.judge()
+
+    assert [] == stage.checkers.violations
+    assert stage.clients.counters["finding-shown"]

@@ -1,0 +1,163 @@
+"""Services of type LoadBalancer on real nodes, with both families, in both modes of kube-proxy."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.testbeds.kubernetes import installing, looking, workload
+from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from simulations.testbeds.kubernetes.entering import in_network
+from simulations.testbeds.kubernetes.layout import Variant
+from simulations.testbeds.kubernetes.node import Node
+from support.management import until
+
+DEPLOY = Path(__file__).resolve().parents[4] / "deploy"
+ADDRESSES = ("192.0.2.200", "2001:db8::200")
+GROUP = {
+    "apiVersion": "purelb.io/v2",
+    "kind": "ServiceGroup",
+    "metadata": {"name": "default", "namespace": "kube-system"},
+    "spec": {
+        "local": {
+            "v4pools": [{"subnet": "192.0.2.0/24", "pool": "192.0.2.200-192.0.2.210"}],
+            "v6pools": [{"subnet": "2001:db8::/64", "pool": "2001:db8::200/120"}],
+        }
+    },
+}
+KUBELET_PORT = 10250
+SLOW_S = 120.0
+"""Extra seconds for pods to start on a busy machine."""
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.root,
+    pytest.mark.nightly,
+    pytest.mark.usefixtures("kubernetes_machine"),
+]
+
+
+@pytest.fixture(params=["iptables", "nftables"])
+def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Three nodes with weaveipam as their pod network."""
+    remove_leftovers()
+    made = Cluster(f"balancer-{os.getpid()}")
+    try:
+        made.start(3, print, with_image=True, variant=Variant(request.param, is_dual_stack=True))
+        installing.install(made, DEPLOY / "kubernetes")
+        yield made
+    finally:
+        made.stop()
+
+
+def kubectl(cluster: Cluster, *words: str) -> str:
+    """The output of a command, which must succeed."""
+    done = cluster.control.kubectl(words)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def change(cluster: Cluster, subject: str, **spec: Any) -> None:
+    """Changes the spec of `KIND/NAME`."""
+    kubectl(cluster, "patch", subject, "--type=merge", "--patch", json.dumps({"spec": spec}))
+
+
+def service(cluster: Cluster) -> Any:
+    """The Service of the pods."""
+    return json.loads(kubectl(cluster, "get", "service", workload.NAME, "--output=json"))
+
+
+def fetch(namespace: Path, address: str) -> str:
+    """The name of the pod that answers a client in a network namespace; empty if none does."""
+
+    def get() -> str:
+        connection = http.client.HTTPConnection(address, workload.SERVICE_PORT, timeout=0.5)
+        with suppress(OSError, http.client.HTTPException), closing(connection):
+            connection.request("GET", "/")
+            return connection.getresponse().read().decode().strip()
+        return ""
+
+    return in_network(namespace, get)
+
+
+def reach_all(namespace: Path, address: str, pods: set[str]) -> None:
+    """Waits until each of these pods has answered at an address."""
+    seen: set[str] = set()
+
+    def has_all() -> bool:
+        seen.update(fetch(namespace, address) for _ in range(4))
+        return seen >= pods
+
+    until(has_all, SLOW_S)
+
+
+def holders(nodes: list[Node], address: str) -> list[Node]:
+    """The nodes that have an address."""
+    return [node for node in nodes if node.run(["ip", "address", "show", "to", address]).stdout]
+
+
+def serve(cluster: Cluster) -> dict[str, str]:
+    """Adds IPv6 to the pods' pool, and starts two pods behind a Service. Returns the node of each pod."""
+    kubectl(cluster, "apply", "-f", str(DEPLOY / "services" / "definitions.yaml"))
+    kubectl(cluster, "apply", "-k", str(DEPLOY / "services"))
+    until(lambda: cluster.control.kubectl(["get", "weavepool/pods"]).returncode == 0, SLOW_S)
+    change(cluster, "weavepool/pods", ranges=["10.32.0.0/13", "fd00:32::/64"])
+    until(lambda: all("fd00:32::" in str(looking.ask(node, "/v1/ring")) for node in cluster.nodes), SLOW_S)
+    kubectl(cluster, "wait", "--for=condition=Established", "crd/servicegroups.purelb.io")
+    workload.apply(cluster, [GROUP])
+    workload.start(cluster, 2)
+    kubectl(cluster, "rollout", "status", f"deployment/{workload.NAME}", "--timeout=3m")
+    change(cluster, f"service/{workload.NAME}", type="LoadBalancer", ipFamilyPolicy="RequireDualStack")
+    return {pod.name.partition("/")[2]: pod.node for pod in looking.pods(cluster) if workload.has(pod.name)}
+
+
+def check_reach(cluster: Cluster, pods: set[str]) -> None:
+    """A client outside reaches all pods, and no other port. Each node reaches them at the cluster IPs."""
+    for address in ADDRESSES:
+        reach_all(cluster.network.control, address, pods)
+        with pytest.raises(TimeoutError):
+            in_network(cluster.network.control, partial(socket.create_connection, (address, KUBELET_PORT), 1))
+    for address in service(cluster)["spec"]["clusterIPs"]:
+        for node in cluster.nodes:
+            reach_all(cluster.network.node(node.number), address, pods)
+
+
+def check_findings(cluster: Cluster) -> None:
+    """The cluster has none."""
+    inside = ["--namespace=kube-system", "exec", "daemonset/weaveipam", "--container=weaveipam", "--"]
+    for option in ("--all", "--network"):
+        kubectl(cluster, *inside, "weaveipam", "check", option)
+
+
+def test_a_client_outside_reaches_the_pods(cluster: Cluster) -> None:
+    """Also with the policy `Local`, and after a power cut of its node while the API server is down."""
+    pods, outside = serve(cluster), cluster.network.control
+    check_reach(cluster, set(pods))
+    check_findings(cluster)
+
+    change(cluster, f"service/{workload.NAME}", externalTrafficPolicy="Local")
+
+    def is_local(address: str) -> bool:
+        answering = {pods.get(fetch(outside, address)) for _ in range(10)}
+        return answering == {node.name for node in holders(cluster.nodes, address)}
+
+    for address in ADDRESSES:
+        until(partial(is_local, address))
+
+    (lost,) = until(lambda: len(found := holders(cluster.nodes, ADDRESSES[0])) == 1 and found)
+    others = [node for node in cluster.nodes if node.number != lost.number]
+    cluster.control.stop_api_server()
+    lost.halt()
+
+    for address in ADDRESSES:
+        reach_all(outside, address, {pod for pod, node in pods.items() if node != lost.name})
+    until(lambda: all(len(holders(others, address)) == 1 for address in ADDRESSES))

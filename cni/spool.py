@@ -34,17 +34,16 @@ Tell = Callable[[Report], None]
 
 
 class Spool:
-    """The recorded deletions. Only one task at a time may call `drain`."""
+    """
+    The recorded deletions. Only one task at a time may call `drain`.
+
+    Args:
+        directory: Where the CNI program looks for it: `spool` beside the socket.
+        disk: A directory that survives a reboot.
+        report: Gets the number of deletions, and problems.
+    """
 
     def __init__(self, directory: Path, disk: Path, report: Tell = lambda _: None) -> None:
-        """
-        Does not read anything yet.
-
-        Args:
-            directory: Where the CNI program looks for it: `spool` beside the socket.
-            disk: A directory that survives a reboot.
-            report: Gets the number of deletions, and problems.
-        """
         self.directory = directory
         self._disk = disk
         self._directories: tuple[Path, ...] = (directory,)

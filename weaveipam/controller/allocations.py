@@ -68,7 +68,17 @@ class Held(NamedTuple):
 
 
 class Allocations:
-    """The allocations of one part of the controller, as they were last seen."""
+    """
+    The allocations of one part of the controller, as they were last seen.
+
+    Args:
+        daemon: On this host.
+        part: Such as `claims`. It is also the name of the pool for addresses that no other pool has.
+        wanted: Returns the addresses of all pool objects in the default network.
+        apart: Returns those in other networks, by network. `cover` creates and deletes these networks.
+        keys_name_addresses: Whether each key is only ever used for one address. Then no other daemon is
+            asked whether it has the key.
+    """
 
     def __init__(
         self,
@@ -79,17 +89,6 @@ class Allocations:
         apart: Callable[[], Mapping[str, Places]] = dict,
         keys_name_addresses: bool = False,
     ) -> None:
-        """
-        Does not ask anything yet.
-
-        Args:
-            daemon: On this host.
-            part: Such as `claims`. It is also the name of the pool for addresses that no other pool has.
-            wanted: Returns the addresses of all pool objects in the default network.
-            apart: Returns those in other networks, by network. `cover` creates and deletes these networks.
-            keys_name_addresses: Whether each key is only ever used for one address. Then no other daemon is
-                asked whether it has the key.
-        """
         self._keys_name_addresses = keys_name_addresses
         self.held: dict[str, Held] = {}
         """By key. Until the first `look`, it is empty."""

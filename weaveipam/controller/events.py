@@ -15,18 +15,17 @@ SUBJECT = "weaveipam"
 
 
 class Announcer:
-    """Writes events for one controller. Repeated findings count up the same event."""
+    """
+    Writes events for one controller. Repeated findings count up the same event.
+
+    Args:
+        client: Connected to the API server.
+        namespace: Of the DaemonSet.
+        reporter: The name of this controller.
+        diary: Writes the log, which has all findings even if the API server fails.
+    """
 
     def __init__(self, client: Client, namespace: str, reporter: str, diary: Diary) -> None:
-        """
-        Does not write anything yet.
-
-        Args:
-            client: Connected to the API server.
-            namespace: Of the DaemonSet.
-            reporter: The name of this controller.
-            diary: Writes the log, which has all findings even if the API server fails.
-        """
         self._client = client
         self._namespace = namespace
         self._reporter = reporter

@@ -36,18 +36,17 @@ Found: TypeAlias = Mapping[Kind, Kind]
 
 
 class Installed:
-    """Looks for the kinds that one part of the controller needs."""
+    """
+    Looks for the kinds that one part of the controller needs.
+
+    Args:
+        client: Connected to the API server.
+        diary: Gets failures.
+        any_of: The part runs if at least one of these kinds is installed.
+        also: More kinds that the part uses. They are looked for only if the part can run.
+    """
 
     def __init__(self, client: Client, diary: Diary, any_of: Wanted, also: Wanted | None = None) -> None:
-        """
-        Does not ask anything yet.
-
-        Args:
-            client: Connected to the API server.
-            diary: Gets failures.
-            any_of: The part runs if at least one of these kinds is installed.
-            also: More kinds that the part uses. They are looked for only if the part can run.
-        """
         self._client = client
         self._diary = diary
         self._any_of = any_of

@@ -35,7 +35,6 @@ class IpamClaims:
     """The claims of all namespaces."""
 
     def __init__(self, client: Client, daemon: Daemon, diary: Diary) -> None:
-        """Does not do anything yet."""
         self._client = client
         self._daemon = daemon
         self._diary = diary

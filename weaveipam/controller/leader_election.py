@@ -80,7 +80,16 @@ def term_of(lease: Object | None) -> tuple[Any, ...]:
 
 
 class Election:
-    """One candidate, and the Lease in the API server."""
+    """
+    One candidate, and the Lease in the API server.
+
+    Args:
+        client: Connected to the API server.
+        namespace: Of the Lease.
+        name: Of the Lease.
+        identity: Unique among the candidates.
+        diary: Gets each change of the leader, and failures.
+    """
 
     def __init__(
         self,
@@ -90,16 +99,6 @@ class Election:
         identity: str,
         diary: Diary,
     ) -> None:
-        """
-        Does not take part yet.
-
-        Args:
-            client: Connected to the API server.
-            namespace: Of the Lease.
-            name: Of the Lease.
-            identity: Unique among the candidates.
-            diary: Gets each change of the leader, and failures.
-        """
         self.claim = Claim(identity)
         self.leads = False
         self.tried_at = time.monotonic()

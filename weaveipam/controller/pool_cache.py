@@ -28,7 +28,6 @@ class ClusterPools:
     """All pools but those of network instances, as they were last read or changed."""
 
     def __init__(self, daemon: Daemon) -> None:
-        """Does not read anything yet."""
         self.cluster = ""
         """The id of the cluster; empty until it is known."""
         self.members = (0, 0)

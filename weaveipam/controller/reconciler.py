@@ -46,7 +46,20 @@ def without_managers(item: Object) -> Object:
 
 
 class Reconciler:
-    """Follows all objects of one kind."""
+    """
+    Follows all objects of one kind.
+
+    Args:
+        client: Connected to the API server.
+        kind: Of the objects.
+        work: Is called for each object at the start, and after each change; never twice at the same time
+            for the same object.
+        diary: Gets failures.
+        at_once: How many objects are handled at the same time.
+        keep: Removes parts of objects to save memory.
+        deleted: Gets the last state of an object when its deletion is seen, before `work` is called. It
+            is not called for objects that vanished while nobody was watching.
+    """
 
     def __init__(
         self,
@@ -59,20 +72,6 @@ class Reconciler:
         keep: Keep = without_managers,
         deleted: Callable[[Object], None] = lambda _: None,
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            kind: Of the objects.
-            work: Is called for each object at the start, and after each change; never twice at the same time
-                for the same object.
-            diary: Gets failures.
-            at_once: How many objects are handled at the same time.
-            keep: Removes parts of objects to save memory.
-            deleted: Gets the last state of an object when its deletion is seen, before `work` is called. It
-                is not called for objects that vanished while nobody was watching.
-        """
         self.objects: dict[Key, Object] = {}
         """All objects, as they were last seen or written."""
         self.listed = asyncio.Event()

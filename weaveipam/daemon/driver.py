@@ -180,7 +180,18 @@ class _Waiting:
 
 
 class Driver:
-    """The only task that uses the node. Call `run` once, then `ask`, and `stop` at the end."""
+    """
+    The only task that uses the node. Call `run` once, then `ask`, and `stop` at the end.
+
+    Args:
+        node: The node to run.
+        store: Where its records are written.
+        transport: Sends its packets.
+        report: Gets its reports.
+        inbox: Packets that wait for it.
+        rebuild: Creates the node from the store when it has taken a new identity. Called in another
+            thread, while nothing is written.  None: the node never needs that.
+    """
 
     def __init__(
         self,
@@ -191,18 +202,6 @@ class Driver:
         inbox: Inbox,
         rebuild: Callable[[Restart], StateMachine] | None = None,
     ) -> None:
-        """
-        Does not start anything yet.
-
-        Args:
-            node: The node to run.
-            store: Where its records are written.
-            transport: Sends its packets.
-            report: Gets its reports.
-            inbox: Packets that wait for it.
-            rebuild: Creates the node from the store when it has taken a new identity. Called in another
-                thread, while nothing is written.  None: the node never needs that.
-        """
         self._node = node
         self._rebuild = rebuild
         self._store = store

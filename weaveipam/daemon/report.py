@@ -77,7 +77,15 @@ def _bound_logger(style: Literal["json", "console"], stream: TextIO) -> Filterin
 
 
 class Reporter:
-    """Writes reports to the log. Call it in the event loop's thread. It never raises."""
+    """
+    Writes reports to the log. Call it in the event loop's thread. It never raises.
+
+    Args:
+        style: `json`: one object on each line; `console`: for people, with colours on a terminal.
+        level: Reports below this level are counted, but not written.
+        stream: Where to write. Its errors are ignored.
+        clock: Monotonic, in seconds.
+    """
 
     def __init__(
         self,
@@ -86,15 +94,6 @@ class Reporter:
         stream: TextIO,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """
-        Does not write anything yet.
-
-        Args:
-            style: `json`: one object on each line; `console`: for people, with colours on a terminal.
-            level: Reports below this level are counted, but not written.
-            stream: Where to write. Its errors are ignored.
-            clock: Monotonic, in seconds.
-        """
         self._logger = _bound_logger(style, stream)
         self.level = level
         """Reports below this level are counted, but not written. May change at any time."""

@@ -58,7 +58,15 @@ def end_with_threads() -> None:
 
 
 class Follower:
-    """Keeps this host's routes until `end` is called."""
+    """
+    Keeps this host's routes until `end` is called.
+
+    Args:
+        config: The configuration.
+        log: Gets each change, with its reason.
+        ready: Called with the MTU of pods when all routes are set and the daemon can allocate.
+        findings: Returns further findings about the host, for each look at it.
+    """
 
     def __init__(
         self,
@@ -67,15 +75,6 @@ class Follower:
         ready: Callable[[int], None],
         findings: Callable[[], Sequence[Report]] = tuple,
     ) -> None:
-        """
-        Changes nothing yet.
-
-        Args:
-            config: The configuration.
-            log: Gets each change, with its reason.
-            ready: Called with the MTU of pods when all routes are set and the daemon can allocate.
-            findings: Returns further findings about the host, for each look at it.
-        """
         self._config = config
         self._log = log
         self._ready = ready

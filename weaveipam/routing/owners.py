@@ -36,18 +36,17 @@ _REST_S_MAX = 1.0
 
 
 class Answers:
-    """The latest answer of the daemon."""
+    """
+    The latest answer of the daemon.
+
+    Args:
+        client: Connected to the daemon.
+        pools: The names of the pools to route, or `*`.
+        log: Gets an event when the daemon stops answering, and when it answers again.
+        wake: Called in another thread when `view` has changed.
+    """
 
     def __init__(self, client: Client, pools: Sequence[str], log: Log, wake: Callable[[], None]) -> None:
-        """
-        Does not send requests yet.
-
-        Args:
-            client: Connected to the daemon.
-            pools: The names of the pools to route, or `*`.
-            log: Gets an event when the daemon stops answering, and when it answers again.
-            wake: Called in another thread when `view` has changed.
-        """
         self._client = client
         self._pools = ",".join(pools)
         self._log = log

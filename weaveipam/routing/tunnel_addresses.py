@@ -31,17 +31,16 @@ def key_of(node: str, version: int) -> str:
 
 
 class Sources:
-    """Keeps the addresses allocated as long as they are needed."""
+    """
+    Keeps the addresses allocated as long as they are needed.
+
+    Args:
+        client: Connected to the daemon.
+        log: Gets an event if an address cannot be allocated.
+        wake: Called in another thread when `addresses` has changed.
+    """
 
     def __init__(self, client: Client, log: Log, wake: Callable[[], None]) -> None:
-        """
-        Does not send requests yet.
-
-        Args:
-            client: Connected to the daemon.
-            log: Gets an event if an address cannot be allocated.
-            wake: Called in another thread when `addresses` has changed.
-        """
         self._client = client
         self._log = log
         self._wake = wake

@@ -18,20 +18,19 @@ from weaveipam.core.protocol.reports import Level, Report
 
 
 class Log:
-    """Writes reports. Can be called from any thread, and never raises."""
+    """
+    Writes reports. Can be called from any thread, and never raises.
+
+    Args:
+        style: `json`: one object on each line; `console`: for people.
+        level: Reports below this level are not written.
+        stream: Where to write. Its errors are ignored.
+        clock: Seconds since 1970.
+    """
 
     def __init__(
         self, style: str, level: Level, stream: TextIO, clock: Callable[[], float] = time.time
     ) -> None:
-        """
-        Does not write anything yet.
-
-        Args:
-            style: `json`: one object on each line; `console`: for people.
-            level: Reports below this level are not written.
-            stream: Where to write. Its errors are ignored.
-            clock: Seconds since 1970.
-        """
         self._style = style
         self._level = level
         self._stream = stream

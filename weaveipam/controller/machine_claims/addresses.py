@@ -33,16 +33,15 @@ class _Noted(NamedTuple):
 
 
 class Addresses:
-    """The address objects of one contract, and what they say about pools and claims."""
+    """
+    The address objects of one contract, and what they say about pools and claims.
+
+    Args:
+        shared: Pools and daemon.
+        form: How the objects are written.
+    """
 
     def __init__(self, shared: Shared, form: ClaimFormat) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            shared: Pools and daemon.
-            form: How the objects are written.
-        """
         self.form = form
         self.objects = Reconciler(
             shared.client,

@@ -50,7 +50,17 @@ class Contracts(NamedTuple):
 
 
 class MachineClaims:
-    """The claims of all contracts."""
+    """
+    The claims of all contracts.
+
+    Args:
+        client: Connected to the API server.
+        daemon: On this host.
+        announcer: Writes events.
+        diary: Writes the log.
+        still_leads: As in `Shared`.
+        separation: The address spaces of pools without an annotation.
+    """
 
     def __init__(
         self,
@@ -61,17 +71,6 @@ class MachineClaims:
         still_leads: Callable[[], Awaitable[bool]] = always,
         separation: spaces.Separation = "shared",
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            daemon: On this host.
-            announcer: Writes events.
-            diary: Writes the log.
-            still_leads: As in `Shared`.
-            separation: The address spaces of pools without an annotation.
-        """
         self._separation = separation
         self._still_leads = still_leads
         self._client = client
@@ -110,7 +109,18 @@ def _contracts(found: Found) -> Contracts:
 
 
 class Serving:
-    """Serves the claims of some contracts."""
+    """
+    Serves the claims of some contracts.
+
+    Args:
+        client: Connected to the API server.
+        daemon: On this host.
+        announcer: Writes events.
+        diary: Writes the log.
+        found: What is installed.
+        still_leads: As in `Shared`.
+        separation: The address spaces of pools without an annotation.
+    """
 
     def __init__(
         self,
@@ -122,18 +132,6 @@ class Serving:
         still_leads: Callable[[], Awaitable[bool]],
         separation: spaces.Separation,
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            daemon: On this host.
-            announcer: Writes events.
-            diary: Writes the log.
-            found: What is installed.
-            still_leads: As in `Shared`.
-            separation: The address spaces of pools without an annotation.
-        """
         claims, pools, clusters = found
         self._diary = diary
         self._separation = separation

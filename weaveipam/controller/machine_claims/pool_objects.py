@@ -33,7 +33,15 @@ With 10,000 of them, an API server needs about one second for each change.
 
 
 class PoolObjects:
-    """The pool objects of one kind."""
+    """
+    The pool objects of one kind.
+
+    Args:
+        shared: Pools and daemon.
+        form: How the objects are written.
+        cluster: Returns an owner reference to a Cluster; None if it does not exist.
+        locate: Puts a pool with this object into its address space.
+    """
 
     def __init__(
         self,
@@ -42,15 +50,6 @@ class PoolObjects:
         cluster: Callable[[Key], dict[str, Any] | None],
         locate: Callable[[Pool, Object], None],
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            shared: Pools and daemon.
-            form: How the objects are written.
-            cluster: Returns an owner reference to a Cluster; None if it does not exist.
-            locate: Puts a pool with this object into its address space.
-        """
         self.form = form
         self.objects = Reconciler(shared.client, form.kind, self._handle, shared.diary, at_once=4)
         self._shared = shared

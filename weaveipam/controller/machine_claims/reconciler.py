@@ -55,17 +55,16 @@ _NEW_KIND = "cannot find RESTMapping"
 
 
 class Engine:
-    """Serves the claims of one contract."""
+    """
+    Serves the claims of one contract.
+
+    Args:
+        shared: Pools and daemon.
+        addresses: The objects with the addresses of the claims.
+        clusters: The Clusters of Cluster API, which can be paused.
+    """
 
     def __init__(self, shared: Shared, addresses: Addresses, clusters: Mapping[Key, Object]) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            shared: Pools and daemon.
-            addresses: The objects with the addresses of the claims.
-            clusters: The Clusters of Cluster API, which can be paused.
-        """
         self._shared = shared
         self._addresses = addresses
         self._form = addresses.form

@@ -45,7 +45,18 @@ RESIGN_S = 30.0
 
 
 class Keeper:
-    """Watches the nodes of one cluster while its controller leads."""
+    """
+    Watches the nodes of one cluster while its controller leads.
+
+    Args:
+        client: Connected to the API server.
+        daemon: Connected to the daemon on this host.
+        namespace: Where bindings are stored.
+        deletions: Plans the removals. Must be new, because grace times begin when this controller starts
+            to lead.
+        announcer: Shows findings to operators.
+        diary: Writes the log.
+    """
 
     def __init__(
         self,
@@ -56,18 +67,6 @@ class Keeper:
         announcer: Announcer,
         diary: Diary,
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            daemon: Connected to the daemon on this host.
-            namespace: Where bindings are stored.
-            deletions: Plans the removals. Must be new, because grace times begin when this controller starts
-                to lead.
-            announcer: Shows findings to operators.
-            diary: Writes the log.
-        """
         self._client = client
         self._daemon = daemon
         self._namespace = namespace

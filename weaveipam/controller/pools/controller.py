@@ -39,7 +39,16 @@ IDLE_SHARE = 20
 
 
 class WeavePools:
-    """Keeps the objects while this controller leads."""
+    """
+    Keeps the objects while this controller leads.
+
+    Args:
+        client: Connected to the API server.
+        cluster: The pools.
+        announcer: Writes events.
+        diary: Writes the log.
+        look_s: Seconds between two looks at the cluster's pools.
+    """
 
     def __init__(
         self,
@@ -49,16 +58,6 @@ class WeavePools:
         diary: Diary,
         look_s: float = LOOK_S,
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            cluster: The pools.
-            announcer: Writes events.
-            diary: Writes the log.
-            look_s: Seconds between two looks at the cluster's pools.
-        """
         self._look_s = look_s
         self._client = client
         self._cluster = cluster

@@ -28,7 +28,6 @@ class PoolDeletions:
     """Deletions that are not finished."""
 
     def __init__(self, client: Client, cluster: ClusterPools) -> None:
-        """Does not do anything yet."""
         self.deleted: dict[Key, Object] = {}
         """Objects that somebody has deleted, in their last state."""
         self._client = client

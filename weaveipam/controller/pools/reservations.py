@@ -32,20 +32,19 @@ class Wish(NamedTuple):
 
 
 class Reservations:
-    """Keeps the objects while this controller leads."""
+    """
+    Keeps the objects while this controller leads.
+
+    Args:
+        client: Connected to the API server.
+        cluster: The pools.
+        diary: Writes the log.
+        changed: Gets the names of pools that must reserve other addresses than before.
+    """
 
     def __init__(
         self, client: Client, cluster: ClusterPools, diary: Diary, changed: Callable[[Collection[str]], None]
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            cluster: The pools.
-            diary: Writes the log.
-            changed: Gets the names of pools that must reserve other addresses than before.
-        """
         self.shares: dict[str, tuple[str, ...]] = {}
         """The addresses that each pool must reserve, by its name."""
         self.applied: dict[str, tuple[str, ...]] = {}

@@ -48,7 +48,16 @@ class _Settled(NamedTuple):
 
 
 class Equality:
-    """Compares objects with pools, and changes one of the two."""
+    """
+    Compares objects with pools, and changes one of the two.
+
+    Args:
+        client: Connected to the API server.
+        cluster: The pools.
+        announcer: Writes events.
+        objects: Gets each object that is written.
+        reservations: Know which addresses other objects reserve.
+    """
 
     def __init__(
         self,
@@ -58,16 +67,6 @@ class Equality:
         objects: Reconciler,
         reservations: Reservations,
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            cluster: The pools.
-            announcer: Writes events.
-            objects: Gets each object that is written.
-            reservations: Know which addresses other objects reserve.
-        """
         self._client = client
         self._cluster = cluster
         self._announcer = announcer

@@ -21,7 +21,15 @@ AT_ONCE = 4
 
 
 class Holdings:
-    """Allocates and releases, one step at a time for each address."""
+    """
+    Allocates and releases, one step at a time for each address.
+
+    Args:
+        allocations: Those of Services.
+        ledger: Gets the results.
+        diary: Gets failures.
+        still_leads: Asks whether no other controller has led since this one began.
+    """
 
     def __init__(
         self,
@@ -30,15 +38,6 @@ class Holdings:
         diary: Diary,
         still_leads: Callable[[], Awaitable[bool]],
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            allocations: Those of Services.
-            ledger: Gets the results.
-            diary: Gets failures.
-            still_leads: Asks whether no other controller has led since this one began.
-        """
         self._allocations = allocations
         self._ledger = ledger
         self._diary = diary

@@ -97,7 +97,6 @@ class Serving:
     """Serves the Services with one setup."""
 
     def __init__(self, access: Access, setup: Setup, outage_s: float = OUTAGE_S) -> None:
-        """Does not do anything yet."""
         client, daemon, namespace, announcer, diary, still_leads = access
         self._access = access
         self._has_groups = setup.groups is not None

@@ -55,7 +55,6 @@ class Link:
     """The manager of one group."""
 
     def __init__(self, name: str, settings: NetBox | External, around: Context) -> None:
-        """Does not ask anything yet."""
         self.name = name
         self.settings = settings
         self.is_retired = False

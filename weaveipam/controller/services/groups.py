@@ -26,7 +26,17 @@ NAMESPACES_KEY = "group-namespaces"
 
 
 class Groups:
-    """The ServiceGroups of all namespaces."""
+    """
+    The ServiceGroups of all namespaces.
+
+    Args:
+        access: To the API server.
+        kind: In the version to use.
+        namespaces: Only their groups count.
+        world: Has the sources of the groups.
+        links: To the managers of groups, by name.
+        changed: Is called when `items` may be different.
+    """
 
     def __init__(
         self,
@@ -38,17 +48,6 @@ class Groups:
         links: Mapping[str, Link],
         changed: Callable[[], None],
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            access: To the API server.
-            kind: In the version to use.
-            namespaces: Only their groups count.
-            world: Has the sources of the groups.
-            links: To the managers of groups, by name.
-            changed: Is called when `items` may be different.
-        """
         self.objects = Reconciler(access.client, kind, self._handle, access.diary)
         self.ready = asyncio.Event()
         """Must be set when the world is known."""

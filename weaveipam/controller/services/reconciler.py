@@ -56,7 +56,6 @@ class Engine:
     """Follows all Services."""
 
     def __init__(self, parts: Parts) -> None:
-        """Does not do anything yet."""
         self.objects = Reconciler(
             parts.client,
             SERVICES,

@@ -29,17 +29,16 @@ _PUBLIC, _KEY = "tls.crt", "tls.key"
 
 
 class SharedCertificate:
-    """Reads the certificate, and creates or renews it if necessary."""
+    """
+    Reads the certificate, and creates or renews it if necessary.
+
+    Args:
+        client: Connected to the API server.
+        namespace: Of the Secret.
+        clock: Returns the time.
+    """
 
     def __init__(self, client: Client, namespace: str, clock: Callable[[], datetime] = utc_now) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            client: Connected to the API server.
-            namespace: Of the Secret.
-            clock: Returns the time.
-        """
         self._client = client
         self._namespace = namespace
         self._clock = clock

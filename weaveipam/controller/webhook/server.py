@@ -45,7 +45,17 @@ Decide: TypeAlias = Callable[[Mapping[str, Any]], Awaitable[Decision]]
 
 
 class Webhook:
-    """Serves reviews while the cluster has the objects of the webhook."""
+    """
+    Serves reviews while the cluster has the objects of the webhook.
+
+    Args:
+        certificate: Of the server.
+        decide: Decides about each change.
+        diary: Gets the failures of reviews.
+        port: Of TCP.
+        host: The address to listen on. None: all.
+        look_s: Seconds between two looks at the certificate.
+    """
 
     def __init__(
         self,
@@ -56,17 +66,6 @@ class Webhook:
         host: str | None = None,
         look_s: float = LOOK_S,
     ) -> None:
-        """
-        Does not do anything yet.
-
-        Args:
-            certificate: Of the server.
-            decide: Decides about each change.
-            diary: Gets the failures of reviews.
-            port: Of TCP.
-            host: The address to listen on. None: all.
-            look_s: Seconds between two looks at the certificate.
-        """
         self._certificate = certificate
         self._decide = decide
         self._diary = diary

@@ -104,23 +104,20 @@ class NetBox:
     Sends requests to one NetBox.
 
     All methods raise `AbsentError` if NetBox fails or does not answer, `DeniedError` and `RejectedError`.
+
+    Args:
+        url: As for `api_url`.
+        token: Called for each request, so that the token can be replaced.
+        ca_file: Certificates to trust instead of those of the system.
+        timeout_s: For each attempt of a request.
+
+    Raises:
+        ManagerError: the URL or the file is wrong.
     """
 
     def __init__(
         self, url: str, token: Callable[[], str], ca_file: Path | None = None, timeout_s: float = TIMEOUT_S
     ) -> None:
-        """
-        Does not connect yet.
-
-        Args:
-            url: As for `api_url`.
-            token: Called for each request, so that the token can be replaced.
-            ca_file: Certificates to trust instead of those of the system.
-            timeout_s: For each attempt of a request.
-
-        Raises:
-            ManagerError: the URL or the file is wrong.
-        """
         self.url = api_url(url)
         self._token = token
         self._timeout_s = timeout_s

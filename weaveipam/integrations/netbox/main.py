@@ -30,7 +30,6 @@ class Synchroniser:
     """Keeps one cluster and NetBox in step."""
 
     def __init__(self, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, log: Log) -> None:
-        """Does not ask anybody yet."""
         self._config = config
         self._netbox = netbox
         self._cluster = cluster

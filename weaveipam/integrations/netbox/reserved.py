@@ -49,7 +49,20 @@ class _Note:
 
 
 class ReservedAddresses(Manager):
-    """The addresses of one tenant."""
+    """
+    The addresses of one tenant.
+
+    Args:
+        url: Of NetBox, with or without `/api/`.
+        tenant: Its slug.
+        token: Called for each request.
+        cluster: Marks the addresses of this cluster.
+        vrf: The name of the only VRF whose addresses are given out. Empty: the global table. None: all.
+        custom_fields: Values for the fields that are empty in a record that is changed.
+
+    Raises:
+        ManagerError: the URL is wrong, or the tenant is empty.
+    """
 
     can_list = True
 
@@ -63,20 +76,6 @@ class ReservedAddresses(Manager):
         vrf: str | None = None,
         custom_fields: Mapping[str, Any] | None = None,
     ) -> None:
-        """
-        Does not connect yet.
-
-        Args:
-            url: Of NetBox, with or without `/api/`.
-            tenant: Its slug.
-            token: Called for each request.
-            cluster: Marks the addresses of this cluster.
-            vrf: The name of the only VRF whose addresses are given out. Empty: the global table. None: all.
-            custom_fields: Values for the fields that are empty in a record that is changed.
-
-        Raises:
-            ManagerError: the URL is wrong, or the tenant is empty.
-        """
         self._netbox = NetBox(url, token)
         self._tenant = tenant.strip()
         if not self._tenant:

@@ -37,7 +37,15 @@ class Routed(NamedTuple):
 
 
 class Inspection:
-    """Looks at the host and sends probes, in the threads of the requests."""
+    """
+    Looks at the host and sends probes, in the threads of the requests.
+
+    Args:
+        config: The configuration.
+        log: Gets the findings, and has those of the other parts.
+        repair: Returns when routes and rules were compared once more.
+        others: Returns further findings about the host.
+    """
 
     def __init__(
         self,
@@ -46,15 +54,6 @@ class Inspection:
         repair: Callable[[], None],
         others: Callable[[], Sequence[Report]],
     ) -> None:
-        """
-        Looks at nothing yet.
-
-        Args:
-            config: The configuration.
-            log: Gets the findings, and has those of the other parts.
-            repair: Returns when routes and rules were compared once more.
-            others: Returns further findings about the host.
-        """
         self._config = config
         self._log = log
         self._repair = repair

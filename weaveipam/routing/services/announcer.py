@@ -49,7 +49,7 @@ class Announcer:
         wake: Callable[[], None],
         rule: Callable[[], None],
     ) -> None:
-        """Changes nothing yet. Its thread calls `wake` when `exported` changes, and `rule` for `ports`."""
+        """Its thread calls `wake` when `exported` changes, and `rule` for `ports`."""
         self._config = config
         self._client = client
         self._log = log

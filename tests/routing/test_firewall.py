@@ -12,9 +12,9 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
-from weaveipam.routing.chains import masquerade_chain
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables, of_host
+from weaveipam.routing.masquerade import masquerade_chain
 from weaveipam.system.log import Log
 
 pytestmark = [

@@ -1,5 +1,5 @@
 """
-Keeps our chains in iptables. `weaveipam.routing.chains` has their rules.
+Keeps our chains in iptables. `chains` and `masquerade` have their rules.
 
 A rule that accepts must be called from iptables' own chain: otherwise the policy of that chain may drop.
 """
@@ -20,12 +20,11 @@ from weaveipam.routing.chains import (
     Port,
     ServicePorts,
     forward_chain,
-    from_node_chain,
-    masquerade_chain,
     node_chains,
     services_chain,
 )
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
+from weaveipam.routing.masquerade import from_node_chain, masquerade_chain
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.system.log import Log
 

@@ -16,9 +16,9 @@ import pytest
 
 from support.patience import PATIENCE_S
 from weaveipam.errors import ConfigError
+from weaveipam.integrations.address_manager import AbsentError
 from weaveipam.integrations.grpc.external import ExternalManager
 from weaveipam.integrations.grpc.main import Settings, running
-from weaveipam.integrations.manager import AbsentError
 
 pytestmark = pytest.mark.slow
 

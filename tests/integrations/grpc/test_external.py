@@ -10,10 +10,10 @@ import grpc
 import pytest
 
 from ring.address import Family
+from weaveipam.integrations.address_manager import AbsentError, FullError, ManagerError, Usage, Wanted
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
 from weaveipam.integrations.grpc.schemas import Message
-from weaveipam.integrations.manager import AbsentError, FullError, ManagerError, Usage, Wanted
 
 DUAL = Wanted(service="shop/web", families=(Family.V6, Family.V4))
 METHODS = schemas.purelb().methods

@@ -24,9 +24,9 @@ from support.network_plans import API, claim, instance, prefix
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
 from weaveipam.client import asynchronous
+from weaveipam.integrations.address_manager import AbsentError, Wanted
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
-from weaveipam.integrations.manager import AbsentError, Wanted
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
 from weaveipam.integrations.nephio.errors import PlanError
 from weaveipam.integrations.nephio.planner import Planner

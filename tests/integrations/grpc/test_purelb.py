@@ -16,10 +16,10 @@ from ring.address import Family
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.relay import Relay
 from support.patience import PATIENCE_S
+from weaveipam.integrations.address_manager import AbsentError, FullError, ManagerError, Wanted
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
 from weaveipam.integrations.grpc.main import Settings, running
-from weaveipam.integrations.manager import AbsentError, FullError, ManagerError, Wanted
 
 pytestmark = pytest.mark.slow
 

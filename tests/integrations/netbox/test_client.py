@@ -11,7 +11,7 @@ import pytest
 from simulations.testbeds.netbox import database
 from simulations.testbeds.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
 from support.broken_server import broken_server
-from weaveipam.integrations.manager import AbsentError, ManagerError
+from weaveipam.integrations.address_manager import AbsentError, ManagerError
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
     DeniedError,

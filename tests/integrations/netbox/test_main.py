@@ -25,8 +25,8 @@ from weaveipam.cli.program import program
 from weaveipam.client.blocking import Client
 from weaveipam.config.netbox import load_netbox
 from weaveipam.core.protocol.reports import Level
+from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
-from weaveipam.integrations.manager import SHARING_LABEL
 from weaveipam.integrations.netbox.client import NetBox
 from weaveipam.integrations.netbox.cluster import Cluster
 from weaveipam.integrations.netbox.main import Synchroniser

@@ -11,7 +11,7 @@ import pytest
 from ring.address import Family
 from simulations.testbeds.netbox.database import ADDRESSES, TENANTS, VRFS
 from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
-from weaveipam.integrations.manager import AbsentError, FullError, ManagerError, Wanted
+from weaveipam.integrations.address_manager import AbsentError, FullError, ManagerError, Wanted
 from weaveipam.integrations.netbox.reserved import ReservedAddresses
 
 Build = Callable[..., ReservedAddresses]

@@ -10,7 +10,7 @@ from weaveipam.controller.free_list import Place
 from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.sources import Part, Source
-from weaveipam.integrations.manager import SHARING_LABEL
+from weaveipam.integrations.address_manager import SHARING_LABEL
 
 PREFIX = "service/"
 SHARED = "shared:"

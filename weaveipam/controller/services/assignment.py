@@ -15,7 +15,7 @@ from weaveipam.controller.services.catalog import Catalog, WaitError
 from weaveipam.controller.services.service import ADDRESSES, ALLOCATED_FROM, MULTI_POOL, Service
 from weaveipam.controller.services.sources import Part, Source
 from weaveipam.controller.services.waiting_list import NODES, RETRY
-from weaveipam.integrations.manager import Wanted
+from weaveipam.integrations.address_manager import Wanted
 from weaveipam.kube.objects import Condition
 
 

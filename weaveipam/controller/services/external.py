@@ -23,7 +23,14 @@ from weaveipam.controller.services.service import ALLOCATED_FROM, Service, place
 from weaveipam.controller.services.sources import External, NetBox
 from weaveipam.controller.services.waiting_list import Waiting
 from weaveipam.errors import ConfigError
-from weaveipam.integrations.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
+from weaveipam.integrations.address_manager import (
+    AbsentError,
+    FullError,
+    Manager,
+    ManagerError,
+    Usage,
+    Wanted,
+)
 from weaveipam.kube.client import ApiError
 
 RETRY_S = 2.0

@@ -8,7 +8,7 @@ import os
 from contextlib import suppress
 
 from weaveipam.controller.services.sources import External, NetBox
-from weaveipam.integrations.manager import AbsentError, Manager, ManagerError
+from weaveipam.integrations.address_manager import AbsentError, Manager, ManagerError
 from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
 
 SECRETS = Kind("secrets")

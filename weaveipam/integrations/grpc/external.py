@@ -10,9 +10,16 @@ from urllib.parse import quote
 import grpc
 
 from ring.address import Family, format_address, parse_address
+from weaveipam.integrations.address_manager import (
+    AbsentError,
+    FullError,
+    Manager,
+    ManagerError,
+    Usage,
+    Wanted,
+)
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.schemas import Message
-from weaveipam.integrations.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
 
 DEADLINE_S = 10.0
 """Seconds for a call. PureLB gives its servers as many."""

@@ -20,8 +20,8 @@ from weakref import WeakValueDictionary
 from ring.address import Family
 from weaveipam.client.asynchronous import RefusedError
 from weaveipam.core.protocol.requests import Reason
+from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.keys import Keys
-from weaveipam.integrations.manager import SHARING_LABEL
 
 T = TypeVar("T")
 

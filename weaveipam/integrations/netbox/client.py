@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeAlias
 import aiohttp
 from yarl import URL
 
-from weaveipam.integrations.manager import AbsentError, ManagerError
+from weaveipam.integrations.address_manager import AbsentError, ManagerError
 
 Record: TypeAlias = dict[str, Any]
 Filters: TypeAlias = Mapping[str, str | int | Sequence[str]]

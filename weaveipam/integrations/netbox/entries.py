@@ -7,7 +7,7 @@ from ipaddress import ip_address, ip_interface, ip_network
 from typing import NamedTuple, Self
 
 from weaveipam.config.netbox import NetBoxConfig
-from weaveipam.integrations.manager import SHARING_LABEL
+from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
 from weaveipam.integrations.netbox.cluster import Cluster
 from weaveipam.integrations.netbox.marks import Mark, vrf_of

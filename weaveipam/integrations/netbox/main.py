@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from weaveipam.client.blocking import RefusedError, UnreachableError
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.core.protocol.reports import Report
-from weaveipam.integrations.manager import FullError, ManagerError
+from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox.client import NetBox
 from weaveipam.integrations.netbox.cluster import Cluster, Difference
 from weaveipam.integrations.netbox.mirror import Mirror

@@ -21,7 +21,14 @@ from ipaddress import ip_address, ip_interface
 from typing import Any
 
 from ring.address import Family
-from weaveipam.integrations.manager import AbsentError, FullError, Manager, ManagerError, Usage, Wanted
+from weaveipam.integrations.address_manager import (
+    AbsentError,
+    FullError,
+    Manager,
+    ManagerError,
+    Usage,
+    Wanted,
+)
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
     Filters,

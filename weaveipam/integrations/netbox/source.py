@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, subtract, union
 from weaveipam.config.netbox import NetBoxConfig, Source
-from weaveipam.integrations.manager import FullError, ManagerError
+from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox import blocks
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator
 
 from simulations.checkers.base import CLIENTS_OWN, Questions
-from simulations.simulator.facts import Fact, Observed, Refused
+from simulations.simulator.facts import Fact, Forgot, Observed, Refused
 
 ANSWER_S = 30.0
 """
@@ -27,6 +27,8 @@ class Liveness:
         self._questions = Questions()
         self._settled_at = math.inf
         self._late: set[int] = set()
+        self._has_absent_owners = False
+        """Whether an identity is gone. A name that it has stays with it until it is removed."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
         """As `Checker.hear`."""
@@ -34,10 +36,15 @@ class Liveness:
         match fact:
             case Observed():
                 yield from self._look(fact)
+                self._has_absent_owners |= bool(fact.gone)
                 if fact.settled:
                     self._settled_at = min(self._settled_at, fact.when)
+            case Forgot():
+                self._has_absent_owners = True
             case Refused() if asked is not None and asked.when >= self._settled_at:
-                if fact.reason not in EXCUSES:
+                is_named = asked.wish is not None and asked.wish.sticky
+                may_be_away = self._has_absent_owners and is_named and fact.reason == "not-ready"
+                if fact.reason not in EXCUSES and not may_be_away:
                     yield f"all is settled, and {asked.machine} refuses {asked.key}: {fact.detail}"
             case _:
                 pass

@@ -9,7 +9,8 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.liveness import ANSWER_S, EXCUSES, Liveness
-from simulations.simulator.facts import Asked, Observed, View
+from simulations.simulator.facts import Asked, Fact, Forgot, Observed, Refused, View
+from weaveipam.core.protocol.requests.allocation import Allocate
 
 Tell = Callable[[Checker, str], list[str]]
 
@@ -73,3 +74,18 @@ def test_another_life_owes_nothing(view: Callable[..., View]) -> None:
     list(liveness.hear(Asked(0.0, 1, "n1", Peer("n1", 7), "a", give=True)))
 
     assert list(liveness.hear(Observed(100.0, {"n1": view("n1")}))) == []
+
+
+@pytest.mark.parametrize(("sticky", "forgot"), [(True, True), (True, False), (False, True)])
+def test_a_name_can_stay_with_a_lost_identity(*, sticky: bool, forgot: bool) -> None:
+    """Only then may a settled cluster refuse it as not ready, and only requests for names."""
+    wish = Allocate("a", name="db", sticky=sticky)
+    facts: list[Fact] = [
+        *([Forgot(0.0, "n1")] if forgot else []),
+        Observed(1.0, {}, settled=True),
+        Asked(2.0, 1, "n1", Peer("n1", 7), "a", give=True, wish=wish),
+        Refused(3.0, 1, "not-ready", "it is away"),
+    ]
+    liveness = Liveness()
+
+    assert any(text for fact in facts for text in liveness.hear(fact)) is not (sticky and forgot)

@@ -115,6 +115,19 @@ def test_a_name_in_use_stays_with_its_absent_owner() -> None:
     assert address(ask(it, "b", cluster_key("old"))) == had
 
 
+def test_a_running_daemon_is_not_blamed_for_its_earlier_identity() -> None:
+    """After a disk is lost, the refusal for one of its names says so, also at that daemon."""
+    it = formed()
+    address(ask(it, "e", cluster_key("old")))
+    earlier = it.hosts["e"].peer
+    it.lose_disk("e")
+    it.start("e")
+    it.run(20)
+
+    for daemon in "be":
+        assert f"at {earlier}, an earlier identity of e" in ask(it, daemon, cluster_key("old")).detail
+
+
 def test_a_daemon_that_is_cut_off_makes_no_new_name() -> None:
     """The others may take its unused names. Afterwards both sides give the same answer."""
     it = formed()

@@ -201,7 +201,7 @@ class ClientRequests:
                 why = why_no_names(waiting.request)
         else:
             is_certain = place is not None and self._names.is_in_use(place)
-            why = why_away(self._local, waiting, holder, is_certain=is_certain)
+            why = why_away(self._local, waiting, holder, self._searches.reachable(), is_certain=is_certain)
         return [*steps, *self._refuse(waiting, Refusal(Reason.NOT_READY, why))]
 
     def refuse_waiting(self, detail: str) -> list[Reply]:

@@ -175,13 +175,15 @@ def why_unstored(waiting: WaitingClient, electors: str) -> str:
     return f"{_keeping(waiting.request)} {electors}."
 
 
-def why_away(local: LocalState, waiting: WaitingClient, keeper: Peer, *, is_certain: bool) -> str:
+def why_away(
+    local: LocalState, waiting: WaitingClient, keeper: Peer, reachable: Iterable[Peer], *, is_certain: bool
+) -> str:
     """Why a request for the addresses of a name has waited in vain for the daemon that keeps them."""
     has = "has its addresses" if is_certain else "may be in use"
-    why = (
-        f"{_keeping(waiting.request)} {has} at {keeper.name}, which did not answer "
-        f"within {waiting.request.wait_s:g} s"
-    )
+    where = f"{keeper.name}, which did not answer within {waiting.request.wait_s:g} s"
+    if any(peer.name == keeper.name and peer > keeper for peer in reachable):
+        where = f"{keeper}, an earlier identity of {keeper.name}"
+    why = f"{_keeping(waiting.request)} {has} at {where}"
     return with_advice(why, local.advise((keeper,)))
 
 

@@ -16,13 +16,14 @@ import pytest
 
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from support.loopback import own_host
 from weaveipam.core.protocol.keyring import Key
 
 pytestmark = pytest.mark.slow
 
 OLD, NEW = Key(bytes(range(16))), Key(bytes(range(32)))
 PORT = 6790
-HOSTS = {"a": "127.83.0.1", "b": "127.83.0.2", "c": "127.83.0.3"}
+HOSTS = {"a": own_host(81), "b": own_host(82), "c": own_host(83)}
 REFUSED = ("unsealed-packet", "unknown-key", "forged-packet", "refused-by-peer", "bad-packet")
 """The events for packets that a daemon, or its peer, cannot decrypt."""
 

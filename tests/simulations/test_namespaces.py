@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from pyroute2 import netns
 
 from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, Attachment, ConflistRunner, addresses_of
 from simulations.testbeds.hosts.namespaces import HOST_BRIDGE, Lab, ping, why_unavailable
+from support.namespaces import namespaces_of
 
 pytestmark = [
     pytest.mark.root,
@@ -41,19 +42,19 @@ def test_hosts_reach_each_other_unless_cut(lab: Lab) -> None:
 
 def test_close_removes_every_namespace() -> None:
     """A lab leaves no namespaces behind, even after an error."""
-    before = set(netns.listnetns())
+    before = set(namespaces_of(os.getpid()))
 
     def fail_in_the_middle() -> None:
         with Lab() as lab:
             lab.add_host("a", "172.30.0.11/24")
             lab.add_pod()
-            assert len(set(netns.listnetns()) - before) == 3
+            assert len(set(namespaces_of(os.getpid())) - before) == 3
             raise RuntimeError("on purpose")
 
     with pytest.raises(RuntimeError, match="on purpose"):
         fail_in_the_middle()
 
-    assert set(netns.listnetns()) <= before
+    assert set(namespaces_of(os.getpid())) <= before
 
 
 def conflist(directory: Path, host: int) -> Path:

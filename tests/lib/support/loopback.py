@@ -5,8 +5,13 @@ import os
 from simulations.testbeds.hosts.place import Place
 
 
+def own_host(network: int) -> str:
+    """An address in 127.NETWORK.0.0/16 that only this process uses."""
+    high, low = divmod(os.getpid() % 65536, 256)
+    return f"127.{network}.{high}.{low}"
+
+
 def own_place() -> Place:
     """A place that only this process uses, for one daemon at a time."""
-    high, low = divmod(os.getpid() % 65536, 256)
-    endpoint = f"127.85.{high}.{low}:6783"
+    endpoint = f"{own_host(85)}:6783"
     return Place(bind=endpoint, advertise=endpoint, namespace=None)

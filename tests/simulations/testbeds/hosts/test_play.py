@@ -15,7 +15,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from pyroute2 import netns
 
 from simulations.scenarios import cloned_image
 from simulations.simulator.stage import CannotError
@@ -23,6 +22,7 @@ from simulations.testbeds.hosts.impair import Segment
 from simulations.testbeds.hosts.namespaces import processes_in, why_unavailable
 from simulations.testbeds.hosts.play import play
 from simulations.testbeds.hosts.stage import HostStage, Setting
+from support.namespaces import namespaces_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
 
@@ -34,14 +34,11 @@ root = [
 ]
 
 
-def namespaces(pid: int) -> list[str]:
-    """The network namespaces of a process that still exist."""
-    return [name for name in netns.listnetns() if name.startswith(f"weaveipam-{pid}-")]
-
-
 def left(pid: int) -> list[str]:
     """The remaining namespaces and directories of a process's runs."""
-    return namespaces(pid) + [path.name for path in Path(tempfile.gettempdir()).glob(f"weaveipam-*-{pid}-*")]
+    return namespaces_of(pid) + [
+        path.name for path in Path(tempfile.gettempdir()).glob(f"weaveipam-*-{pid}-*")
+    ]
 
 
 def wait(holds: Callable[[], object]) -> None:
@@ -58,8 +55,8 @@ def playing() -> Iterator[tuple[subprocess.Popen[bytes], list[int]]]:
     code = "from simulations.testbeds.hosts.play import play; play('idle', nodes=2, minutes=1)"
     with subprocess.Popen([sys.executable, "-c", code], stderr=subprocess.DEVNULL) as process:
         try:
-            wait(lambda: len(processes_in(namespaces(process.pid))) == 2)
-            yield process, processes_in(namespaces(process.pid))
+            wait(lambda: len(processes_in(namespaces_of(process.pid))) == 2)
+            yield process, processes_in(namespaces_of(process.pid))
         finally:
             process.kill()
 

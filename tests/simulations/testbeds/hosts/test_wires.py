@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import threading
 
 import pytest
-from pyroute2 import netns
 
 from simulations.testbeds.hosts.namespaces import Lab, ping, why_unavailable
 from simulations.testbeds.hosts.wires import Wires
+from support.namespaces import namespaces_of
 
 pytestmark = [
     pytest.mark.root,
@@ -19,7 +20,7 @@ pytestmark = [
 
 def test_frames_pass_and_wait() -> None:
     """A ping takes the delays of both cables. Afterwards no namespace and no thread is left."""
-    before = set(netns.listnetns()), threading.active_count()
+    before = set(namespaces_of(os.getpid())), threading.active_count()
     with Wires() as wires, Lab(wires.cable) as lab:
         first = lab.add_host("a", "172.30.0.11/24")
         lab.add_host("b", "172.30.0.12/24")
@@ -31,7 +32,7 @@ def test_frames_pass_and_wait() -> None:
     assert quick is not None
     assert slow is not None
     assert quick < 0.08 <= slow < 0.2
-    assert set(netns.listnetns()) <= before[0]
+    assert set(namespaces_of(os.getpid())) <= before[0]
     assert threading.active_count() == before[1]
 
 

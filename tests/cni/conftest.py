@@ -6,6 +6,7 @@ import asyncio
 import json
 import subprocess
 import sys
+import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -256,13 +257,14 @@ class Host:
     ) -> tuple[int, Any]:
         """The exit status of the CNI program, and its output as JSON; None without output."""
         environ = {**variables(verb, container), "WEAVEIPAM_CNI_SOCKET": str(self.socket), **more}
-        process = await asyncio.create_subprocess_exec(
-            self.program,
-            env=environ,
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-        )
-        output, _ = await process.communicate(configuration() if stdin is None else stdin)
+        # With a pipe, a short timeout of the program could end before a busy test has written to it.
+        with tempfile.TemporaryFile() as file:
+            file.write(configuration() if stdin is None else stdin)
+            file.seek(0)
+            process = await asyncio.create_subprocess_exec(
+                self.program, env=environ, stdin=file, stdout=asyncio.subprocess.PIPE
+            )
+        output, _ = await process.communicate()
         assert process.returncode is not None
         return process.returncode, json.loads(output) if output else None
 

@@ -4,13 +4,24 @@ from __future__ import annotations
 
 import socket
 import subprocess
+import time
 
 import pytest
 
 from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import set_sysctl
+from support.patience import PATIENCE_S
 from weaveipam.routing.kernel_events import Events
 
 pytestmark = pytest.mark.root
+
+
+def wait_for_carrier() -> None:
+    """The kernel reports the carrier of a new device up to a second late."""
+    ends = time.monotonic() + PATIENCE_S
+    while b"state UP" not in subprocess.check_output(["ip", "link", "show", "eth0"]):
+        assert time.monotonic() < ends, "eth0 has no carrier"
+        time.sleep(0.02)
 
 
 @pytest.mark.parametrize(
@@ -26,6 +37,9 @@ pytestmark = pytest.mark.root
 )
 def test_only_what_may_cost_routes_is_a_reason(host: str, command: str, reason: str) -> None:
     """Changes of the host's network cause a check of all routes. Pods that start and end do not."""
+    # Otherwise the kernel reports a link-local address one or two seconds later.
+    set_sysctl(host, "net.ipv6.conf.eth0.disable_ipv6", "1")
+    within(host, wait_for_carrier)
 
     def look() -> str:
         with Events(protocol=87, own_port=1) as events:

@@ -12,7 +12,7 @@ from typing import Any, NoReturn, Self
 
 from cni.codes import CniError, Code
 from ring.address import Family, Range, parse_address
-from weaveipam.config.drafts import link_of
+from weaveipam.config.range_drafts import link_of
 from weaveipam.config.tables import Table
 
 _LENGTHS = tuple(map(str, range(Family.V6.bits + 1)))

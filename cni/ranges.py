@@ -18,7 +18,7 @@ from typing import TypeAlias
 from cni.fields import Block, interface_of, subnet_of, wrong
 from cni.knownkeys import BOUNDED_RANGE, RANGE, refuse_unknown
 from ring.address import Family, Range, format_range, subtract
-from weaveipam.config.drafts import link_of
+from weaveipam.config.range_drafts import link_of
 from weaveipam.core.protocol.requests.allocation import first_of_link
 
 RANGES_MAX = 64

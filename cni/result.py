@@ -17,7 +17,7 @@ from cni.gateways import link_settings
 from cni.ipam import Ipam, Route
 from cni.netconf import ONE_OF_EACH_FAMILY, VERSIONS, Network
 from ring.address import Family, format_address
-from weaveipam.config.printing import attributes_table
+from weaveipam.config.pool_printer import attributes_table
 from weaveipam.core.protocol.values import Allocation, Assigned, Attributes
 
 

@@ -14,7 +14,7 @@ from cni.fields import Block, address_of, interface_of, wrong
 from cni.knownkeys import WHEREABOUTS_RANGE, refuse_unknown
 from cni.ranges import RangeSet, Span, bound, not_empty, read_excluded
 from ring.address import Family, Range, format_range
-from weaveipam.config.drafts import link_of
+from weaveipam.config.range_drafts import link_of
 
 _HOST_BITS_MIN = 2
 """A smaller range has no addresses between the first and the last one."""

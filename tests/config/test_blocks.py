@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from ring.address import Family
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
 from weaveipam.core.protocol.values import BlockSize, NodeBlock
 
 DUAL = ["10.244.0.0/16", "fd00::/48"]

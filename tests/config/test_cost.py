@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from weaveipam.config.merging import merged
-from weaveipam.config.ordering import in_order
-from weaveipam.config.patching import patched
+from weaveipam.config.pool_change_order import in_order
+from weaveipam.config.pool_merge import merged
+from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool, parse_pools
-from weaveipam.config.printing import pool_table
 from weaveipam.core.protocol.values import Pool
 
 Steps = Callable[[Callable[[], object]], int]

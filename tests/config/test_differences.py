@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from weaveipam.config.config import load
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.running import Difference, option_differences, pool_differences
+from weaveipam.config.reload_plan import Difference, option_differences, pool_differences
 
 
 def test_options_are_shown_as_in_a_file() -> None:

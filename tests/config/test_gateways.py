@@ -12,10 +12,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range, format_address, format_range
-from weaveipam.config.drafts import cidr_length
-from weaveipam.config.patching import patched, replaced
+from weaveipam.config.pool_patch import patched, replaced
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
+from weaveipam.config.range_drafts import cidr_length
 from weaveipam.core.protocol.values import Pool, is_default
 
 

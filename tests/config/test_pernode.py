@@ -8,8 +8,8 @@ import pytest
 
 from ring.address import Family
 from weaveipam.config.blocks import read_per_node
-from weaveipam.config.drafts import draft_of
 from weaveipam.config.pools import parse_pool
+from weaveipam.config.range_drafts import draft_of
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NodeBlock
 

@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range, format_range, parse_address, parse_range, subtract
-from weaveipam.config.drafts import draft_of
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool, parse_pools
-from weaveipam.config.printing import pool_table
+from weaveipam.config.range_drafts import draft_of
 from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX
 from weaveipam.core.protocol.values import Attributes, Pool, Route
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from weaveipam.config.patching import patched
+from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
 
 TABLE = {"name": "lan", "ranges": ["192.0.2.16/28"], "services": "local", "service_selector": "app=web"}
 

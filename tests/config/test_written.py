@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from ring.address import Range, format_address, format_range, meeting, parse_range, subtract
-from weaveipam.config.drafts import written_of
-from weaveipam.config.merging import merged
-from weaveipam.config.patching import patched, replaced
+from weaveipam.config.pool_merge import merged
+from weaveipam.config.pool_patch import patched, replaced
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
+from weaveipam.config.range_drafts import written_of
 from weaveipam.core.protocol.codec import decode_record, encode_record
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.records import ConfigRecord

@@ -12,10 +12,10 @@ import pytest
 
 from ring.ring import Peer
 from weaveipam.config.config import Config, load
-from weaveipam.config.patching import patched
+from weaveipam.config.pool_patch import patched
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.running import Difference, PoolOutcome
-from weaveipam.config.writing import toml_text
+from weaveipam.config.reload_plan import Difference, PoolOutcome
+from weaveipam.config.toml_writer import toml_text
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keyring import Key, KeyRing
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request

@@ -32,7 +32,7 @@ def config() -> None:
     """
     document = ask("GET", "/v1/config")
     if format_flag() is None:
-        from weaveipam.config.writing import toml_text  # noqa: PLC0415 - slow to import
+        from weaveipam.config.toml_writer import toml_text  # noqa: PLC0415 - slow to import
 
         print(toml_text(_origins(document), document["pools"], _note(document)), end="")
         return

@@ -9,7 +9,7 @@ from typing import IO, Any, TypeVar
 import click
 
 from weaveipam.cli.common import Failure
-from weaveipam.config.documents import read_table
+from weaveipam.config.file_formats import read_table
 
 F = TypeVar("F", bound=Callable[..., Any])
 

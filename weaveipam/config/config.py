@@ -135,7 +135,7 @@ def load(
     Args:
         flags: Values by option key. None and empty tuples mean that the flag is absent.
         environ: The whole environment.
-        file: In the format of `documents.read_table`. None: there is no file.
+        file: In the format of `file_formats.read_table`. None: there is no file.
         host_name: The default of `name`.
         on_terminal: Whether logs go to a terminal.
         check: Returns further problems, a sentence each.

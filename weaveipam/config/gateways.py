@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.config.drafts import Draft, cidr_length, has_edges, link_of, overlapping, written_of
+from weaveipam.config.range_drafts import Draft, cidr_length, has_edges, link_of, overlapping, written_of
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NAMES, Pool, PoolRange, is_default
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeAlias
 
-from weaveipam.config.documents import read_table
+from weaveipam.config.file_formats import read_table
 
 DEFAULT_SOCKET = "/run/weaveipam/api.sock"
 """The socket of the API, for the daemon and its clients."""
@@ -125,7 +125,7 @@ def gather(
     Args:
         flags: Values by option key. None and empty tuples mean that the flag is absent.
         environ: The whole environment.
-        file: In the format of `documents.read_table`. None: there is no file.
+        file: In the format of `file_formats.read_table`. None: there is no file.
         problems: Gets a sentence for each unknown name and each value of a wrong type.
         checks: Return the problems of the tables for other commands, by their key. The second argument is the
             place of the table.

@@ -8,8 +8,8 @@ from typing import Any
 
 from ring.address import Range, format_address, format_range, meeting, parse_address, subtract
 from weaveipam.config.blocks import read_block_size, read_per_node
-from weaveipam.config.drafts import overlapping
 from weaveipam.config.gateways import Address
+from weaveipam.config.range_drafts import overlapping
 from weaveipam.config.ranges import LINK_KEYS, read_ranges
 from weaveipam.config.tables import Table
 from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes

@@ -21,8 +21,8 @@ from ring.address import (
     subtract,
     union,
 )
-from weaveipam.config.drafts import Draft, cidr_length, compact, draft_of, overlapping, range_tables
 from weaveipam.config.gateways import Address, gateways_in, set_gateways
+from weaveipam.config.range_drafts import Draft, cidr_length, compact, draft_of, overlapping, range_tables
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 

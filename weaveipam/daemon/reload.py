@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from weaveipam.config.config import Config
-from weaveipam.config.ordering import PoolStep
-from weaveipam.config.running import (
+from weaveipam.config.pool_change_order import PoolStep
+from weaveipam.config.reload_plan import (
     Difference,
     Plan,
     PoolOutcome,

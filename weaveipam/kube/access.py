@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from weaveipam.config.documents import read_table
+from weaveipam.config.file_formats import read_table
 from weaveipam.core.protocol.wording import misspelling
 from weaveipam.errors import ConfigError
 

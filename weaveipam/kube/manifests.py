@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from weaveipam.config.documents import no_doubles
+from weaveipam.config.file_formats import no_doubles
 from weaveipam.config.yaml import TextError, documents
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.kube.client import Object

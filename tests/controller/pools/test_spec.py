@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
 from weaveipam.controller.pools.spec import (
     camel,
     is_same,

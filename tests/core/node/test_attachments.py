@@ -12,7 +12,7 @@ from cni.framing import Call
 from cni.plugin import Plugin
 from ring.address import parse_cidr
 from support.cluster import Cluster, MakeCluster
-from weaveipam.config.patching import patched
+from weaveipam.config.pool_patch import patched
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.codec import decode_record, encode_record
 from weaveipam.core.protocol.records import ConfigRecord

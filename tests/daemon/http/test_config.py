@@ -14,7 +14,7 @@ import pytest
 from ring.ring import Peer
 from weaveipam.config.config import Config, load
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.writing import toml_text
+from weaveipam.config.toml_writer import toml_text
 from weaveipam.core.protocol.requests import Answer, Request
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools, PoolUse
 from weaveipam.core.protocol.requests.settings import SetJoin

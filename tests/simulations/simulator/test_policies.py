@@ -18,8 +18,8 @@ from simulations.simulator.policies import (
 )
 from simulations.simulator.pools import size_of
 from simulations.simulator.run import pools_of
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Want
 from weaveipam.core.protocol.values import Allocation, Assigned, Order, Pool

@@ -10,8 +10,8 @@ from ring.address import Family, Range
 from simulations.simulator.policies import drawn_policies
 from simulations.simulator.pool_changes import NAMES, RINGS, drawn_block, drawn_change, pool_of_block
 from simulations.simulator.run import pools_of
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
 from weaveipam.core.decisions.pool_change import clashes, request_for
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.requests import Refusal

@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_range, parse_range, subtract, union
 from weaveipam.config.gateways import NO_GATEWAY
-from weaveipam.config.patching import replaced
+from weaveipam.config.pool_patch import replaced
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, is_identical

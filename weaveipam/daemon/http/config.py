@@ -10,8 +10,8 @@ from typing import Any
 from aiohttp import web
 
 from weaveipam.config.config import Config
-from weaveipam.config.printing import pool_table
-from weaveipam.config.running import Difference, option_values
+from weaveipam.config.pool_printer import pool_table
+from weaveipam.config.reload_plan import Difference, option_values
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.http.documents import problem

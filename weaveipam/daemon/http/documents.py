@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias, assert_never
 
 from ring.address import Range, format_address, format_range, subtract
 from ring.ring import Peer, Run
-from weaveipam.config.printing import attributes_table, pool_table
+from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, Found, Released

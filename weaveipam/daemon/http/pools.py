@@ -12,7 +12,7 @@ from typing import Any
 from aiohttp import web
 
 from ring.address import Family, Range, format_range
-from weaveipam.config.patching import patched, replaced, without_unset
+from weaveipam.config.pool_patch import patched, replaced, without_unset
 from weaveipam.config.pools import name_problem, parse_pool
 from weaveipam.core.protocol.nesting import Kind
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from ring.address import Family, Range, format_range, parse_range, subtract, union
-from weaveipam.config.drafts import edges, has_edges, link_of, range_tables
 from weaveipam.config.netbox import Network, Source
+from weaveipam.config.range_drafts import edges, has_edges, link_of, range_tables
 from weaveipam.integrations.netbox.client import Record
 
 

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from weaveipam.config.merging import merged
-from weaveipam.config.patching import patched
+from weaveipam.config.pool_merge import merged
+from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
 from weaveipam.core.protocol.values import Pool
 
 P = {"name": "p", "ranges": ["10.0.0.0/24"]}

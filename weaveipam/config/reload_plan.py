@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 
 from weaveipam.config.config import HOST_LABEL, Config
 from weaveipam.config.gateways import for_people
-from weaveipam.config.merging import merged
 from weaveipam.config.options import OPTIONS
-from weaveipam.config.ordering import PoolStep, in_order
-from weaveipam.config.printing import pool_table
+from weaveipam.config.pool_change_order import PoolStep, in_order
+from weaveipam.config.pool_merge import merged
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.core.forming.other_daemons import Init
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Endpoint, Pool, is_identical

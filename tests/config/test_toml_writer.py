@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from weaveipam.config.config import load
-from weaveipam.config.printing import pool_table
-from weaveipam.config.running import option_values
-from weaveipam.config.writing import toml_text
+from weaveipam.config.pool_printer import pool_table
+from weaveipam.config.reload_plan import option_values
+from weaveipam.config.toml_writer import toml_text
 
 POOLS = (
     {

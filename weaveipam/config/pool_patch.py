@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from weaveipam.config.drafts import range_tables
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import WHOLE_KINDS, parse_pool
-from weaveipam.config.printing import pool_table
+from weaveipam.config.range_drafts import range_tables
 from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.core.protocol.values import Pool
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaveipam.config.documents import read_table
+from weaveipam.config.file_formats import read_table
 
 TABLE = {"name": "red", "ranges": ["10.80.0.0/24", "fd00::/64"], "limit": 9, "manual": True}
 

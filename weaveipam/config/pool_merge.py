@@ -11,11 +11,11 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_range, meeting, parse_range, union
-from weaveipam.config.drafts import cidr_length, overlapping, range_tables, written_of
 from weaveipam.config.gateways import gateway_entries
-from weaveipam.config.patching import MERGED_KEYS
+from weaveipam.config.pool_patch import MERGED_KEYS
+from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.config.pools import has_subnets, parse_pool
-from weaveipam.config.printing import attributes_table, pool_table
+from weaveipam.config.range_drafts import cidr_length, overlapping, range_tables, written_of
 from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.core.protocol.values import Pool, PoolRange
 

@@ -12,7 +12,7 @@ import pytest
 from weaveipam.config.config import Config, load
 from weaveipam.config.options import OPTIONS
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.running import (
+from weaveipam.config.reload_plan import (
     Plan,
     PoolOutcome,
     applied_to,
@@ -20,7 +20,7 @@ from weaveipam.config.running import (
     plan,
     with_former,
 )
-from weaveipam.config.writing import toml_text
+from weaveipam.config.toml_writer import toml_text
 from weaveipam.core.protocol.values import Pool
 
 

@@ -9,9 +9,9 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from ring.address import format_range, subtract
-from weaveipam.config.patching import patched, replaced
+from weaveipam.config.pool_patch import patched, replaced
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.printing import pool_table
 from weaveipam.core.protocol.values import Pool
 
 HELD = parse_pool(

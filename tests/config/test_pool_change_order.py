@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from weaveipam.config.ordering import in_order
+from weaveipam.config.pool_change_order import in_order
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import Pool
 

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from ring.address import format_address, format_range
-from weaveipam.config.drafts import cidr_length, written_of
 from weaveipam.config.gateways import gateway_entries
 from weaveipam.config.pools import has_subnets
+from weaveipam.config.range_drafts import cidr_length, written_of
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
     NO_ATTRIBUTES,

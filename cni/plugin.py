@@ -45,18 +45,18 @@ from weaveipam.core.protocol.requests.allocation import (
     Allocated,
     Collect,
     Lookup,
+    LookupResult,
     Release,
     Released,
     Subject,
 )
-from weaveipam.core.protocol.requests.allocation import Found as FoundAddress
-from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.sticky_names import name_address
 from weaveipam.daemon.kubernetes.pods import Found, Namespace, Pod
 
-A = TypeVar("A", Allocated, Released, FoundAddress, Status, Pools)
+A = TypeVar("A", Allocated, Released, LookupResult, Status, PoolList)
 
 
 WAIT_S = 8.0
@@ -147,7 +147,7 @@ class Plugin:
         else:
             allocation = await self._claimed(environment, request, pod, self.claims)
         if any(may_have_default_gateway(request.ipam, given) for given in allocation.given):
-            listing = _expect(Pools, await self._ask(GetPools()))
+            listing = _expect(PoolList, await self._ask(GetPools()))
             allocation = without_default_gateways(
                 request.ipam, allocation, (use.pool for use in listing.pools)
             )
@@ -164,7 +164,7 @@ class Plugin:
         found = await self._find(subject.namespace, subject.name, labels.get("uid", ""))
         choice = read_annotations(found, environment.ifname)
         if has_cidrs(choice):
-            listing = _expect(Pools, await self._ask(GetPools()))
+            listing = _expect(PoolList, await self._ask(GetPools()))
             choice = with_names(choice, tuple(use.pool for use in listing.pools))
         subject = replace(subject, labels=_labels(found.pod), namespace_labels=_labels(found.namespace))
         claim = None if found.pod is None else claim_of(found.pod, environment.ifname)
@@ -256,7 +256,7 @@ class Plugin:
             return f"{machine}/{environment.ifname}"
         start = name_address(name).start
         found = await self._ask(Lookup(address=(Family.V6, start)))
-        holder = found.allocation.key if isinstance(found, FoundAddress) and found.allocation else ""
+        holder = found.allocation.key if isinstance(found, LookupResult) and found.allocation else ""
         container, _, ifname = holder.rpartition("/")
         if container.rpartition("/")[2] != environment.container_id or ifname == environment.ifname:
             return name
@@ -269,7 +269,7 @@ class Plugin:
 
     async def _check(self, network: Network, key: str) -> None:
         previous = read_previous(network)
-        allocation = _expect(FoundAddress, await self._ask(Lookup(key=key))).allocation
+        allocation = _expect(LookupResult, await self._ask(Lookup(key=key))).allocation
         if allocation is None:
             raise CniError(Code.NOTHING_HELD, f"{key} holds no address", "run DEL and ADD again")
         missing = [

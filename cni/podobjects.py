@@ -13,9 +13,9 @@ from cni.traces import place_of
 from ring.address import Family, parse_address
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.core.protocol.requests.allocation import Found, Lookup
+from weaveipam.core.protocol.requests.allocation import Lookup, LookupResult
 from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
-from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
 from weaveipam.daemon.kubernetes.pods import MIRRORED, Directory, Pod
 from weaveipam.errors import ConfigError
@@ -77,7 +77,7 @@ class PodObjects:
             for text in pod.addresses:
                 address = parse_address(text)
                 allocation = allocated.get(address)
-                if allocation is None and isinstance(await self._ask(Lookup(address=address)), Found):
+                if allocation is None and isinstance(await self._ask(Lookup(address=address)), LookupResult):
                     found.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text))
                 elif allocation is not None and _is_of(allocation, pod) is False:
                     found.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text, allocation.key))
@@ -89,7 +89,7 @@ class PodObjects:
     async def _ranges(self) -> list[PoolRange]:
         """The ranges of all pools."""
         answer = await self._ask(GetPools())
-        pools = [use.pool for use in answer.pools] if isinstance(answer, Pools) else []
+        pools = [use.pool for use in answer.pools] if isinstance(answer, PoolList) else []
         return [part for pool in pools if pool.network == DEFAULT_NETWORK for part in pool.ranges]
 
     async def _list(self) -> tuple[Pod, ...]:

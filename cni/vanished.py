@@ -32,9 +32,9 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import (
     Allocations,
-    Found,
     GetAllocations,
     Lookup,
+    LookupResult,
     Release,
     Released,
 )
@@ -241,7 +241,7 @@ class Vanished:
         found = await self._ask(Lookup(key=key))
         if (isinstance(found, Refusal) and found.reason is not Reason.NOT_FOUND) or not is_certain():
             return False  # the next check tries again
-        allocation = found.allocation if isinstance(found, Found) else None
+        allocation = found.allocation if isinstance(found, LookupResult) else None
         if allocation is None or allocation.durable:
             return True
         if not isinstance(await self._ask(Release(key=key)), Released):

@@ -9,7 +9,7 @@ from ring.address import Range
 from ring.ring import Ring, Run, joined
 
 
-class Conflict(NamedTuple):
+class TokenConflict(NamedTuple):
     """Two statements on the same addresses with one token and two owners. The rules prevent this."""
 
     mine: Run
@@ -23,7 +23,7 @@ class Merged(NamedTuple):
     ring: Ring
     won: tuple[Run, ...]
     """The parts of `theirs` that were new to `mine`; sorted, disjoint."""
-    conflicts: tuple[Conflict, ...]
+    conflicts: tuple[TokenConflict, ...]
     """Sorted by address."""
     removed: tuple[Run, ...]
     """Runs of `mine` that are not in the merged ring."""
@@ -52,7 +52,7 @@ def merge(mine: Ring, theirs: Ring) -> Merged:
     >>> [(run.start, run.stop, run.owner.name) for run in merge(mine, theirs).ring]
     [(0, 4, 'a'), (4, 6, 'b'), (6, 8, 'a'), (8, 10, 'b')]
     """
-    conflicts: list[Conflict] = []
+    conflicts: list[TokenConflict] = []
     won = joined(_wins(mine, theirs, conflicts))
     if not won:
         return Merged(mine, (), tuple(conflicts), (), ())
@@ -62,7 +62,7 @@ def merge(mine: Ring, theirs: Ring) -> Merged:
     return Merged(laid.ring, won, tuple(conflicts), laid.removed, laid.added)
 
 
-def _wins(mine: Ring, theirs: Ring, conflicts: list[Conflict]) -> Iterator[Run]:
+def _wins(mine: Ring, theirs: Ring, conflicts: list[TokenConflict]) -> Iterator[Run]:
     """The parts of `theirs` that win over `mine`, in order."""
     for chunk in theirs.chunks:
         if mine.shares(chunk):
@@ -77,7 +77,7 @@ def _wins(mine: Ring, theirs: Ring, conflicts: list[Conflict]) -> Iterator[Run]:
                     continue
                 new = run.clipped(old.start, old.stop)
                 if old.token == run.token and old.owner != run.owner:
-                    conflicts.append(Conflict(old, new))
+                    conflicts.append(TokenConflict(old, new))
                 if new[2:] > old[2:]:
                     yield new
             if start < run.stop:

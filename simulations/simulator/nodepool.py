@@ -17,7 +17,7 @@ from weaveipam.controller.nodes.removal import Bindings, Deletions, Member, Node
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.membership import DecisionProgress, RemovePeers, ReplaceElectors
-from weaveipam.core.protocol.requests.status import GetMembers, Members
+from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 
 GRACE_S = 10.0
 LOOK_S = 2.0
@@ -131,7 +131,7 @@ class NodePool:
 def members_of(machine: Machine) -> list[Member]:
     """The members that the daemon beside a controller reports; the daemon must be `idle`."""
     shown = machine.show(GetMembers())
-    assert isinstance(shown, Members)
+    assert isinstance(shown, MemberList)
     return [
         Member(member.peer.name, f"{member.peer.incarnation:016x}", member.state.name.lower(), member.removed)
         for member in shown.members

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from ring.address import Family, Range, subtract, union
 from weaveipam.config.ranges import limited
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Answer, Refusal
 from weaveipam.core.protocol.requests.allocation import NOBODY, Allocate, Allocated, Subject, Want
 from weaveipam.core.protocol.selectors import parse_selector
@@ -193,7 +193,7 @@ def _names(pool: Pool) -> dict[tuple[Family, int], str]:
 
 def kind_for(pool: Pool | None) -> str:
     """The kind to request from a pool: an aggregate refuses requests without one."""
-    return Kind.LOOPBACK.value if pool is not None and pool.kind == Kind.AGGREGATE else ""
+    return PrefixKind.LOOPBACK.value if pool is not None and pool.kind == PrefixKind.AGGREGATE else ""
 
 
 def exactly(pool: Pool) -> Iterator[Wish]:

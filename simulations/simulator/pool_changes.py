@@ -14,7 +14,7 @@ from ring.address import Range, parse_range, subtract
 from simulations.simulator.policies import drawn_policies, trimmed
 from simulations.simulator.pools import rings_of
 from weaveipam.core.protocol.name_pools import is_for_names
-from weaveipam.core.protocol.nesting import PARENTS, Kind
+from weaveipam.core.protocol.nesting import PARENTS, PrefixKind
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.values import Allocation, Order, Pool, PoolRange
@@ -52,7 +52,7 @@ NEAR_FULL = 3
 """From this many created pools on, new ones are rare."""
 
 
-_KINDS = (*(Kind.AGGREGATE.value,) * 3, *(kind.value for kind in Kind))
+_KINDS = (*(PrefixKind.AGGREGATE.value,) * 3, *(kind.value for kind in PrefixKind))
 """Most must be aggregates, as no other kind can stand alone."""
 
 
@@ -103,20 +103,22 @@ def drawn_block(pools: Sequence[Pool], rng: Random) -> Allocate | None:
         (pool.name, addresses)
         for pool in pools
         for addresses in pool.ranges
-        if pool.kind in PARENTS[Kind.POOL] and addresses.range.size > SMALLEST
+        if pool.kind in PARENTS[PrefixKind.POOL] and addresses.range.size > SMALLEST
     ]
     if not parents or not free:
         return None
     parent, one = rng.choice(parents)
     size = one.range.size >> rng.randint(1, (one.range.size // SMALLEST).bit_length() - 1)
-    want = Want(one.family, (parent,), prefix_length=one.family.bits - size.bit_length() + 1, kind=Kind.POOL)
+    want = Want(
+        one.family, (parent,), prefix_length=one.family.bits - size.bit_length() + 1, kind=PrefixKind.POOL
+    )
     return Allocate(rng.choice(free), NESTED, (want,), dry_run=True)
 
 
 def pool_of_block(found: Allocation) -> ChangePool:
     """The new pool in a block that was found; its name is the key of the request for the block."""
     pieces = [PoolRange(address.family, address.range, address.family.bits) for address in found.addresses]
-    made = replace(_pool(found.key, found.network, pieces), kind=Kind.POOL.value)
+    made = replace(_pool(found.key, found.network, pieces), kind=PrefixKind.POOL.value)
     return ChangePool(made.name, None, made)
 
 

@@ -12,10 +12,15 @@ from simulations.simulator.pools import is_mixed, rings_of
 from weaveipam.core.protocol.codec import SINCE
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
-from weaveipam.core.protocol.requests.pools import GetPools
-from weaveipam.core.protocol.requests.pools import Pools as PoolsAnswer
-from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, RingView, Status
-from weaveipam.core.protocol.requests.status import Members as MembersAnswer
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
+from weaveipam.core.protocol.requests.status import (
+    GetMembers,
+    GetRing,
+    GetStatus,
+    MemberList,
+    RingView,
+    Status,
+)
 from weaveipam.core.protocol.values import Allocation, MemberState, Order, Pool, RingId
 
 
@@ -42,7 +47,7 @@ def is_ready(machine: Machine) -> bool:
 def pools_of(machine: Machine) -> tuple[Pool, ...]:
     """The pools that a daemon shows."""
     answer = machine.show(GetPools())
-    assert isinstance(answer, PoolsAnswer)
+    assert isinstance(answer, PoolList)
     return tuple(pool.pool for pool in answer.pools)
 
 
@@ -56,7 +61,7 @@ def owns(machine: Machine) -> bool:
 def members_of(machine: Machine) -> frozenset[str]:
     """The names of all members that a daemon knows, in whatever state, itself included."""
     answer = machine.show(GetMembers())
-    assert isinstance(answer, MembersAnswer)
+    assert isinstance(answer, MemberList)
     return frozenset(member.peer.name for member in answer.members)
 
 
@@ -85,7 +90,7 @@ def free_for(machine: Machine, request: Allocate) -> int | None:
     if request.name or want.fallback or not want.pools:
         return None
     answer = machine.show(GetPools())
-    assert isinstance(answer, PoolsAnswer)
+    assert isinstance(answer, PoolList)
     asked = [pool for pool in answer.pools if pool.pool.name in want.pools]
     return (
         None
@@ -110,7 +115,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...]) -> View:
     members = machine.show(GetMembers())
     leases = machine.show(GetAllocations())
     assert isinstance(status, Status)
-    assert isinstance(members, MembersAnswer)
+    assert isinstance(members, MemberList)
     counted = [pool for pool in status.pools if not is_for_names(pool.pool)]
     for_names = rings_of(use.pool for use in status.pools if is_for_names(use.pool))
     alive = [member for member in members.members if member.state is MemberState.ALIVE]

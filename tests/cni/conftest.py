@@ -30,15 +30,15 @@ from weaveipam.core.protocol.requests.allocation import (
     Allocated,
     Allocations,
     Collect,
-    Found,
     GetAllocations,
     Lookup,
+    LookupResult,
     Release,
     Released,
     Want,
 )
 from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished
-from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation, Assigned
 
@@ -110,13 +110,13 @@ class Allocator:
                 keys = [key for key in sorted(self.held) if key.startswith(request.prefix)]
                 return Released(tuple(self.held.pop(key) for key in keys if key not in request.keep))
             case Lookup(key=str() as key) if key in self.held:
-                return Found(self.held[key], Peer("a", 1), self.held[key].addresses[0].pool)
+                return LookupResult(self.held[key], Peer("a", 1), self.held[key].addresses[0].pool)
             case Lookup():
                 return Refusal(Reason.NOT_FOUND, f"{request.key} holds nothing here")
             case GetAllocations():
                 return Allocations(tuple(self.held.values()))
             case GetPools():
-                return Pools(())
+                return PoolList(())
             case ReportVanished():
                 self.vanished = request.keys
                 return Check(())

@@ -33,14 +33,14 @@ from weaveipam.core.protocol.keyring import UNSEALED
 from weaveipam.core.protocol.records import KnownPeer
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Lookup
-from weaveipam.core.protocol.requests.pools import GetPools, Pools
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import driver as module
 from weaveipam.daemon.driver import Driver, Inbox
 from weaveipam.errors import DiskFullError, StorageError
 
 SOURCE = Endpoint("192.0.2.1", 6783)
-ANSWER = Pools(())
+ANSWER = PoolList(())
 REQUEST = GetPools()
 REPORT = Report(Level.INFO, "told")
 

@@ -14,7 +14,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate
-from weaveipam.core.protocol.requests.pools import Pools, PoolUse
+from weaveipam.core.protocol.requests.pools import PoolList, PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool, PoolRange
@@ -71,7 +71,7 @@ class _Daemon:
     async def ask(self, request: Request) -> Answer:
         if isinstance(request, GetReport) and self.answer is STATUS:
             return REPORT
-        return STATUS if isinstance(request, GetStatus) and isinstance(self.answer, Pools) else self.answer
+        return STATUS if isinstance(request, GetStatus) and isinstance(self.answer, PoolList) else self.answer
 
     async def samples(self) -> dict[str, float]:
         """The values by name and labels, as printed."""

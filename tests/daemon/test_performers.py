@@ -38,7 +38,7 @@ from weaveipam.core.protocol.keyring import UNSEALED
 from weaveipam.core.protocol.records import Identity, KnownPeer
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Release
-from weaveipam.core.protocol.requests.pools import Pools
+from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.driver import PACKETS_PER_BATCH_MAX, REQUESTS_PER_BATCH_MAX, Driver, Inbox
@@ -46,7 +46,7 @@ from weaveipam.errors import StorageError
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)
 REQUEST = Release("k")
-ANSWER = Pools(())
+ANSWER = PoolList(())
 REPORT = Report(Level.INFO, "told")
 
 

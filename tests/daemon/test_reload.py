@@ -25,7 +25,7 @@ from weaveipam.core.protocol.requests.pools import (
     GetPools,
     NetworkChanged,
     PoolChanged,
-    Pools,
+    PoolList,
     PoolUse,
 )
 from weaveipam.core.protocol.requests.settings import (
@@ -67,7 +67,7 @@ class Node:
                 cluster = "1" * 16 if self.formed else ""
                 return Status(PEER, self.formed, "ready", "", cluster, 1, 1, (), 0, 0, (), "1")
             case GetPools():
-                return Pools(tuple(PoolUse(pool, 256, 256, 0, 0, 0) for pool in self.pools.values()))
+                return PoolList(tuple(PoolUse(pool, 256, 256, 0, 0, 0) for pool in self.pools.values()))
             case GetKeyring():
                 return Keyring(tuple(KeyView(key.id, used=False, members=()) for key in self.ring.keys))
             case SetKeyring():

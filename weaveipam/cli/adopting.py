@@ -13,8 +13,8 @@ from weaveipam.cli.sourcepools import PoolAdopter
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
-from weaveipam.integrations.migration.cluster import Cluster
-from weaveipam.integrations.migration.entries import Address, Attachment, Entry, Findings
+from weaveipam.integrations.migration.cluster import SourceCluster
+from weaveipam.integrations.migration.entries import Address, Attachment, Findings, SourceEntry
 
 LOOP = """\
   for pod in $(kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name); do
@@ -23,7 +23,7 @@ LOOP = """\
 """Imports the addresses of all nodes on Kubernetes."""
 
 
-def adopt(found: Cluster, options: ImportOptions, node: str | None, what: str) -> None:
+def adopt(found: SourceCluster, options: ImportOptions, node: str | None, what: str) -> None:
     """
     Creates the pools that are missing, claims the addresses in use on a node, and prints the results.
 
@@ -61,7 +61,9 @@ def adopt(found: Cluster, options: ImportOptions, node: str | None, what: str) -
     show(facts, rows, dry_run=options.dry_run, pools=pools, **more)
 
 
-def _needed(entries: Iterable[Entry], excluded: Collection[tuple[Family, Range]]) -> tuple[Entry, ...]:
+def _needed(
+    entries: Iterable[SourceEntry], excluded: Collection[tuple[Family, Range]]
+) -> tuple[SourceEntry, ...]:
     """Leaves out tunnels and the like whose address no pod can get anyway."""
     return tuple(
         entry
@@ -77,7 +79,7 @@ def _is_in(address: Address, ranges: Iterable[tuple[Family, Range]]) -> bool:
 class _Elsewhere:
     """Addresses in use on other nodes."""
 
-    def __init__(self, entries: Iterable[Entry], network: str) -> None:
+    def __init__(self, entries: Iterable[SourceEntry], network: str) -> None:
         nodes = {entry.address: entry.node for entry in entries}
         self._addresses = nodes.keys()
         self._network = network
@@ -120,7 +122,9 @@ def _allocated(network: str) -> set[Address]:
     }
 
 
-def _facts(entries: Collection[Entry], elsewhere: Mapping[str, int], *, is_last: bool) -> dict[str, str]:
+def _facts(
+    entries: Collection[SourceEntry], elsewhere: Mapping[str, int], *, is_last: bool
+) -> dict[str, str]:
     """Sentences about addresses that need attention."""
     facts: dict[str, str] = {}
     unnamed = sum(isinstance(entry.holder, str) for entry in entries)

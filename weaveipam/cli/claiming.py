@@ -16,7 +16,7 @@ from weaveipam.cli.common import Failure, Refused, ask
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
-from weaveipam.integrations.migration.entries import Address, Attachment, Claim, Findings, claims_of
+from weaveipam.integrations.migration.entries import Address, Attachment, Findings, ImportClaim, claims_of
 
 PROGRESS_S = 2.0
 """Seconds between two messages about the progress."""
@@ -137,7 +137,7 @@ class Claimer:
         self._excluded = {pool["name"]: [parse_range(text) for text in pool["excluded"]] for pool in pools}
         self._gateways = {pool["name"]: set(map(parse_address, pool["gateways"])) for pool in pools}
 
-    def take(self, claim: Claim) -> list[dict[str, Any]]:
+    def take(self, claim: ImportClaim) -> list[dict[str, Any]]:
         """
         Claims the addresses of one key, and returns a row for each.
 
@@ -190,7 +190,7 @@ class Claimer:
             return Why("not-owner", f"it is owned by {who}; weaveipam check says what helps")
         return None
 
-    def _claim(self, claim: Claim, addresses: tuple[Address, ...]) -> dict[Address, Why]:
+    def _claim(self, claim: ImportClaim, addresses: tuple[Address, ...]) -> dict[Address, Why]:
         """
         Claims several addresses of a key in one request, because a key cannot get more later.
 
@@ -208,7 +208,7 @@ class Claimer:
                 return {address: refused}
         return dict.fromkeys(addresses, refused)
 
-    def _refusal(self, claim: Claim, addresses: tuple[Address, ...]) -> Why | None:
+    def _refusal(self, claim: ImportClaim, addresses: tuple[Address, ...]) -> Why | None:
         body = {
             "key": claim.key,
             "addresses": [format_address(*address) for address in addresses],
@@ -246,7 +246,7 @@ def _row(
     }
 
 
-def _counted(claims: Sequence[Claim]) -> Iterator[Claim]:
+def _counted(claims: Sequence[ImportClaim]) -> Iterator[ImportClaim]:
     """The claims, with a message about the progress now and then."""
     printed_at = time.monotonic()
     for count, claim in enumerate(claims):

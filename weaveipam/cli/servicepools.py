@@ -14,7 +14,7 @@ from weaveipam.cli.sourcepools import AGREED_S, CREATED, EXISTS
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.values import Pool
-from weaveipam.integrations.migration.metallb import Setup
+from weaveipam.integrations.migration.metallb import Conversion
 
 GAP_COLUMNS = "object setting detail"
 _SETTINGS = {
@@ -27,7 +27,7 @@ _SETTINGS = {
 """Keys that an import sets, with their attributes in `Pool`."""
 
 
-def create_pools(setup: Setup, *, dry_run: bool) -> None:
+def create_pools(setup: Conversion, *, dry_run: bool) -> None:
     """
     Creates the pools that are missing, and prints the results. It changes no existing pool.
 

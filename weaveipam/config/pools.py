@@ -14,7 +14,7 @@ from weaveipam.config.ranges import LINK_KEYS, read_ranges
 from weaveipam.config.tables import Table
 from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes
 from weaveipam.core.protocol.fields import codec_of
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import labels_problems, parse_selector
 from weaveipam.core.protocol.values import (
     ANNOUNCERS_LABEL,
@@ -59,7 +59,7 @@ KEYS = (
     "masquerade",
 )
 SERVICE_MODES = ("local", "remote", "auto")
-WHOLE_KINDS = (Kind.AGGREGATE, Kind.POOL, Kind.LOOPBACK)
+WHOLE_KINDS = (PrefixKind.AGGREGATE, PrefixKind.POOL, PrefixKind.LOOPBACK)
 """Kinds of pools that are not subnets. By default they set no addresses aside, and have no gateway."""
 
 
@@ -189,8 +189,8 @@ def _order(table: Table) -> Order:
 
 def _kind(table: Table) -> str:
     kind = table.text("kind")
-    if kind and kind not in list(Kind):
-        table.wrong("kind", f"expected {', '.join(Kind)} or nothing, not {kind!r}")
+    if kind and kind not in list(PrefixKind):
+        table.wrong("kind", f"expected {', '.join(PrefixKind)} or nothing, not {kind!r}")
     return kind
 
 

@@ -30,7 +30,7 @@ from weaveipam.core.protocol.requests.network import (
     ReportNetwork,
 )
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
-from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, Members, Status
+from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.daemon.probe_targets import choose, targets_of
 
 INTERVAL_S = 10.0
@@ -197,7 +197,7 @@ class Inspector:
 async def _targets(ask: Ask) -> list[dict[str, object]]:
     """Lets this node and some others take addresses for a probe. No client has a say in which."""
     known = await ask(GetMembers())
-    members = known.members if isinstance(known, Members) else ()
+    members = known.members if isinstance(known, MemberList) else ()
     names = tuple(choose(members))
     if len(names) <= 1:
         return []

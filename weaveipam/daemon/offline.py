@@ -19,7 +19,7 @@ from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests import Answer, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import GetAllocations
-from weaveipam.core.protocol.requests.pools import Pools
+from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetRing
 from weaveipam.core.protocol.values import RingId
 from weaveipam.daemon.http.application import QUESTIONS
@@ -58,7 +58,7 @@ def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
         path: answer_document(answer) for path, answer in answers.items() if not isinstance(answer, Refusal)
     }
     pools = answers["/v1/pools"]
-    uses = pools.pools if isinstance(pools, Pools) else ()
+    uses = pools.pools if isinstance(pools, PoolList) else ()
     in_force = [use.pool for use in uses if not is_automatic(use.pool)]
     rings = sorted({RingId(pool.network, part.family) for pool in in_force for part in pool.ranges})
     runs = [answer_document(_ask(node, GetRing(ring))) for ring in rings]

@@ -27,7 +27,7 @@ from weaveipam.config.reload_plan import (
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
-from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, GetPools, Pools
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, GetPools, PoolList
 from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetInit, SetJoin
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
@@ -88,7 +88,7 @@ class Reloader:
     async def pools_in_force(self) -> tuple[Pool, ...] | None:
         """The pools of the cluster but automatic ones, sorted by name; None while there is no cluster."""
         status, answer = await self._ask(GetStatus()), await self._ask(GetPools())
-        if not isinstance(status, Status) or not isinstance(answer, Pools) or not status.cluster_id:
+        if not isinstance(status, Status) or not isinstance(answer, PoolList) or not status.cluster_id:
             return None
         return tuple(use.pool for use in answer.pools if not is_automatic(use.pool))
 

@@ -9,7 +9,13 @@ import pytest
 
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
-from weaveipam.core.decisions.obstacles import SPELLED_OUT_MAX, WaysOut, objection, removal_command, unremoved
+from weaveipam.core.decisions.obstacles import (
+    SPELLED_OUT_MAX,
+    RemovalAdvisor,
+    objection,
+    removal_command,
+    unremoved,
+)
 from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.decisions import Ballot, Removal
 from weaveipam.core.protocol.messages.membership import Rumour
@@ -46,10 +52,10 @@ def test_electors_that_have_left_count_as_removed() -> None:
     assert removal_command([C], LEDGER, table) == "weaveipam peer remove c --survivors me"
 
 
-def ways_out(table: Members, state: AcceptorState = LEDGER, *, on_kubernetes: bool = False) -> WaysOut:
+def ways_out(table: Members, state: AcceptorState = LEDGER, *, on_kubernetes: bool = False) -> RemovalAdvisor:
     """The advice of `ME`, which knows `B` and all identities in the table."""
     silent = unremoved([B, *(member.peer for member in table.all())], state, table)
-    return WaysOut(frozenset(silent), state, table, on_kubernetes)
+    return RemovalAdvisor(frozenset(silent), state, table, on_kubernetes)
 
 
 def test_a_removal_names_all_that_do_not_answer() -> None:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pytest
 
 from ring.ring import Peer
-from weaveipam.core.forming.election import Election
+from weaveipam.core.forming.election import FounderElection
 
 A, B, C, D = (Peer(name, 1) for name in "abcd")
 
@@ -28,7 +28,7 @@ def after(
 ) -> State:
     """The state after one daemon has heard these votes."""
     me = peers[index]
-    election = Election(me, expected, state.votes[index])
+    election = FounderElection(me, expected, state.votes[index])
     won = state.won
     if me not in won:
         election.vote_again(told)
@@ -92,7 +92,7 @@ def test_one_daemon_wins(seed: int) -> None:
 
 def test_nobody_votes_before_a_majority_is_known() -> None:
     """That is more than half, also of an even number."""
-    one = Election(A, 4)
+    one = FounderElection(A, 4)
 
     assert not one.vote_again({B: None})
     assert "of 4 daemons 3 must agree on a cluster, and this one knows 2 (a,b)" in one.why({B: None})
@@ -105,7 +105,7 @@ def test_nobody_votes_before_a_majority_is_known() -> None:
 
 def test_a_vote_holds_until_its_candidate_gives_up() -> None:
     """A daemon waits for a silent candidate, and its status names it."""
-    one = Election(D, 4)
+    one = FounderElection(D, 4)
     one.vote_again({B: B, C: C})
     assert B == one.vote
     assert not one.vote_again({A: A, C: C})

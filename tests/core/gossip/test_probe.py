@@ -11,7 +11,7 @@ import pytest
 
 from ring.ring import Peer
 from weaveipam.core.gossip.members import Members
-from weaveipam.core.gossip.probe import HEALING_PROBES_MAX, RELAYS_MAX, Digest, Probe
+from weaveipam.core.gossip.probe import HEALING_PROBES_MAX, RELAYS_MAX, Digest, FailureDetector
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.effects import Tell
 from weaveipam.core.protocol.messages import Header
@@ -36,7 +36,7 @@ class Prober:
     def __init__(self, count: int, seed: int = 1) -> None:
         self.now = 100.0
         self.members = Members(ME, HERE, self.now)
-        self.probe = Probe(self.members, SETTINGS, Random(seed), self.now)
+        self.probe = FailureDetector(self.members, SETTINGS, Random(seed), self.now)
         for index in range(count):
             self.hear(index, ALIVE)
 

@@ -61,7 +61,7 @@ def says(*kinds: type) -> Callable[[str, Send], bool]:
 
 def packets(cluster: Cluster, *told: Message, at: str = "a") -> list[Send]:
     """The packets that a node sends when it gets these messages from "b"."""
-    header = Header(cluster.hosts[at].node._joining.cluster_id, Peer("b", 1), Endpoint("b", 1))
+    header = Header(cluster.hosts[at].node._joiner.cluster_id, Peer("b", 1), Endpoint("b", 1))
     effects = cluster.hosts[at].node.receive(codec.encode_packet(header, told), header.endpoint, cluster.now)
     return [effect for effect in effects if isinstance(effect, Send)]
 
@@ -257,7 +257,7 @@ def accuse(cluster: Cluster, rng: Random, at: str) -> None:
     node = cluster.hosts[at].node
     member = rng.choice(node._gossip.members.all() or [node._gossip.members.me])
     state = rng.choice([MemberState.SUSPECT, MemberState.DEAD])
-    header = Header(node._joining.cluster_id, Peer("b", 1), Endpoint("b", 1))
+    header = Header(node._joiner.cluster_id, Peer("b", 1), Endpoint("b", 1))
     told = (Rumour(member.peer, member.endpoint, state, member.refutation, "b"),)
     cluster._perform(at, node.receive(codec.encode_packet(header, told), header.endpoint, cluster.now))
 
@@ -277,7 +277,7 @@ def live(cluster: Cluster, rng: Random) -> None:
             cluster.cut = set(rng.sample(NAMES, 2))
         case 5:
             cluster.cut, cluster.loss = set(), rng.choice([0.0, 0.3])
-        case 6 if host.node is not None and host.node._joining.birth is not None:
+        case 6 if host.node is not None and host.node._joiner.birth is not None:
             accuse(cluster, rng, name)
             cluster.ask(name, Allocate(f"k{cluster.now}", wait_s=0.2))
 

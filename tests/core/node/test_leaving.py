@@ -690,7 +690,7 @@ def test_late_messages_of_an_earlier_attempt_are_ignored(three: Cluster) -> None
     three.answer("a", Stay())
     three.ask("a", Leave(), wait_s=0.5)
     leaver, node = three.hosts["a"].peer, three.hosts["b"].node
-    header = Header(node._joining.cluster_id, leaver, Endpoint("a", 1))
+    header = Header(node._joiner.cluster_id, leaver, Endpoint("a", 1))
     node.receive(
         codec.encode_packet(header, (LeaveNotice(1), LeaveCancelled(1))), Endpoint("a", 1), three.now
     )

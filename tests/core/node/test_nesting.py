@@ -10,11 +10,11 @@ from ring.address import Family, Range, format_range, parse_address, parse_range
 from ring.invariants import violations
 from ring.ring import Ring
 from support.cluster import Cluster, MakeCluster, MakePool
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
 from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools, PoolUse
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.values import Allocation, Pool, RingId
 
 RING = RingId("default", Family.V4)
@@ -64,7 +64,7 @@ class Nested:
     def use(self, name: str, where: str = "a") -> PoolUse:
         """The use of a pool, as one of the daemons shows it."""
         answer = self.it.answer(where, GetPools())
-        assert isinstance(answer, Pools)
+        assert isinstance(answer, PoolList)
         return next(pool for pool in answer.pools if pool.pool.name == name)
 
     def take(self, key: str, *wants: Want, where: str = "b") -> Allocation:
@@ -82,7 +82,7 @@ class Nested:
         """Check that each address has one owner and is in one pool, and that all counts are right."""
         for name in "abc":
             answer = self.it.answer(name, GetPools())
-            assert isinstance(answer, Pools)
+            assert isinstance(answer, PoolList)
             ranges = [addresses.range for use in answer.pools for addresses in use.pool.ranges]
             tops = [
                 addresses
@@ -98,15 +98,15 @@ class Nested:
 def nested(three: Cluster, make_pool: MakePool) -> Nested:
     """A cluster with pool p, of no kind, and an aggregate of 10.8.0.0/24."""
     made = Nested(three, make_pool)
-    made.create("top", "10.8.0.0/24", Kind.AGGREGATE)
+    made.create("top", "10.8.0.0/24", PrefixKind.AGGREGATE)
     return made
 
 
 def test_children_take_their_addresses_from_their_parent(nested: Nested) -> None:
     """Parents count the rest, children are shown with their parents, and all daemons allocate from them."""
-    nested.create("net", "10.8.0.0/26", Kind.NETWORK, "b")
-    nested.create("supply", "10.8.0.128/26", Kind.POOL, "c")
-    nested.create("inner", "10.8.0.160/28", Kind.POOL, "a")
+    nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK, "b")
+    nested.create("supply", "10.8.0.128/26", PrefixKind.POOL, "c")
+    nested.create("inner", "10.8.0.160/28", PrefixKind.POOL, "a")
     nested.check()
     sizes = {name: nested.use(name, "c").size for name in ("top", "net", "supply", "inner")}
     assert {"top": 128, "net": 64, "supply": 48, "inner": 16} == sizes
@@ -125,8 +125,8 @@ def test_children_take_their_addresses_from_their_parent(nested: Nested) -> None
 
 def test_an_address_comes_from_the_innermost_pool(nested: Nested) -> None:
     """This holds for a request that names it."""
-    nested.create("supply", "10.8.0.128/26", Kind.POOL)
-    nested.create("inner", "10.8.0.160/28", Kind.POOL)
+    nested.create("supply", "10.8.0.128/26", PrefixKind.POOL)
+    nested.create("inner", "10.8.0.160/28", PrefixKind.POOL)
     assert "10.8.0.161 of inner" == shown(nested.take("i", at("10.8.0.161")))
     assert "10.8.0.176 of supply" == shown(nested.take("s", at("10.8.0.176")))
     refusal = nested.cannot("t", at("10.8.0.1"))
@@ -138,24 +138,24 @@ def test_a_child_cannot_take_addresses_in_use(nested: Nested) -> None:
     """The refusal names their users. After their release, the child can be created."""
     block = nested.take("block", Want(pools=("top",), prefix_length=26))
     text = format_range(Family.V4, block.addresses[0].range)
-    child = nested.pool("net", text, Kind.NETWORK)
+    child = nested.pool("net", text, PrefixKind.NETWORK)
     refusal = nested.refused(ChangePool("net", None, child))
     assert (Reason.IN_USE, True) == (refusal.reason, "at b by block" in refusal.detail)
     nested.it.answer("b", Release("block"))
     nested.it.run(1)
-    nested.create("net", text, Kind.NETWORK)
+    nested.create("net", text, PrefixKind.NETWORK)
     nested.check()
 
     nested.create(
-        "supply", "10.8.0.128/26" if not text.startswith("10.8.0.128") else "10.8.0.0/26", Kind.POOL
+        "supply", "10.8.0.128/26" if not text.startswith("10.8.0.128") else "10.8.0.0/26", PrefixKind.POOL
     )
     start = nested.use("supply").pool.ranges[0].range.start
     held = nested.take("addr", Want(pools=("supply",)), where="c")
     at_held = held.addresses[0].range.start & ~1
-    inner = nested.pool("inner", format_range(Family.V4, Range(at_held, at_held + 2)), Kind.POOL)
+    inner = nested.pool("inner", format_range(Family.V4, Range(at_held, at_held + 2)), PrefixKind.POOL)
     assert Reason.IN_USE is nested.refused(ChangePool("inner", None, inner)).reason
     beside = start + (32 if at_held < start + 32 else 0)
-    nested.create("inner", format_range(Family.V4, Range(beside, beside + 32)), Kind.POOL, "b")
+    nested.create("inner", format_range(Family.V4, Range(beside, beside + 32)), PrefixKind.POOL, "b")
     nested.check()
     assert held == nested.take("addr", Want(pools=("supply",)), where="c")
 
@@ -169,7 +169,7 @@ def test_a_child_can_be_any_free_block(nested: Nested) -> None:
     found = nested.it.answer("b", Allocate("rack", wants=(want,), dry_run=True))
     assert isinstance(found, Allocated), found
     (block,) = found.allocation.addresses
-    nested.create("rack", format_range(block.family, block.range), Kind.POOL, "b")
+    nested.create("rack", format_range(block.family, block.range), PrefixKind.POOL, "b")
     nested.check()
     given = [
         nested.take(f"r{number}", Want(pools=("rack",)), where="abc"[number % 3]) for number in range(12)
@@ -179,7 +179,7 @@ def test_a_child_can_be_any_free_block(nested: Nested) -> None:
 
 def test_a_deleted_child_returns_its_addresses(nested: Nested) -> None:
     """It stays while they are in use. Then its parent has them again, and allocates them."""
-    nested.create("net", "10.8.0.0/25", Kind.NETWORK)
+    nested.create("net", "10.8.0.0/25", PrefixKind.NETWORK)
     held = nested.take("web", Want(pools=("net",)), where="c")
     refusal = nested.refused(ChangePool("net", nested.use("net").pool, None))
     assert (Reason.IN_USE, True) == (refusal.reason, "at c by web" in refusal.detail)
@@ -196,17 +196,17 @@ def test_a_deleted_child_returns_its_addresses(nested: Nested) -> None:
 
 def test_a_child_keeps_the_cooldowns_of_its_parent(nested: Nested) -> None:
     """It does not allocate addresses at once that were released a moment ago."""
-    nested.create("supply", "10.8.0.128/28", Kind.POOL)
+    nested.create("supply", "10.8.0.128/28", PrefixKind.POOL)
     gone = nested.take("k", at("10.8.0.130")).addresses[0].range
     nested.it.answer("b", Release("k"))
-    nested.create("inner", "10.8.0.128/29", Kind.POOL)
+    nested.create("inner", "10.8.0.128/29", PrefixKind.POOL)
     fresh = [nested.take(f"f{number}", Want(pools=("inner",))).addresses[0].range for number in range(7)]
     assert gone not in fresh
 
 
 def test_a_parent_with_children_is_not_deleted(nested: Nested) -> None:
     """The refusal names them."""
-    nested.create("net", "10.8.0.0/26", Kind.NETWORK)
+    nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
     refusal = nested.refused(ChangePool("top", nested.use("top").pool, None), "b")
     assert (Reason.IN_USE, True) == (refusal.reason, "contains 10.8.0.0/26 'net' (network)" in refusal.detail)
     nested.delete("net", "c")
@@ -218,7 +218,7 @@ def test_a_parent_with_children_is_not_deleted(nested: Nested) -> None:
 def test_an_aggregate_can_be_created_around_pools(nested: Nested) -> None:
     """They keep their addresses, and all others are allocated from the aggregate."""
     held = nested.take("k", Want(pools=("top",), prefix_length=30))
-    nested.create("wide", "10.8.0.0/22", Kind.AGGREGATE, "c")
+    nested.create("wide", "10.8.0.0/22", PrefixKind.AGGREGATE, "c")
     nested.check()
     assert held == nested.take("k", Want(pools=("top",), prefix_length=30))
     assert ("wide", 768) == (nested.use("top").parent, nested.use("wide").size)
@@ -228,7 +228,7 @@ def test_an_aggregate_can_be_created_around_pools(nested: Nested) -> None:
 
 def test_a_parent_grows_and_shrinks_around_its_children(nested: Nested) -> None:
     """It must contain all of them, and they do not change."""
-    nested.create("net", "10.8.0.0/26", Kind.NETWORK)
+    nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
     held = nested.take("web", Want(pools=("net",)))
     top = nested.use("top").pool
     less, off = (
@@ -248,26 +248,29 @@ def test_a_parent_grows_and_shrinks_around_its_children(nested: Nested) -> None:
 
 def test_pools_follow_the_rules_for_kinds(nested: Nested) -> None:
     """The refusal says what would work. Pools without a kind are in no other pool."""
-    nested.create("net", "10.8.0.0/26", Kind.NETWORK)
+    nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
     for name, cidr, kind, detail in (
-        ("in-net", "10.8.0.0/28", Kind.POOL, "10.8.0.64/28 in 10.8.0.0/24 'top' is free"),
-        ("alone", "10.9.0.0/24", Kind.LOOPBACK, "must be directly in an aggregate"),
-        ("above", "10.8.0.0/25", Kind.POOL, "'net'"),
+        ("in-net", "10.8.0.0/28", PrefixKind.POOL, "10.8.0.64/28 in 10.8.0.0/24 'top' is free"),
+        ("alone", "10.9.0.0/24", PrefixKind.LOOPBACK, "must be directly in an aggregate"),
+        ("above", "10.8.0.0/25", PrefixKind.POOL, "'net'"),
         ("plain", "10.8.0.64/26", "", "overlap in network default"),
-        ("same", "10.8.0.0/24", Kind.AGGREGATE, "has the same addresses"),
+        ("same", "10.8.0.0/24", PrefixKind.AGGREGATE, "has the same addresses"),
         ("odd", "10.8.0.64/26", "nonsense", "there is no kind nonsense"),
     ):
         refusal = nested.refused(ChangePool(name, None, nested.pool(name, cidr, kind)))
         assert (Reason.CONFLICT, True) == (refusal.reason, detail in refusal.detail), refusal
     net = nested.use("net").pool
-    refusal = nested.refused(ChangePool("net", net, replace(net, kind=Kind.LOOPBACK)))
+    refusal = nested.refused(ChangePool("net", net, replace(net, kind=PrefixKind.LOOPBACK)))
     assert "a pool keeps its kind" in refusal.detail
 
 
 def test_of_two_overlapping_children_one_is_created(nested: Nested) -> None:
     """Two members create them at the same time."""
     it = nested.it
-    one, other = nested.pool("n", "10.8.0.0/26", Kind.NETWORK), nested.pool("m", "10.8.0.0/25", Kind.POOL)
+    one, other = (
+        nested.pool("n", "10.8.0.0/26", PrefixKind.NETWORK),
+        nested.pool("m", "10.8.0.0/25", PrefixKind.POOL),
+    )
     numbers = [it.ask("a", ChangePool("n", None, one)), it.ask("b", ChangePool("m", None, other))]
     it.run(12)
     assert 1 == sum(isinstance(it.answers[number], PoolChanged) for number in numbers)
@@ -278,8 +281,8 @@ def test_of_two_overlapping_children_one_is_created(nested: Nested) -> None:
 def test_allocations_while_children_are_created_and_deleted(nested: Nested) -> None:
     """Each address comes from a pool that has it, and none is allocated twice."""
     it = nested.it
-    nested.create("supply", "10.8.0.0/25", Kind.POOL)
-    inner = nested.pool("inner", "10.8.0.0/27", Kind.POOL)
+    nested.create("supply", "10.8.0.0/25", PrefixKind.POOL)
+    inner = nested.pool("inner", "10.8.0.0/27", PrefixKind.POOL)
     for turn in range(4):
         base, wanted = (None, inner) if turn % 2 == 0 else (inner, None)
         change = it.ask("abc"[turn % 3], ChangePool("inner", base, wanted, drain=True, wait_s=30))
@@ -305,7 +308,7 @@ def test_allocations_while_children_are_created_and_deleted(nested: Nested) -> N
 def test_nested_pools_survive_restarts(nested: Nested) -> None:
     """Restarted daemons and newcomers have the same pools with the same addresses."""
     it = nested.it
-    nested.create("net", "10.8.0.0/26", Kind.NETWORK)
+    nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
     held = nested.take("k", Want(pools=("net",)), where="c")
     for name in "abc":
         it.crash(name)
@@ -337,13 +340,13 @@ def test_a_request_can_name_a_kind(nested: Nested) -> None:
         refusal.reason,
         "cannot serve an address: only pools of" in refusal.detail,
     )
-    assert "top" == nested.take("l", Want(kind=Kind.LOOPBACK)).addresses[0].pool
-    nested.create("lo", "10.8.0.192/28", Kind.LOOPBACK)
-    assert "lo" == nested.take("m", Want(kind=Kind.LOOPBACK)).addresses[0].pool
+    assert "top" == nested.take("l", Want(kind=PrefixKind.LOOPBACK)).addresses[0].pool
+    nested.create("lo", "10.8.0.192/28", PrefixKind.LOOPBACK)
+    assert "lo" == nested.take("m", Want(kind=PrefixKind.LOOPBACK)).addresses[0].pool
     assert "p" == nested.take("any").addresses[0].pool, "loopbacks are for who says so"
     assert "lo" == nested.take("named", Want(pools=("lo",))).addresses[0].pool
-    refusal = nested.cannot("o", Want(kind=Kind.POOL))
+    refusal = nested.cannot("o", Want(kind=PrefixKind.POOL))
     assert "kind pool" in refusal.detail
     refusal = nested.cannot("b", Want(pools=("lo",), prefix_length=30))
     assert "Use pool p, top." in refusal.detail
-    assert "top" == nested.take("b", Want(kind=Kind.POOL, prefix_length=30)).addresses[0].pool
+    assert "top" == nested.take("b", Want(kind=PrefixKind.POOL, prefix_length=30)).addresses[0].pool

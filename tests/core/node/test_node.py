@@ -42,9 +42,9 @@ from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
     Collect,
-    Found,
     GetAllocations,
     Lookup,
+    LookupResult,
     Release,
     Released,
     Want,
@@ -385,8 +385,8 @@ def test_lookup_finds_key_address_and_owner(three: Cluster) -> None:
     held = three.allocate("b", "k")
     start = starts(held)[0]
 
-    assert Found(held, Peer("b", 1), "p") == three.answer("b", Lookup(key="k"))
-    assert Found(None, Peer("b", 1), "p") == three.answer("a", Lookup(address=(Family.V4, start)))
+    assert LookupResult(held, Peer("b", 1), "p") == three.answer("b", Lookup(key="k"))
+    assert LookupResult(None, Peer("b", 1), "p") == three.answer("a", Lookup(address=(Family.V4, start)))
     assert three.answer("a", Lookup(key="k")).reason is Reason.NOT_FOUND
     assert three.answer("a", Lookup(address=(Family.V4, 1))).reason is Reason.NOT_FOUND
 
@@ -616,7 +616,7 @@ def told(effects: tuple[Effect, ...]) -> list[Message]:
 
 def hear(cluster: Cluster, at: str, sender: str, *messages: Message) -> tuple[Effect, ...]:
     """The effects of a packet that another daemon could have sent."""
-    header = Header(cluster.hosts[at].node._joining.cluster_id, Peer(sender, 1), Endpoint(sender, 1))
+    header = Header(cluster.hosts[at].node._joiner.cluster_id, Peer(sender, 1), Endpoint(sender, 1))
     packet = codec.encode_packet(header, messages)
     effects: tuple[Effect, ...] = cluster.hosts[at].node.receive(packet, Endpoint(sender, 1), cluster.now)
     return effects

@@ -16,7 +16,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release, Want
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList
 from weaveipam.core.protocol.values import Pool, RingId
 
 RING = RingId("default", Family.V4)
@@ -25,7 +25,7 @@ RING = RingId("default", Family.V4)
 def pools_at(it: Cluster, name: str) -> tuple[Pool, ...]:
     """The pools that a daemon knows."""
     answer = it.answer(name, GetPools())
-    assert isinstance(answer, Pools)
+    assert isinstance(answer, PoolList)
     return tuple(use.pool for use in answer.pools)
 
 

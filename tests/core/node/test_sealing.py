@@ -256,9 +256,9 @@ def test_only_members_keys_are_stored(sealed: Cluster) -> None:
         one = Rumour(Peer(f"n{number}", 1), Endpoint("n", 1), MemberState.ALIVE, 0)
         node._gossip.members.hear(one, sealed.now)
     for number in range(10):
-        header = Header(node._joining.cluster_id, Peer(f"made-up{number}", 1), Endpoint("z", 1))
+        header = Header(node._joiner.cluster_id, Peer(f"made-up{number}", 1), Endpoint("z", 1))
         node.receive(codec.encode_packet(header, ()), header.endpoint, sealed.now)
-    header = Header(node._joining.cluster_id, Peer("n7", 1), Endpoint("n", 1))
+    header = Header(node._joiner.cluster_id, Peer("n7", 1), Endpoint("n", 1))
     node.receive(codec.encode_packet(header, ()), header.endpoint, sealed.now)
 
     assert node._security.show(["n7", "made-up0", "made-up9"]).keys[1].members == ("n7",)

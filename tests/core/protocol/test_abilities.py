@@ -8,7 +8,14 @@ from typing import Any
 
 import pytest
 
-from weaveipam.core.protocol.abilities import Abilities, Conflict, Link, abilities_of, content_of, document_of
+from weaveipam.core.protocol.abilities import (
+    Abilities,
+    AddressConflict,
+    Link,
+    abilities_of,
+    content_of,
+    document_of,
+)
 
 ADDRESS = ip_address("192.0.2.9")
 UPLINK = Link("eth0", (ip_interface("192.0.2.1/24"),), "02:00:00:00:00:01", "recovering", is_default=True)
@@ -17,7 +24,7 @@ UPLINK = Link("eth0", (ip_interface("192.0.2.1/24"),), "02:00:00:00:00:01", "rec
 def test_it_is_read_as_it_was_written() -> None:
     """Keys and fields of a later release are ignored."""
     node = Abilities(
-        (UPLINK,), (ADDRESS,), {ADDRESS: Conflict("m", (ADDRESS,))}, {ADDRESS: "no"}, selectors=(7,)
+        (UPLINK,), (ADDRESS,), {ADDRESS: AddressConflict("m", (ADDRESS,))}, {ADDRESS: "no"}, selectors=(7,)
     )
     document = json.loads(json.dumps(document_of(node)))
     document["links"][0].append("later")

@@ -17,18 +17,23 @@ from ring.address import Family, Range, parse_range
 from weaveipam.core.protocol.nesting import (
     ADDRESS_SOURCES,
     PARENTS,
-    Kind,
     Prefix,
+    PrefixKind,
     address_problem,
     clashes,
     removal_problem,
 )
 
-AGGREGATE, NETWORK, POOL, LOOPBACK = Kind.AGGREGATE, Kind.NETWORK, Kind.POOL, Kind.LOOPBACK
+AGGREGATE, NETWORK, POOL, LOOPBACK = (
+    PrefixKind.AGGREGATE,
+    PrefixKind.NETWORK,
+    PrefixKind.POOL,
+    PrefixKind.LOOPBACK,
+)
 KINDS = (AGGREGATE, NETWORK, POOL, LOOPBACK)
 
 
-def prefix(text: str, kind: Kind, name: str = "") -> Prefix:
+def prefix(text: str, kind: PrefixKind, name: str = "") -> Prefix:
     """The prefix or address in a text, with the name of its kind."""
     return Prefix(name or kind.value, kind, *parse_range(text))
 
@@ -59,7 +64,9 @@ TOP = prefix("10.0.0.0/8", AGGREGATE, "top")
     ],
 )
 @pytest.mark.parametrize(("above", "below"), [("10.1.0.0/16", "10.1.2.0/24"), ("10.1.2.0/30", "10.1.2.2/31")])
-def test_kinds_of_parents(new: Kind, parent: Kind, accepted: bool, above: str, below: str) -> None:
+def test_kinds_of_parents(
+    new: PrefixKind, parent: PrefixKind, accepted: bool, above: str, below: str
+) -> None:
     """A prefix can be directly in the kinds that are its parents, and in no others."""
     problems = clashes([TOP, prefix(above, parent), prefix(below, new)])
 
@@ -90,7 +97,7 @@ def test_kinds_of_parents(new: Kind, parent: Kind, accepted: bool, above: str, b
 )
 @pytest.mark.parametrize(("above", "below"), [("10.1.0.0/16", "10.1.2.3"), ("2001:db8::/64", "2001:db8::7")])
 def test_kinds_of_parents_of_addresses(
-    new: Kind, parent: Kind, accepted: bool, above: str, below: str
+    new: PrefixKind, parent: PrefixKind, accepted: bool, above: str, below: str
 ) -> None:
     """An address that a request names can be directly in the kinds that the reference allows."""
     problem = address_problem([TOP, prefix(above, parent)], prefix(below, new))
@@ -108,20 +115,20 @@ def test_kinds_of_parents_of_addresses(
         (LOOPBACK, (LOOPBACK, AGGREGATE)),
     ],
 )
-def test_sources_of_addresses(kind: Kind, sources: tuple[Kind, ...]) -> None:
+def test_sources_of_addresses(kind: PrefixKind, sources: tuple[PrefixKind, ...]) -> None:
     """An address comes from its own kind first, then from an aggregate, except for kind pool."""
     assert sources == ADDRESS_SOURCES[kind]
 
 
 # Behaviour: validateNoParentExist.
 @pytest.mark.parametrize("kind", KINDS)
-def test_only_aggregates_are_at_the_top(kind: Kind) -> None:
+def test_only_aggregates_are_at_the_top(kind: PrefixKind) -> None:
     """Other kinds need a parent."""
     assert (kind is AGGREGATE) == (not clashes([prefix("10.1.0.0/16", kind)]))
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_two_prefixes_have_different_addresses(kind: Kind) -> None:
+def test_two_prefixes_have_different_addresses(kind: PrefixKind) -> None:
     """Two prefixes with the same addresses clash, whatever their kinds are, but families are separate."""
     aggregate = prefix("10.1.0.0/16", AGGREGATE, "blue")
 
@@ -170,7 +177,7 @@ def test_two_prefixes_have_different_addresses(kind: Kind) -> None:
         ),
     ],
 )
-def test_a_clash_names_a_place_that_is_free(prefixes: list[tuple[str, Kind]], sentence: str) -> None:
+def test_a_clash_names_a_place_that_is_free(prefixes: list[tuple[str, PrefixKind]], sentence: str) -> None:
     """The sentence has the broken rule, and the nearest place for the prefix."""
     wrong = prefix(*prefixes[-1])
 
@@ -204,7 +211,7 @@ def test_a_clash_names_a_place_that_is_free(prefixes: list[tuple[str, Kind]], se
     ],
 )
 def test_a_refused_address_names_another_prefix(
-    prefixes: list[tuple[str, Kind]], kind: Kind, sentence: str
+    prefixes: list[tuple[str, PrefixKind]], kind: PrefixKind, sentence: str
 ) -> None:
     """The sentence has the broken rule, and the nearest prefix that allows it."""
     assert sentence == address_problem([prefix(*entry) for entry in prefixes], prefix("10.1.0.5", kind))
@@ -236,7 +243,7 @@ def some_prefix(draw: st.DrawFn) -> Prefix:
     """Any prefix among 32 addresses of either family."""
     size = 1 << draw(st.integers(1, 5))
     start = draw(st.integers(0, 31)) // size * size
-    kind, family = draw(st.sampled_from(Kind)), draw(st.sampled_from(Family))
+    kind, family = draw(st.sampled_from(PrefixKind)), draw(st.sampled_from(Family))
     return Prefix(draw(st.sampled_from("abc")), kind, family, Range(start, start + size))
 
 

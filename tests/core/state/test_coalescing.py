@@ -10,7 +10,7 @@ from ring.address import Family, Range
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.values import RingId
-from weaveipam.core.state.coalescing import Coalescing
+from weaveipam.core.state.coalescing import Coalescer
 
 ME, OTHER, LEAVER = Peer("me", 1), Peer("other", 1), Peer("leaver", 1)
 V4 = RingId("default", Family.V4)
@@ -35,12 +35,12 @@ RING = Ring.of(
 
 
 @pytest.fixture
-def coalescing() -> Coalescing:
+def coalescing() -> Coalescer:
     """A daemon that may not restate runs of a leaving member."""
-    return Coalescing(ME, PAUSE_S, lambda part: part.owner == ME and part.author != LEAVER)
+    return Coalescer(ME, PAUSE_S, lambda part: part.owner == ME and part.author != LEAVER)
 
 
-def test_what_is_gained_is_due_once_after_a_pause(coalescing: Coalescing) -> None:
+def test_what_is_gained_is_due_once_after_a_pause(coalescing: Coalescer) -> None:
     """The pause begins when the addresses are gained first."""
     coalescing.expect(V4, Range(4, 8), 1.0)
     coalescing.expect(V4, Range(8, 12), 2.0)
@@ -53,7 +53,7 @@ def test_what_is_gained_is_due_once_after_a_pause(coalescing: Coalescing) -> Non
     assert coalescing.wake_at == math.inf
 
 
-def test_after_a_restart_only_what_has_neighbours_is_due(coalescing: Coalescing) -> None:
+def test_after_a_restart_only_what_has_neighbours_is_due(coalescing: Coalescer) -> None:
     """A run without a neighbour of the same owner cannot be joined."""
     coalescing.restore(V4, Ring.of([run(0, 4, OTHER), run(4, 8)]), Range(4, 8), 0.0)
     assert coalescing.wake_at == math.inf
@@ -61,7 +61,7 @@ def test_after_a_restart_only_what_has_neighbours_is_due(coalescing: Coalescing)
     assert coalescing.wake_at == PAUSE_S
 
 
-def test_all_that_touches_becomes_one_run(coalescing: Coalescing) -> None:
+def test_all_that_touches_becomes_one_run(coalescing: Coalescer) -> None:
     """Only runs that this daemon may restate are joined."""
     merged = merge(RING, coalescing.joined(RING, Range(8, 12))).ring
 

@@ -9,7 +9,7 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Cooling, Leased
 from weaveipam.core.protocol.values import Allocation, Birth, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
 from weaveipam.core.state.settings import AllocationSettings
@@ -32,7 +32,7 @@ def local() -> LocalState:
 
 def lease(local: LocalState, key: str, size: int = 1, *, durable: bool = False) -> tuple[Allocation, Persist]:
     """Allocate the next addresses to a key, cooling ones if no others are free."""
-    leasing = Leasing(local)
+    leasing = LeaseManager(local)
     taken = leasing.take(BLUE, size, (), cooling=True)
     assert taken is not None
     allocation = Allocation(key, "default", (local.pools.assigned(V4, taken.range),), durable)
@@ -49,7 +49,7 @@ def test_durable_allocations_survive_the_host(local: LocalState) -> None:
     found: list[Durability] = []
     for durable in (False, True):
         allocation, persist = lease(local, "k", durable=durable)
-        (step,) = Leasing(local).release([allocation], 0.0)
+        (step,) = LeaseManager(local).release([allocation], 0.0)
         assert isinstance(step, Persist)
         found += [persist.durability, step.durability]
 
@@ -60,7 +60,7 @@ def test_durable_allocations_survive_the_host(local: LocalState) -> None:
 def test_a_lease_becomes_durable(local: LocalState) -> None:
     """The key keeps its addresses."""
     pod, _ = lease(local, "k")
-    durable, persist = Leasing(local).renew(pod, 0.0, durable=True, ttl_s=None)
+    durable, persist = LeaseManager(local).renew(pod, 0.0, durable=True, ttl_s=None)
 
     assert durable.addresses == pod.addresses
     assert list(local.leases) == [durable]
@@ -69,9 +69,9 @@ def test_a_lease_becomes_durable(local: LocalState) -> None:
 
 def test_what_was_taken_and_put_back_is_free(local: LocalState) -> None:
     """A request that fails in part allocates nothing."""
-    taken = Leasing(local).take(BLUE, 4, (), cooling=True)
+    taken = LeaseManager(local).take(BLUE, 4, (), cooling=True)
     assert taken is not None
-    Leasing(local).put_back(taken)
+    LeaseManager(local).put_back(taken)
 
     assert counts(local.pools.spaces[BLUE]) == (8, 0, 0)
 
@@ -79,12 +79,12 @@ def test_what_was_taken_and_put_back_is_free(local: LocalState) -> None:
 def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) -> None:
     """They cool as long as before, as one range."""
     block, _ = lease(local, "block", 8)
-    Leasing(local).release([block], 1.0)
+    LeaseManager(local).release([block], 1.0)
     for at in (4, 0, 2):
-        taken = Leasing(local).take(BLUE, 2, [Range(at, at + 2)], cooling=True)
+        taken = LeaseManager(local).take(BLUE, 2, [Range(at, at + 2)], cooling=True)
         assert taken is not None
         assert counts(local.pools.spaces[BLUE]) == (0, 6, 2)
-        Leasing(local).put_back(taken)
+        LeaseManager(local).put_back(taken)
 
     assert counts(local.pools.spaces[BLUE]) == (0, 8, 0)
     assert local.pools.spaces[BLUE].space.cooling_ranges() == (Range(0, 8),)
@@ -95,7 +95,7 @@ def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) ->
 def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
     """Allocating cooling addresses updates the records of those around them."""
     block, _ = lease(local, "block", 8)
-    given = Leasing(local).release([block], 1.0)
+    given = LeaseManager(local).release([block], 1.0)
     assert given == [Persist((Cooling(V4, Range(0, 8)),), (Leased(block).record_key,), Durability.PROCESS)]
     part, persist = lease(local, "part", 4)
 
@@ -107,4 +107,4 @@ def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
 
 def test_releasing_nothing_writes_nothing(local: LocalState) -> None:
     """Without an allocation there is nothing to write."""
-    assert Leasing(local).release([], 0.0) == []
+    assert LeaseManager(local).release([], 0.0) == []

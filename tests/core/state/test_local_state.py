@@ -24,7 +24,7 @@ from weaveipam.core.protocol.records import (
     RecordKey,
 )
 from weaveipam.core.protocol.values import Allocation, Assigned, Birth, Loan, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -67,15 +67,19 @@ class World:
         match kind:
             case 0 | 1 | 6:
                 block = 1 << (size.bit_length() - 1) if kind == 6 else 1
-                what = Leasing(local).take(BLUE, block, (), cooling=kind != 0)
+                what = LeaseManager(local).take(BLUE, block, (), cooling=kind != 0)
                 if what is not None:
                     one = local.pools.assigned(V4, what.range)
                     self.persist(
-                        [Leasing(local).lease(Allocation(f"k{self.now}", "default", (one,), durable=False))]
+                        [
+                            LeaseManager(local).lease(
+                                Allocation(f"k{self.now}", "default", (one,), durable=False)
+                            )
+                        ]
                     )
             case 2:
                 held = local.leases.at(V4, at)
-                self.persist(Leasing(local).release([held] if held else [], self.now))
+                self.persist(LeaseManager(local).release([held] if held else [], self.now))
             case 3:
                 self.persist(local.end_cooldowns(self.now))
                 self.persist(local.coalesce(self.now))
@@ -94,7 +98,7 @@ class World:
 
     def taken(self, addresses: Range) -> Assigned:
         """Take an aligned block that is free or cooling."""
-        taken = Leasing(self.local).take(BLUE, addresses.size, [addresses], cooling=True)
+        taken = LeaseManager(self.local).take(BLUE, addresses.size, [addresses], cooling=True)
         assert taken is not None
         assert taken.range == addresses
         return self.local.pools.assigned(V4, addresses)
@@ -144,10 +148,10 @@ def test_the_rest_of_a_cooling_block_cools_after_a_restart() -> None:
     world = World()
     for block in (Range(4, 8), Range(8, 12), Range(12, 16)):
         held = Allocation(f"k{block.start}", "default", (world.taken(block),), durable=False)
-        world.persist([Leasing(world.local).lease(held)])
-        world.persist(Leasing(world.local).release([held], 1.0))
+        world.persist([LeaseManager(world.local).lease(held)])
+        world.persist(LeaseManager(world.local).release([held], 1.0))
     part = Allocation("part", "default", (world.taken(Range(4, 6)),), durable=False)
-    world.persist([Leasing(world.local).lease(part)])
+    world.persist([LeaseManager(world.local).lease(part)])
     given = world.local.pools.spaces[BLUE].space.donate(2, [Range(10, 12)], cooling=True)
     assert given is not None
     world.persist([world.local.give_away(V4, given, OTHER).persist])
@@ -162,7 +166,7 @@ def test_surplus_records_are_deleted() -> None:
     """Records of addresses that cannot cool here are deleted."""
     world = World()
     held = Allocation("k", "default", (world.taken(Range(4, 6)),), durable=False)
-    world.persist([Leasing(world.local).lease(held)])
+    world.persist([LeaseManager(world.local).lease(held)])
     said = Cooling(V4, Range(4, 12))
     world.disk[said.record_key] = said
     again = world.restored()
@@ -187,7 +191,7 @@ def test_a_new_identity_keeps_only_allocations(todo: list[tuple[int, int, int]])
     assert list(world.local.leases) == list(again.leases)
     assert all(map(again.foreign.includes, again.leases))
     assert (0, 0, 0) == (pool_space.owned, pool_space.space.free_count, pool_space.space.cooling_count)
-    assert Leasing(again).release(again.leases, world.now) or not world.local.leases
+    assert LeaseManager(again).release(again.leases, world.now) or not world.local.leases
     assert (0, 0) == (pool_space.used, pool_space.space.cooling_count)
 
 
@@ -229,7 +233,7 @@ def test_all_choose_the_same_of_two_equal_tokens() -> None:
     change = world.local.merge(V4, Ring.of([Run(at, at + 1, Token(0, 0), OTHER, OTHER)]))
     world.persist([change.persist, *world.local.announce(change, 1.0)])
     assert world.local.foreign.includes(held)
-    world.persist(Leasing(world.local).release([held], 1.0))
+    world.persist(LeaseManager(world.local).release([held], 1.0))
 
     assert at not in cooling(world.local)
 
@@ -246,7 +250,7 @@ def test_lost_addresses_are_reported_and_stay_allocated() -> None:
     assert "ownership-lost" in events
     assert [held] == list(world.local.leases)
     assert (0, 0) == (pool_space.owned, pool_space.space.free_count)
-    world.persist(Leasing(world.local).release([held], 2.0))
+    world.persist(LeaseManager(world.local).release([held], 2.0))
     assert (0, 0) == (pool_space.used, pool_space.space.cooling_count)
 
 
@@ -302,7 +306,7 @@ def test_a_lease_whose_ranges_are_not_on_disk_yet_stays_leased() -> None:
     held = Allocation("k", "default", (Assigned("blue", Family.V4, Range(3, 4), 27, None),), durable=False)
     local = LocalState(ME, SETTINGS)
     local.restore(BIRTH, BIRTH.pools, [Leased(held)], 0.0)
-    taken = [Leasing(local).take(BLUE, 1, (), cooling=True) for _ in range(SIZE)]
+    taken = [LeaseManager(local).take(BLUE, 1, (), cooling=True) for _ in range(SIZE)]
 
     assert held == local.leases.at(V4, 3)
     assert Range(3, 4) not in {allocated.range for allocated in taken if allocated is not None}

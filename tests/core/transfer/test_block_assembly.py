@@ -19,12 +19,12 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRefusal,
 )
 from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.block_assembly import WAVE_PIECES, Assembly, Outcome
-from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.block_assembly import WAVE_PIECES, Assembly, AssemblyOutcome
+from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 ME, YOU, THEY = (Peer(name, 1) for name in ("me", "you", "they"))
@@ -59,7 +59,7 @@ class World:
         self.sent: list[Tell] = []
         self.hear(self.assembly.go_on(0.0))
 
-    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
         """As `Requester.answered`."""
         return self.assembly.answered(request, answer, now)
 
@@ -110,11 +110,11 @@ def test_free_pieces_are_found_and_then_requested() -> None:
     assert request.piece == Range(16, 32)
     assert world.collecting == Range(0, 32)
     world.give()
-    assert world.assembly.outcome is Outcome.FOUND
+    assert world.assembly.outcome is AssemblyOutcome.FOUND
     assert world.assembly.is_whole
     world.assembly.end()
     assert world.collecting is None
-    taken = Leasing(world.local).take(BLUE, 32, (), cooling=False)
+    taken = LeaseManager(world.local).take(BLUE, 32, (), cooling=False)
     assert taken is not None
     assert taken.range == Range(0, 32)
 
@@ -125,7 +125,7 @@ def test_a_refused_piece_allows_another_attempt() -> None:
     world.find()
     world.refuse()
 
-    assert world.assembly.outcome is Outcome.MOVED
+    assert world.assembly.outcome is AssemblyOutcome.MOVED
     assert world.search.near == (Range(0, 32), 32)
 
 
@@ -134,7 +134,7 @@ def test_fails_if_no_candidate_is_free() -> None:
     world = World()
     world.refuse()
 
-    assert world.assembly.outcome is Outcome.NOTHING
+    assert world.assembly.outcome is AssemblyOutcome.NOTHING
     assert world.search.near == (Range(0, 32), 16)
 
 
@@ -147,7 +147,7 @@ def test_a_silent_owner_is_asked_again_and_reported() -> None:
 
     assert len(world.sent) == SETTINGS.donor_tries
     assert world.search.silent == [YOU]
-    assert world.assembly.outcome is Outcome.NOTHING
+    assert world.assembly.outcome is AssemblyOutcome.NOTHING
 
 
 def test_removed_owners_are_not_asked() -> None:
@@ -155,7 +155,7 @@ def test_removed_owners_are_not_asked() -> None:
     world = World(gone=frozenset([YOU]))
 
     assert world.sent == []
-    assert world.assembly.outcome is Outcome.NOTHING
+    assert world.assembly.outcome is AssemblyOutcome.NOTHING
 
 
 def test_pieces_are_asked_about_in_waves() -> None:

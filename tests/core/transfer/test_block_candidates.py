@@ -12,7 +12,7 @@ from ring.ring import Peer, Ring, Run, Token
 from ring.space import Space
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.pools import PoolSlice
-from weaveipam.core.transfer.block_candidates import Candidate, Piece, candidates
+from weaveipam.core.transfer.block_candidates import BlockPiece, Candidate, candidates
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 ME, YOU, THEY = (Peer(name, 1) for name in ("me", "you", "they"))
@@ -91,7 +91,9 @@ def test_candidates_are_within_the_query() -> None:
     (candidate,) = found(owners, set(), 4, Range(8, 12))
 
     assert candidate == Candidate(
-        Range(8, 12), (Range(8, 9), Range(10, 11)), (Piece(Range(9, 10), YOU), Piece(Range(11, 12), YOU))
+        Range(8, 12),
+        (Range(8, 9), Range(10, 11)),
+        (BlockPiece(Range(9, 10), YOU), BlockPiece(Range(11, 12), YOU)),
     )
 
 

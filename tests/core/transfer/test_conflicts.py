@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from weaveipam.core.protocol.requests.conflicts import Conflicts, Foreign, Holder, UsedTwice
+from weaveipam.core.protocol.requests.conflicts import Conflicts, Foreign, KeyHolder, UsedTwice
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.protocol.wording import NAMED_MAX
 from weaveipam.core.transfer.conflicts import conflict_problems
@@ -15,7 +15,7 @@ ME, OTHER = Peer("me", 1), Peer("other", 1)
 
 def test_a_conflict_names_both_keys_and_daemons() -> None:
     """An address in use twice is one problem."""
-    twice = UsedTwice(V4, Range(5, 6), Holder("web", ME), Holder("db", OTHER))
+    twice = UsedTwice(V4, Range(5, 6), KeyHolder("web", ME), KeyHolder("db", OTHER))
     foreign = Foreign(V4, Range(5, 6), "web", OTHER, adopted=True)
     found = conflict_problems(Conflicts((foreign,), (), (twice,)))
 

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
 from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.defragment import ISLANDS_KEPT, PATIENCE, Timer, islands
+from weaveipam.core.transfer.defragment import ISLANDS_KEPT, PATIENCE, DefragmentTimer, islands
 
 ME, YOU, SHE = Peer("me", 1), Peer("you", 1), Peer("she", 1)
 PEERS = (ME, YOU, SHE)
@@ -143,7 +143,7 @@ def test_an_island_without_neighbours_stays() -> None:
 
 def test_the_timer_waits_for_quiet_but_not_for_ever() -> None:
     """It runs while there may be islands, is put off by allocations, and is due in the end all the same."""
-    timer = Timer(SETTINGS, Random(1))
+    timer = DefragmentTimer(SETTINGS, Random(1))
     timer.postpone(5.0)
     assert timer.wake_at == math.inf
     timer.start(100.0)

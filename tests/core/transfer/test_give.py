@@ -36,7 +36,7 @@ from weaveipam.core.protocol.values import (
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.give import Giver
-from weaveipam.core.transfer.leave_plan import Bundle
+from weaveipam.core.transfer.leave_plan import RangeBundle
 
 ME, YOU = Peer("me", 1), Peer("you", 1)
 V4 = RingId("default", Family.V4)
@@ -156,7 +156,7 @@ def test_a_returned_key_is_renamed_if_it_is_in_use(giver: Giver, local: LocalSta
         local.receive_lease(Allocation("k", "default", (assigned,), durable=True))
 
     hold(3)
-    giver.transfer(Bundle(YOU, ((V4, Range(0, 8)),)), 1.0)
+    giver.transfer(RangeBundle(YOU, ((V4, Range(0, 8)),)), 1.0)
     hold(10)
     local.trust.update(frozenset(), (), frozenset([YOU]), 1)
     local.merge(V4, Ring.of([Run(0, 8, Token(1, 0), ME, ME)]))
@@ -176,6 +176,6 @@ def test_an_address_that_was_transferred_is_not_reported_as_in_use(giver: Giver,
     request = SpaceRequest(5, "blue", V4, (Range(3, 4),), 1, Need.FREE)
     local.lend([Lent(Loan(V4, Range(3, 4), "k"), YOU)], 100.0)
     assert messages(giver.give(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.TAKEN)]
-    giver.transfer(Bundle(YOU, ((V4, Range(3, 4)),)), 1.0)
+    giver.transfer(RangeBundle(YOU, ((V4, Range(3, 4)),)), 1.0)
 
     assert messages(giver.give(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.NONE_FREE)]

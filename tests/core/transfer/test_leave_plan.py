@@ -11,12 +11,12 @@ from ring.address import Family, Range, subtract, union
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.records import Departing
 from weaveipam.core.protocol.values import Allocation, Assigned, Birth, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.grant_contents import forget_departed, note_departing
-from weaveipam.core.transfer.leave_plan import Bundle, plan, transferable
+from weaveipam.core.transfer.leave_plan import RangeBundle, plan, transferable
 
 V4, V6 = RingId("default", Family.V4), RingId("default", Family.V6)
 ME = Peer("me", 1)
@@ -40,14 +40,14 @@ def holding(*owners: Peer, size: int = SIZE, families: tuple[Family, ...] = (Fam
 def lease(local: LocalState, key: str, *places: tuple[RingId, Range]) -> None:
     """Allocate addresses to a key."""
     for ring, addresses in places:
-        taken = Leasing(local).take(PoolSlice("blue", ring), addresses.size, [addresses], cooling=False)
+        taken = LeaseManager(local).take(PoolSlice("blue", ring), addresses.size, [addresses], cooling=False)
         assert taken is not None
         assert taken.range == addresses
     assigned = tuple(Assigned("blue", ring.family, addresses, 24, None) for ring, addresses in places)
-    Leasing(local).lease(Allocation(key, "default", assigned, durable=True))
+    LeaseManager(local).lease(Allocation(key, "default", assigned, durable=True))
 
 
-def planned(local: LocalState, receivers: Sequence[Peer] = OTHERS) -> list[Bundle]:
+def planned(local: LocalState, receivers: Sequence[Peer] = OTHERS) -> list[RangeBundle]:
     """The whole plan."""
     return plan(local, receivers, 1000)
 
@@ -56,7 +56,7 @@ def test_a_fair_share_goes_to_one_neighbour() -> None:
     """Then no new border is made."""
     a, b = OTHERS[:2]
 
-    assert planned(holding(a, ME, b, OTHERS[2])) == [Bundle(a, ((V4, Range(64, 128)),))]
+    assert planned(holding(a, ME, b, OTHERS[2])) == [RangeBundle(a, ((V4, Range(64, 128)),))]
 
 
 def test_a_large_range_is_divided_among_several() -> None:

@@ -17,7 +17,7 @@ from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 ME, YOU, THEY = Peer("me", 1), Peer("you", 1), Peer("they", 1)
@@ -33,9 +33,9 @@ BIRTH = Birth(bytes(16), (ME, YOU), (Pool("blue", "default", (PoolRange(Family.V
 class Feature:
     """A requester, and the answers that it got."""
 
-    told: list[tuple[SpaceQuery, Answer | None]] = field(default_factory=list)
+    told: list[tuple[SpaceQuery, PeerAnswer | None]] = field(default_factory=list)
 
-    def answered(self, request: PeerRequest, answer: Answer | None, _now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None, _now: float) -> list[Step]:
         """As `Requester.answered`."""
         self.told.append((request.query, answer))
         return []

@@ -23,9 +23,9 @@ from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
     Allocations,
-    Found,
     GetAllocations,
     Lookup,
+    LookupResult,
     Release,
     Released,
 )
@@ -54,12 +54,19 @@ from weaveipam.core.protocol.requests.pools import (
     GetPools,
     NetworkChanged,
     Networks,
-    Pools,
+    PoolList,
     PoolUse,
 )
 from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.protocol.requests.settings import GetKeyring, Join, Keyring
-from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Members, RingView, Status
+from weaveipam.core.protocol.requests.status import (
+    GetMembers,
+    GetRing,
+    GetStatus,
+    MemberList,
+    RingView,
+    Status,
+)
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, PoolRange, RingId
 from weaveipam.daemon.http.application import BODY_BYTES_MAX, application, serve
 from weaveipam.daemon.keyring import Keeper
@@ -107,7 +114,7 @@ class Daemon:
                 given = Assigned("p", Family.V4, Range(5, 6), 24, None)
                 return Allocated(Allocation(request.key, request.network, (given,), durable=False))
             case Lookup():
-                return Found(None, PEER, "p")
+                return LookupResult(None, PEER, "p")
             case Release():
                 return Released(())
             case GetRing(RingId("nowhere")):
@@ -115,9 +122,9 @@ class Daemon:
             case GetRing(ring):
                 return RingView(ring, (Run(0, 256, Token(0, 0), PEER, PEER),))
             case GetPools():
-                return Pools(self.pools)
+                return PoolList(self.pools)
             case GetMembers():
-                return Members(())
+                return MemberList(())
             case GetNetworks():
                 return Networks(())
             case ChangeNetwork(name, exists):

@@ -11,7 +11,7 @@ from ring.address import format_range, parse_range
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools, PoolUse
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.values import Allocation, Assigned
 
 HELD = parse_pool({"name": "held", "kind": "pool", "ranges": ["10.0.9.0/26"]})
@@ -33,7 +33,7 @@ class Daemon:
         """Answers as the node would."""
         match request:
             case GetPools():
-                return Pools((PoolUse(HELD, 64, 64, 0, 0, 0),))
+                return PoolList((PoolUse(HELD, 64, 64, 0, 0, 0),))
             case Allocate():
                 self.looks.append(request)
                 family, block = parse_range(f"10.0.{len(self.looks)}.0/26")

@@ -16,7 +16,7 @@ from weaveipam.config.config import Config, load
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.toml_writer import toml_text
 from weaveipam.core.protocol.requests import Answer, Request
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools, PoolUse
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.requests.settings import SetJoin
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.http.application import application, serve
@@ -41,7 +41,7 @@ class Daemon:
         """Makes every change at once."""
         match request:
             case GetPools():
-                return Pools((PoolUse(parse_pool(P), 254, 254, 0, 0, 0),))
+                return PoolList((PoolUse(parse_pool(P), 254, 254, 0, 0, 0),))
             case ChangePool():
                 self.waits.append(request.wait_s)
                 return PoolChanged(request.wanted)

@@ -12,7 +12,7 @@ import pytest
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Answer, Request
-from weaveipam.core.protocol.requests.status import Members
+from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.daemon.http.application import Serving, application, serve
 from weaveipam.daemon.http.connections import Limits
 
@@ -41,7 +41,7 @@ class Server:
     async def _ask(self, _: Request) -> Answer:
         self.asked.release()
         await self.gate.wait()
-        return Members(())
+        return MemberList(())
 
     async def connect(self) -> Connection:
         """Opens a connection without a request."""

@@ -10,21 +10,21 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, Found, Released
+from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
 from weaveipam.core.protocol.requests.conflicts import (
     Check,
     Conflicts,
     Foreign,
-    Holder,
+    KeyHolder,
     LentOut,
     Problem,
     Resolution,
     UsedTwice,
 )
 from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress, PlannedTransfer
-from weaveipam.core.protocol.requests.pools import NetworkChanged, Networks, NetworkView, Pools, PoolUse
+from weaveipam.core.protocol.requests.pools import NetworkChanged, Networks, NetworkView, PoolList, PoolUse
 from weaveipam.core.protocol.requests.settings import Keyring, KeyView
-from weaveipam.core.protocol.requests.status import Members, MemberView, RingView, Status
+from weaveipam.core.protocol.requests.status import MemberList, MemberView, RingView, Status
 from weaveipam.core.protocol.values import (
     Allocation,
     Assigned,
@@ -137,7 +137,7 @@ STATUS = Status(
 )
 RING = RingId("default", Family.V4)
 NINE = Range(9, 10)
-HOLDER = Holder("k", PEER)
+HOLDER = KeyHolder("k", PEER)
 HOLDER_DOCUMENT = {"key": "k", "holder": "n1", "holder_incarnation": "00000000000000ab"}
 PLACE = {"network": "default", "family": 4, "range": "0.0.0.9", "size": 1}
 ANSWERS: list[tuple[Answer, object]] = [
@@ -184,7 +184,7 @@ ANSWERS: list[tuple[Answer, object]] = [
     (Released(()), {"released": []}),
     (Allocations((ALLOCATION,)), [ALLOCATION_DOCUMENT]),
     (
-        Found(ALLOCATION, PEER, "p"),
+        LookupResult(ALLOCATION, PEER, "p"),
         {
             "allocation": ALLOCATION_DOCUMENT,
             "owner": "n1",
@@ -193,10 +193,10 @@ ANSWERS: list[tuple[Answer, object]] = [
         },
     ),
     (
-        Found(None, None, "p"),
+        LookupResult(None, None, "p"),
         {"allocation": None, "owner": None, "owner_incarnation": None, "pool": "p"},
     ),
-    (Pools((USE,)), [POOL_DOCUMENT]),
+    (PoolList((USE,)), [POOL_DOCUMENT]),
     (
         STATUS,
         {
@@ -293,7 +293,9 @@ ANSWERS: list[tuple[Answer, object]] = [
         ],
     ),
     (
-        Members((MemberView(PEER, Endpoint("::1", 6783), MemberState.SUSPECT, 1.23456, 9, is_self=False),)),
+        MemberList(
+            (MemberView(PEER, Endpoint("::1", 6783), MemberState.SUSPECT, 1.23456, 9, is_self=False),)
+        ),
         [
             {
                 "name": "n1",
@@ -348,7 +350,7 @@ def test_a_time_limit_is_shown() -> None:
     }
     at = datetime(2026, 3, 1, 13, tzinfo=timezone(timedelta(hours=1)))
     listed = answer_document(Allocations((held, ALLOCATION), (90.25, None)), at)
-    found = answer_document(Found(held, PEER, "p", 90.25), at)
+    found = answer_document(LookupResult(held, PEER, "p", 90.25), at)
 
     assert answer_document(Allocated(held, 90.25), at) == told
     assert listed == [told, ALLOCATION_DOCUMENT]

@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from weaveipam.core.protocol.requests import Answer, Request
-from weaveipam.core.protocol.requests.status import GetMembers, Members
+from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.page import HEADERS
 
@@ -22,7 +22,7 @@ BYTES_MAX = 300_000
 
 async def _ask(request: Request) -> Answer:
     assert request == GetMembers(), request
-    return Members(())
+    return MemberList(())
 
 
 async def _metrics() -> bytes:

@@ -11,7 +11,7 @@ import pytest
 from ring.ring import Peer
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, Pools, PoolUse
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool
 
@@ -31,7 +31,7 @@ class Daemon:
     async def ask(self, request: Request) -> Answer:
         """Accepts all changes, except a second pool with the same name."""
         if isinstance(request, GetPools):
-            return Pools((PoolUse(self.held, 254, 254, 0, 0, 0),) if self.cluster else ())
+            return PoolList((PoolUse(self.held, 254, 254, 0, 0, 0),) if self.cluster else ())
         if isinstance(request, GetStatus):
             why = "" if self.cluster else "listening"
             return Status(Peer("a", 1), not why, "", why, self.cluster, 1, 1, (), 0, 0, (), "1")

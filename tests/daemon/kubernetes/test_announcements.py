@@ -14,7 +14,7 @@ from ring.ring import Peer
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.abilities import Abilities, Link, content_of
 from weaveipam.core.protocol.requests import Answer, Request
-from weaveipam.core.protocol.requests.status import Forming, GetForming, Members, MemberView
+from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList, MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.announcements import SUSPECT_S, Announcements, live_names
 from weaveipam.daemon.kubernetes.announcers import Node, Service
@@ -65,7 +65,7 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
             MemberView(Peer(name, 1), place, states[name], 0, 0, is_self=False, profile=content_of(node, 999))
             for name in states
         ]
-        return Members(tuple(views))
+        return MemberList(tuple(views))
 
     announcements = Announcements(cast("Client", BrokenClient()), "a", tmp_path, ask)
     async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.abilities import Abilities, Conflict, Link, LinkState
+from weaveipam.core.protocol.abilities import Abilities, AddressConflict, Link, LinkState
 from weaveipam.daemon.kubernetes.announcers import (
     Choice,
     Cluster,
@@ -190,7 +190,11 @@ def test_a_remote_address_can_need_endpoints() -> None:
         ({"b": WITH_DMZ["b"]._replace(failures={ip_address(DMZ.address): "no"})}, "c", "forwards"),
         ({"b": host("10.0.0.2/24", "192.0.2.2/24", state="down"), "c": HOSTS["c"]}, None, "down: eth1 of b"),
         ({"b": WITH_DMZ["b"]._replace(is_running=False), "c": HOSTS["c"]}, None, "does not run on b"),
-        ({"b": WITH_DMZ["b"]._replace(conflicts={ip_address(DMZ.address): Conflict("m")})}, None, "host m"),
+        (
+            {"b": WITH_DMZ["b"]._replace(conflicts={ip_address(DMZ.address): AddressConflict("m")})},
+            None,
+            "host m",
+        ),
     ],
 )
 def test_a_second_interface(me: str, changed: dict[str, Abilities], node: str | None, why: str) -> None:
@@ -278,9 +282,9 @@ def test_the_previous_node_is_no_other_host() -> None:
     """It is known by its hardware address, or by its own address if it has no profile."""
     first, second, third = (ip_address(f"10.0.0.{number}") for number in (200, 201, 202))
     conflicts = {
-        first: Conflict(HOSTS["b"].links[0].hardware),
-        second: Conflict("old", (ip_address("10.0.0.3"),)),
-        third: Conflict("printer", (ip_address("10.0.0.77"),)),
+        first: AddressConflict(HOSTS["b"].links[0].hardware),
+        second: AddressConflict("old", (ip_address("10.0.0.3"),)),
+        third: AddressConflict("printer", (ip_address("10.0.0.77"),)),
     }
     cluster = Cluster(NODES, "abc", {"b": HOSTS["b"]})
 

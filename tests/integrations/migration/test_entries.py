@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ring.address import parse_address
 from weaveipam.core.protocol.values import ADDRESSES_MAX
-from weaveipam.integrations.migration.entries import Attachment, Claim, Entry, claims_of, short
+from weaveipam.integrations.migration.entries import Attachment, ImportClaim, SourceEntry, claims_of, short
 
 ONE, TWO, SIX = (parse_address(text) for text in ("10.0.0.1", "10.0.0.2", "fd00::1"))
 
@@ -19,17 +19,24 @@ def key_of(attachment: Attachment) -> str:
 def test_the_addresses_of_one_key_are_claimed_together() -> None:
     """The claim has each address once, sorted, and where it was first found."""
     pod = Attachment("c", "eth0")
-    found = [Entry("1", SIX, pod), Entry("2", ONE, pod), Entry("3", TWO, "k"), Entry("4", ONE, pod)]
+    found = [
+        SourceEntry("1", SIX, pod),
+        SourceEntry("2", ONE, pod),
+        SourceEntry("3", TWO, "k"),
+        SourceEntry("4", ONE, pod),
+    ]
     claims, faults = claims_of(found, key_of)
 
-    assert (Claim("c/eth0", ((ONE, "2"), (SIX, "1"))), Claim("k", ((TWO, "3"),))) == claims
+    assert (ImportClaim("c/eth0", ((ONE, "2"), (SIX, "1"))), ImportClaim("k", ((TWO, "3"),))) == claims
     assert () == faults
     assert (ONE, SIX) == claims[0].addresses
 
 
 def test_an_address_of_two_keys_goes_to_the_first() -> None:
     """The second key is a fault that names both."""
-    claims, faults = claims_of([Entry("1", ONE, "k"), Entry("2", ONE, "l"), Entry("3", TWO, "l")], key_of)
+    claims, faults = claims_of(
+        [SourceEntry("1", ONE, "k"), SourceEntry("2", ONE, "l"), SourceEntry("3", TWO, "l")], key_of
+    )
 
     assert ["k", "l"] == [claim.key for claim in claims]
     assert [("2", "10.0.0.1 appears twice, for 'k' and for 'l'", ONE)] == [
@@ -39,7 +46,7 @@ def test_an_address_of_two_keys_goes_to_the_first() -> None:
 
 def test_a_container_without_a_valid_key_is_a_fault() -> None:
     """The fault has the address, and the others are claimed."""
-    claims, faults = claims_of([Entry("1", ONE, Attachment("bad")), Entry("2", TWO, "k")], key_of)
+    claims, faults = claims_of([SourceEntry("1", ONE, Attachment("bad")), SourceEntry("2", TWO, "k")], key_of)
 
     assert ["k"] == [claim.key for claim in claims]
     assert [("1", "bad is not a container id", ONE)] == [
@@ -49,7 +56,7 @@ def test_a_container_without_a_valid_key_is_a_fault() -> None:
 
 def test_a_key_with_too_many_addresses_is_a_fault() -> None:
     """None of them is claimed, and each is a fault."""
-    found = [Entry("x", (ONE[0], number), "k") for number in range(ADDRESSES_MAX + 1)]
+    found = [SourceEntry("x", (ONE[0], number), "k") for number in range(ADDRESSES_MAX + 1)]
 
     assert ((), ADDRESSES_MAX + 1) == (claims_of(found, key_of)[0], len(claims_of(found, key_of)[1]))
     assert 1 == len(claims_of(found[1:], key_of)[0])

@@ -6,7 +6,7 @@ import pytest
 
 from ring.address import format_address, format_range
 from support.cluster_objects import Object, attachment_definition, container, pod, range_pool
-from weaveipam.integrations.migration.cluster import Cluster
+from weaveipam.integrations.migration.cluster import SourceCluster
 from weaveipam.integrations.migration.entries import Attachment, FormatError
 from weaveipam.integrations.migration.whereabouts import read_whereabouts, shortened
 
@@ -16,7 +16,7 @@ USED = range_pool("10.10.0.0/24", {10: (1, "db/web-0"), 11: (2, "db/web-1"), 12:
 PODS = [pod("db/web-0", "node-1"), pod("db/web-1", "node-2")]
 
 
-def holders(found: Cluster) -> dict[str, Any]:
+def holders(found: SourceCluster) -> dict[str, Any]:
     """Who has each address."""
     return {format_address(*entry.address): entry.holder for entry in found.entries}
 

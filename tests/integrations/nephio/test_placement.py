@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from support.network_plans import claim, prefix
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import labels_problems
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.documents import read_claim
@@ -24,7 +24,7 @@ BLOCKS = {4: ("10.0.0.0/8", "10.1.0.0/16", "10.1.1.0/24"), 6: ("fd00::/16", "fd0
 def plan(*entries: tuple[str, str]) -> Plan:
     """Prefixes by kind and block. Each has its number as the label `n`."""
     prefixes = [
-        Prefix(f"p{number}", Kind(kind), ip_network(block), {"n": str(number)})
+        Prefix(f"p{number}", PrefixKind(kind), ip_network(block), {"n": str(number)})
         for number, (kind, block) in enumerate(entries)
     ]
     return Plan(InstanceName("default", "vpc"), prefixes)
@@ -39,14 +39,14 @@ def refusal(check: Callable[..., object], *arguments: object) -> Reason | None:
     return None
 
 
-def prefix_refusal(present: Plan, kind: Kind, block: str) -> Reason | None:
+def prefix_refusal(present: Plan, kind: PrefixKind, block: str) -> Reason | None:
     """Why a new prefix is refused."""
     wanted = read_claim(prefix("vpc", "new", block, kind=kind))
     return refusal(placement.check_prefix, present, wanted, ip_network(block))
 
 
-@pytest.mark.parametrize(("family", "outer", "inner"), list(product(BLOCKS, Kind, Kind)))
-def test_matrices(family: int, outer: Kind, inner: Kind) -> None:
+@pytest.mark.parametrize(("family", "outer", "inner"), list(product(BLOCKS, PrefixKind, PrefixKind)))
+def test_matrices(family: int, outer: PrefixKind, inner: PrefixKind) -> None:
     """Prefixes and addresses fit only in some parents, and only aggregates go around other prefixes."""
     top, middle, bottom = BLOCKS[family]
     with_parent = plan(("aggregate", top), (outer, middle))

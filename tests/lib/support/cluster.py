@@ -33,7 +33,14 @@ from weaveipam.core.protocol.records import Identity, RecordKey
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.settings import SetEndpoint
-from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Members, RingView, Status
+from weaveipam.core.protocol.requests.status import (
+    GetMembers,
+    GetRing,
+    GetStatus,
+    MemberList,
+    RingView,
+    Status,
+)
 from weaveipam.core.protocol.values import (
     Allocation,
     Endpoint,
@@ -264,7 +271,7 @@ class Cluster:
     def states(self, name: str) -> dict[str, MemberState]:
         """The states of all members, as one daemon sees them."""
         answer = self.answer(name, GetMembers())
-        assert isinstance(answer, Members)
+        assert isinstance(answer, MemberList)
         return {member.peer.name: member.state for member in answer.members}
 
     def events(self, name: str = "") -> set[str]:

@@ -35,10 +35,10 @@ from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.requests.clients import ClientRequests
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.state.arriving_names import ArrivingNames
-from weaveipam.core.state.coalescing import Coalescing
+from weaveipam.core.state.coalescing import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import Rings
@@ -111,7 +111,7 @@ DEFECTS = (
     defect(
         "coalescing-forgotten",
         "Ranges that come together again are never joined.",
-        Mutation(Coalescing.expect, "self._due.setdefault(..., ...)", "None"),
+        Mutation(Coalescer.expect, "self._due.setdefault(..., ...)", "None"),
         caught_by="bounded",
         seed=3,
     ),
@@ -181,7 +181,7 @@ DEFECTS = (
         "last-block-kept-back",
         "A daemon with exactly as many free addresses as are requested asks others first.",
         Mutation(
-            Leasing.take,
+            LeaseManager.take,
             "pool_space.space.allocate_block(..., ...)",
             "pool_space.space.allocate_block(..., ...)"
             " if cooling or pool_space.space.free_count > size else None",
@@ -250,7 +250,9 @@ DEFECTS = (
         "name-kept-for-durable-only",
         "A sticky name keeps its address only if the allocation was durable.",
         Mutation(
-            Leasing.release, "allocation.name and not (...)", "allocation.durable and not allocation.waits"
+            LeaseManager.release,
+            "allocation.name and not (...)",
+            "allocation.durable and not allocation.waits",
         ),
         caught_by="names",
         seed=3,
@@ -289,7 +291,7 @@ DEFECTS = (
     defect(
         "released-lease-kept-on-disk",
         "A released allocation stays on disk, and is back after the next restart.",
-        Mutation(Leasing.release, "tuple(ended)", "()"),
+        Mutation(LeaseManager.release, "tuple(ended)", "()"),
         caught_by="durability liveness node",
         seed=1,
     ),
@@ -349,8 +351,8 @@ DEFECTS = (
     defect(
         "taken-back-is-lost",
         "Addresses taken for a request that then could not be served in full are never free again.",
-        Mutation(Leasing.put_back, "pool_space.space.add(...)", "None"),
-        Mutation(Leasing.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
+        Mutation(LeaseManager.put_back, "pool_space.space.add(...)", "None"),
+        Mutation(LeaseManager.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
         caught_by="fenced work liveness bounded",
         seed=55,
     ),

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from simulations.simulator.addresses import readdress
 from simulations.simulator.simulated import SimulatedStage
-from weaveipam.core.protocol.requests.status import GetMembers, Members
+from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 
 
 def test_others_find_a_machine_at_its_new_address(stage_of: Callable[..., SimulatedStage]) -> None:
@@ -22,7 +22,7 @@ def test_others_find_a_machine_at_its_new_address(stage_of: Callable[..., Simula
     world.timeline.run(world.now + 30)
 
     shown = second.show(GetMembers())
-    assert isinstance(shown, Members)
+    assert isinstance(shown, MemberList)
     seen = {member.peer.name: member.endpoint for member in shown.members}
     assert {machine.name: machine.settings.endpoint for machine in world.machines.values()} == seen
     assert before.isdisjoint({*seen.values(), *second.settings.join})

@@ -24,13 +24,13 @@ from weaveipam.core.node.node import Node
 from weaveipam.core.protocol.effects import Channel, Durability, Effect, Level, Persist, Reply, Report, Send
 from weaveipam.core.protocol.records import KnownPeer, Owned, Record
 from weaveipam.core.protocol.requests.allocation import Release
-from weaveipam.core.protocol.requests.pools import Pools
+from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.settings import NodeSettings
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)
-REQUEST, ANSWER = Release("k"), Pools(())
+REQUEST, ANSWER = Release("k"), PoolList(())
 DELAY_S = 0.001
 """The delay of each link. A commit with HOST takes at least as long."""
 

@@ -112,7 +112,7 @@ def takes_free_space(claim: Claim | None) -> bool:
     """Whether a new claim may take addresses of an aggregate, where no prefix can be created afterwards."""
     if claim is None or claim.static or claim.hint:
         return False
-    return claim.is_prefix or claim.kind is nesting.Kind.LOOPBACK
+    return claim.is_prefix or claim.kind is nesting.PrefixKind.LOOPBACK
 
 
 def shape(claim: Claim) -> Hashable:

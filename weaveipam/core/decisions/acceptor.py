@@ -48,7 +48,7 @@ USES_MAX = 20
 
 Known: TypeAlias = Mapping[RingId, Ring]
 """Rings by id.  Rings of which nothing is known can be missing."""
-Digest: TypeAlias = Callable[[RingRuns], int]
+RunsDigest: TypeAlias = Callable[[RingRuns], int]
 """A keyed digest of 64 bits: the sum of the digests of the runs."""
 
 
@@ -362,7 +362,7 @@ def promise_reply(
     state: AcceptorState,
     known: Known,
     request: Prepare,
-    digest: Digest,
+    digest: RunsDigest,
     uses: Iterable[AddressUse] = (),
     foreign_uses: tuple[RingRanges, ...] = (),
 ) -> Promise:

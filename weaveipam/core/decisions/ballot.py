@@ -19,7 +19,7 @@ from typing import Any, Self
 from ring.address import subtract
 from ring.merge import merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring
-from weaveipam.core.decisions.acceptor import AcceptorState, Digest, Known, statements_about
+from weaveipam.core.decisions.acceptor import AcceptorState, Known, RunsDigest, statements_about
 from weaveipam.core.decisions.electors import choose_electors
 from weaveipam.core.decisions.names import given_to, keepers, orphaned, unused_names
 from weaveipam.core.decisions.obstacles import ask_for_survivors
@@ -200,7 +200,7 @@ class Proposal:
         """
         return self.ignored.union(self.state.config.removed_peers)
 
-    def prepare(self, digest: Digest) -> Prepare:
+    def prepare(self, digest: RunsDigest) -> Prepare:
         """The request for promises."""
         statements = statements_about(self.known, self.ignored, self.spans)
         return Prepare(

@@ -110,7 +110,7 @@ def unremoved(identities: Collection[Peer], state: AcceptorState, neighbours: Ne
 
 
 @dataclass(frozen=True, slots=True)
-class WaysOut:
+class RemovalAdvisor:
     """The choices of an operator about identities that do not answer, at one moment."""
 
     silent: frozenset[Peer]

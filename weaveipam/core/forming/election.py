@@ -28,7 +28,7 @@ CONSENSUS_MAX = 100
 """The highest N.  More daemons would be slower and no safer, and any number can join later."""
 
 
-class Election:
+class FounderElection:
     """The vote of this daemon."""
 
     def __init__(self, me: Peer, expected: int, vote: Peer | None = None) -> None:

@@ -14,7 +14,7 @@ from random import Random
 
 from ring.ring import Peer
 from weaveipam.core.decisions.pool_change import clashes
-from weaveipam.core.forming.election import Election
+from weaveipam.core.forming.election import FounderElection
 from weaveipam.core.forming.known_identities import KnownIdentities
 from weaveipam.core.forming.other_clusters import OtherClusters
 from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init, OtherDaemon, OtherDaemons
@@ -62,7 +62,7 @@ class Formation:
         self.known = KnownIdentities(me)
         self._others = OtherDaemons()
         self._seeds = Seeds(me, options.init, options.pools, self._others, rng)
-        self._election = Election(me, options.init.consensus)
+        self._election = FounderElection(me, options.init.consensus)
         self._accepted_from: Peer | None = None
         """The proposer of a cluster that this daemon has accepted with an earlier release."""
         self._is_first = False
@@ -125,7 +125,7 @@ class Formation:
             return
         self._options = replace(self._options, init=init)
         self._seeds = Seeds(self._me, init, self._options.pools, self._others, self._rng)
-        self._election = Election(self._me, init.consensus, self._election.vote)
+        self._election = FounderElection(self._me, init.consensus, self._election.vote)
         self._differed = False
         self._inquire_at, self._alone_at = now, now + self._listen_s
 

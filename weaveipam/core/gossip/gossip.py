@@ -17,7 +17,7 @@ from ring.ring import Peer
 from weaveipam.core.gossip.duplicates import DuplicateIdentity
 from weaveipam.core.gossip.member_digest import PLACES, MemberDigest
 from weaveipam.core.gossip.members import Member, MemberChange, Members
-from weaveipam.core.gossip.probe import Digest, Probe
+from weaveipam.core.gossip.probe import Digest, FailureDetector
 from weaveipam.core.gossip.profiles import Profiles
 from weaveipam.core.gossip.push import Push
 from weaveipam.core.gossip.rumours import Rumours
@@ -115,7 +115,7 @@ class Gossip:
         self._settings = settings
         self._rng = rng
         self._size = size
-        self._probe = Probe(self.members, settings, rng, now)
+        self._probe = FailureDetector(self.members, settings, rng, now)
         self._rumours = Rumours(size)
         room = DATAGRAM_BYTES_MAX - OVERHEAD_BYTES - codec.HEADER_BYTES_MAX
         self._push = self._PUSH(settings, rng, size, room, now)

@@ -98,23 +98,23 @@ class MemberDigest:
 
     @property
     def places(self) -> int:
-        """As in `reconcile.Table`."""
+        """As in `reconcile.SharedTable`."""
         return PLACES
 
     def count(self, low: int, high: int) -> int:
-        """As in `reconcile.Table`."""
+        """As in `reconcile.SharedTable`."""
         return sum(map(len, self._names[low:high]))
 
     def total(self, low: int, high: int) -> int:
-        """As in `reconcile.Table`."""
+        """As in `reconcile.SharedTable`."""
         return sum(self._totals[low:high]) % (1 << 64)
 
     def cuts(self, low: int, high: int, parts: int) -> Sequence[int]:
-        """As in `reconcile.Table`. Names are spread evenly over the places."""
+        """As in `reconcile.SharedTable`. Names are spread evenly over the places."""
         return sorted({low + (high - low) * part // parts for part in range(1, parts)} - {low})
 
     def share(self, low: int, high: int) -> MemberShare:
-        """As in `reconcile.Table`."""
+        """As in `reconcile.SharedTable`."""
         return MemberShare(low, high, True, tuple(member.rumour() for member in self._there(low, high)))
 
     def lacking(self, share: MemberShare) -> MemberShare | None:

@@ -86,7 +86,7 @@ class _Pending:
     """Helpers that have sent neither ack nor nack."""
 
 
-class Probe:
+class FailureDetector:
     """
     The failure detector of one daemon.
 

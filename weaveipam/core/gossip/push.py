@@ -24,7 +24,7 @@ RUNS_MAX = 1024
 
 
 @dataclass(slots=True)
-class _Item:
+class _PendingPush:
     """A push under way."""
 
     message: Ownership
@@ -64,7 +64,7 @@ class Push:
         self._rng = rng
         self._size = size
         self._budget_bytes = budget_bytes
-        self._items: list[_Item] = []
+        self._items: list[_PendingPush] = []
         self._last_burst = now - settings.push_coalesce_s
         self.lossy = False
         """Whether the network loses so many packets that new pushes are repeated more often."""
@@ -87,7 +87,7 @@ class Push:
             return 0
         again_s = self._settings.push_again_s + (self._settings.push_lossy_s if self.lossy else ())
         fresh = [
-            _Item(piece, size, -math.inf, again_s)
+            _PendingPush(piece, size, -math.inf, again_s)
             for piece, size in self._pieces(message)
             if size <= self._budget_bytes  # anti-entropy delivers a run that is too long for a datagram
         ]
@@ -139,7 +139,7 @@ class Push:
         yield from self._pieces(Ownership(message.ring, message.runs[middle:]))
 
 
-def _sent(item: _Item, now: float) -> None:
+def _sent(item: _PendingPush, now: float) -> None:
     """Note a burst, and when the next one is due. After the last that is never."""
     if item.first is None:
         item.first = now

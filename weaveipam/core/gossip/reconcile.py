@@ -55,7 +55,7 @@ Name: TypeAlias = RingId | None
 """The name of a table: its ring, or None for the members."""
 
 
-class Table(Protocol):
+class SharedTable(Protocol):
     """Entries by place."""
 
     @property
@@ -75,12 +75,12 @@ class Table(Protocol):
         """All entries in `[low, high)`, with `asks` set."""
 
 
-def begin(tables: Iterable[tuple[Name, Table]]) -> list[TableDigest]:
+def begin(tables: Iterable[tuple[Name, SharedTable]]) -> list[TableDigest]:
     """The shortest digest of every table, which begins an exchange."""
     return [_digest(name, table, (0, table.places)) for name, table in tables]
 
 
-def sync(tables: Iterable[tuple[Name, Table]]) -> tuple[TableDigest, ...]:
+def sync(tables: Iterable[tuple[Name, SharedTable]]) -> tuple[TableDigest, ...]:
     """Digests of every table, so fine that the answer can have all that differs."""
     digests = []
     for name, table in tables:
@@ -89,7 +89,7 @@ def sync(tables: Iterable[tuple[Name, Table]]) -> tuple[TableDigest, ...]:
     return tuple(digests)
 
 
-def answer(digest: TableDigest, table: Table, rng: Random | None = None) -> list[TableDigest | Share]:
+def answer(digest: TableDigest, table: SharedTable, rng: Random | None = None) -> list[TableDigest | Share]:
     """
     The answer to a digest: entries or finer digests, wherever the table differs.
 
@@ -113,26 +113,26 @@ def answer(digest: TableDigest, table: Table, rng: Random | None = None) -> list
     return [*digests, *(table.share(low, high) for low, high in _joined(parts))]
 
 
-def shares(digest: TableDigest, table: Table) -> list[Share]:
+def shares(digest: TableDigest, table: SharedTable) -> list[Share]:
     """All entries wherever the table differs from a digest."""
     return [table.share(low, high) for low, high in _joined(_differing(digest, table))]
 
 
-def _bounds(table: Table, low: int, high: int, parts: int) -> tuple[int, ...]:
+def _bounds(table: SharedTable, low: int, high: int, parts: int) -> tuple[int, ...]:
     return (low, *table.cuts(low, high, parts), high)
 
 
-def _digest(name: Name, table: Table, bounds: Sequence[int]) -> TableDigest:
+def _digest(name: Name, table: SharedTable, bounds: Sequence[int]) -> TableDigest:
     parts = tuple(pairwise(bounds))
     lengths = tuple(high - low for low, high in parts)
     return TableDigest(name, bounds[0], lengths, b"".join(_print(table, low, high) for low, high in parts))
 
 
-def _print(table: Table, low: int, high: int) -> bytes:
+def _print(table: SharedTable, low: int, high: int) -> bytes:
     return table.total(low, high).to_bytes(8, "big")[-PRINT_BYTES:]
 
 
-def _differing(digest: TableDigest, table: Table) -> Iterator[tuple[int, int]]:
+def _differing(digest: TableDigest, table: SharedTable) -> Iterator[tuple[int, int]]:
     """The parts of a digest in which the table differs, limited to the table's places."""
     bounds = accumulate(digest.lengths, initial=digest.low)
     for index, (low, high) in enumerate(pairwise(bounds)):

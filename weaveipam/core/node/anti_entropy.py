@@ -160,8 +160,8 @@ class AntiEntropy:
         beyond = self._answered - SPARE
         return beyond > 0 and beyond > 2 * sum(table.count(0, table.places) for _, table in self._tables())
 
-    def _tables(self) -> list[tuple[reconcile.Name, reconcile.Table]]:
+    def _tables(self) -> list[tuple[reconcile.Name, reconcile.SharedTable]]:
         return [*self._allocator.local.rings.tables(), (None, self._gossip.member_digest)]
 
-    def _table(self, name: reconcile.Name) -> reconcile.Table:
+    def _table(self, name: reconcile.Name) -> reconcile.SharedTable:
         return self._gossip.member_digest if name is None else self._allocator.local.rings.table(name)

@@ -35,7 +35,7 @@ def init_options(settings: NodeSettings) -> InitOptions:
     )
 
 
-class Joining:
+class Joiner:
     """Which cluster a node belongs to, and how it came to that."""
 
     def __init__(

@@ -7,7 +7,7 @@ order: store records, send packets, answer clients, write to the log.
 
 | part | does |
 | --- | --- |
-| `Formation`, `Joining` | find a cluster, or form one |
+| `Formation`, `Joiner` | find a cluster, or form one |
 | `Startup` | after a start, ask members for news before clients are answered |
 | `Gossip` | know which members are alive, and spread news among them |
 | `AntiEntropy` | compare what two members know, and exchange the differences |
@@ -37,7 +37,7 @@ from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.decision_follower import DecisionFollower
 from weaveipam.core.node.identity_change import IdentityChange
-from weaveipam.core.node.join import Joining, init_options
+from weaveipam.core.node.join import Joiner, init_options
 from weaveipam.core.node.packets import Packets
 from weaveipam.core.node.queries import Queries
 from weaveipam.core.node.remote_requests import RemoteRequests
@@ -150,8 +150,8 @@ class Node:
         self._startup = startup = Startup(
             settings.allocation, gossip, allocator, formation, anti_entropy, rng
         )
-        self._joining = Joining(settings, gossip, formation, packets, anti_entropy, startup, follower)
-        self._queries = Queries(gossip, allocator, decisions, formation, security, startup, self._joining)
+        self._joiner = Joiner(settings, gossip, formation, packets, anti_entropy, startup, follower)
+        self._queries = Queries(gossip, allocator, decisions, formation, security, startup, self._joiner)
         self._queries.on_kubernetes = settings.on_kubernetes
         self._local.advise = decisions.proposer.advise = self._queries.advice
         self._common_options = settings.common_options
@@ -185,7 +185,7 @@ class Node:
         born = next((record for record in few if isinstance(record, Born)), None)
         if born is not None:
             node._restored = node._follower.restore(born.birth, records, now)
-            node._joining.restore(born.birth, now)
+            node._joiner.restore(born.birth, now)
         return node
 
     # The four inputs
@@ -200,8 +200,8 @@ class Node:
             return self._security.refused(error, source, now)
         if header.sender == self.me:
             return self._effects(self._hear_own_identity(header, messages, now))
-        if not self._joining.is_fellow(header):
-            return self._effects(self._joining.hear_stranger(header, source, messages, now))
+        if not self._joiner.is_fellow(header):
+            return self._effects(self._joiner.hear_stranger(header, source, messages, now))
         steps: list[Step] = []
         if self._gossip.duplicates.holder(header) is None:
             steps += self._formation.known.store(header.sender, header.endpoint)
@@ -267,9 +267,9 @@ class Node:
     def wake(self, now: float) -> tuple[Effect, ...]:
         """Do what is due at this time. An early call does no harm."""
         steps, self._restored = self._restored, []
-        if self._joining.birth is None:
+        if self._joiner.birth is None:
             steps += self._formation.wake(now)
-            steps += self._joining.try_to_form(now)
+            steps += self._joiner.try_to_form(now)
         else:
             steps += self._startup.wake(now)
             steps += self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
@@ -286,7 +286,7 @@ class Node:
         """When to call `wake` at the latest, in seconds on the monotonic clock. Infinity: never."""
         if self._restored:
             return -math.inf
-        if self._joining.birth is None:
+        if self._joiner.birth is None:
             return min(self._formation.wake_at, self._allocator.wake_at)
         gossip_at, startup_at = self._gossip.wake_at, self._startup.wake_at
         parts_at = min(self._allocator.wake_at, self._decisions.wake_at, self._remote.wake_at)
@@ -326,13 +326,13 @@ class Node:
     def _hear_own_identity(self, header: Header, messages: Iterable[Message], now: float) -> list[Step]:
         """An echo, or a daemon with a copy of this store: only find out which of the two."""
         steps = self._anti_entropy.follow(self._gossip.receive_header(header, now))
-        for message in messages if header.cluster_id == self._joining.cluster_id else ():
+        for message in messages if header.cluster_id == self._joiner.cluster_id else ():
             if isinstance(message, PresenceQuery | PresenceReply):
                 steps += self._gossip.duplicates.receive(header, message, now)
         return steps
 
     def _ask_members(self, request_id: int, request: AskMembers, now: float) -> list[Step]:
-        if self._joining.birth is None:
+        if self._joiner.birth is None:
             return [Reply(request_id, self._queries.not_ready(now))]
         return self._remote.ask(request_id, request, now)
 
@@ -368,7 +368,7 @@ class Node:
             steps += self._allocator.follow_cordon(now, cordoned=request.cordoned)
         else:
             self._formation.reconfigure(request, now)
-            steps += self._joining.try_to_form(now)
+            steps += self._joiner.try_to_form(now)
         return [*steps, Reply(request_id, self._queries.answer(GetStatus(), now))]
 
     def _remove(self, request_id: int, request: RemovePeers, now: float) -> list[Step]:

@@ -8,11 +8,11 @@ from dataclasses import replace
 from ring.ring import Peer
 from weaveipam import __version__
 from weaveipam.core.decisions.member import DecisionMember
-from weaveipam.core.decisions.obstacles import WaysOut, is_earlier, unremoved
+from weaveipam.core.decisions.obstacles import RemovalAdvisor, is_earlier, unremoved
 from weaveipam.core.forming.formation import Formation
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.packet_security import PacketSecurity
-from weaveipam.core.node.join import Joining
+from weaveipam.core.node.join import Joiner
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol.codec import WIRE_VERSION
 from weaveipam.core.protocol.decisions import REMOVED_MAX
@@ -26,7 +26,7 @@ from weaveipam.core.protocol.requests.membership import (
     LeaveProgress,
     RemovePeers,
 )
-from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, Pools
+from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.core.protocol.requests.settings import GetKeyring
@@ -37,7 +37,7 @@ from weaveipam.core.protocol.requests.status import (
     GetRing,
     GetServicePools,
     GetStatus,
-    Members,
+    MemberList,
     MemberView,
     ServicePools,
     Status,
@@ -45,7 +45,7 @@ from weaveipam.core.protocol.requests.status import (
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests import views
 from weaveipam.core.requests.allocator import Allocator
-from weaveipam.core.requests.listing import Listing
+from weaveipam.core.requests.listing import AllocationLister
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit
@@ -67,7 +67,7 @@ class Queries:
         formation: Formation,
         security: PacketSecurity,
         startup: Startup,
-        joining: Joining,
+        joiner: Joiner,
     ) -> None:
         self._me = gossip.members.me.peer
         self._gossip = gossip
@@ -77,8 +77,8 @@ class Queries:
         self._formation = formation
         self._security = security
         self._startup = startup
-        self._joining = joining
-        self._listing = Listing(allocator.local)
+        self._joiner = joiner
+        self._lister = AllocationLister(allocator.local)
         self._routing = Routing(self._me.name, self._host_of)
         self._meant: frozenset[Peer] = frozenset()
         """The identities that the last request for a removal was about."""
@@ -88,7 +88,7 @@ class Queries:
     @property
     def _cluster_id(self) -> bytes:
         """Empty while the node belongs to no cluster."""
-        return b"" if self._joining.birth is None else self._joining.cluster_id
+        return b"" if self._joiner.birth is None else self._joiner.cluster_id
 
     def answer(self, query: Query, now: float) -> Answer:  # noqa: C901, PLR0912 - a case for each question
         """The answer at this time."""
@@ -105,11 +105,11 @@ class Queries:
             case GetMembers():
                 return self._members(now)
             case GetAllocations():
-                return self._listing.answer(query, now)
+                return self._lister.answer(query, now)
             case GetLeaveProgress():
                 return self._departure(now)
             case GetPools():
-                return Pools(views.pool_uses(self._local, self._reachable()))
+                return PoolList(views.pool_uses(self._local, self._reachable()))
             case GetServicePools():
                 labels = tuple(sorted(self._local.node_labels.items()))
                 return ServicePools(tuple(pool for pool in self._local.pools if pool.services), labels)
@@ -141,14 +141,14 @@ class Queries:
 
     def advice(self, about: Collection[Peer]) -> str:
         """Advice about some members; empty if they all answer."""
-        return self._ways_out(about).advice(about) if about else ""
+        return self._advisor(about).advice(about) if about else ""
 
-    def _ways_out(self, more: Collection[Peer] = ()) -> WaysOut:
+    def _advisor(self, more: Collection[Peer] = ()) -> RemovalAdvisor:
         state, members = self._decisions.acceptor.state, self._gossip.members
         silent = unremoved(
             self._admitted().union(self._decisions.proposer.attendance.absent(), more), state, members
         )
-        return WaysOut(frozenset(silent), state, members, self.on_kubernetes)
+        return RemovalAdvisor(frozenset(silent), state, members, self.on_kubernetes)
 
     def _departure(self, now: float) -> LeaveProgress:
         departure = self._allocator.leaver.departure()
@@ -243,17 +243,17 @@ class Queries:
         )
 
     def _with_advice(self, view: DecisionProgress, now: float, *, is_removal: bool) -> DecisionProgress:
-        state, ways = self._decisions.acceptor.state, self._ways_out()
+        state, advisor = self._decisions.acceptor.state, self._advisor()
         awaited = set(view.awaited)
-        about = {peer for peer in ways.silent if display_name(peer, self._gossip.members) in awaited}
+        about = {peer for peer in advisor.silent if display_name(peer, self._gossip.members) in awaited}
         needs_survivors = view.detail and not RULES.electors_suffice(
             state.fenced | self._meant, state.electors
         )
         if is_removal and (about or needs_survivors):
-            about |= self._meant & ways.silent
+            about |= self._meant & advisor.silent
         stalled = self._decisions.why_stalled(now)
-        absent, closed = tuple(sorted(ways.silent)), state.config.closed
-        return replace(view, absent=absent, closed=closed, advice=ways.advice(about), stalled=stalled)
+        absent, closed = tuple(sorted(advisor.silent)), state.config.closed
+        return replace(view, absent=absent, closed=closed, advice=advisor.advice(about), stalled=stalled)
 
     def _left_over(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
         """
@@ -280,10 +280,10 @@ class Queries:
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
-            ways = self._ways_out()
-            gone = {peer: ways.problem(peer) for peer in ways.silent.union(ways.state.config.closed)}
+            advisor = self._advisor()
+            gone = {peer: advisor.problem(peer) for peer in advisor.silent.union(advisor.state.config.closed)}
             problems += audit(self._local, self._reachable(), gone)
-            problems += ways.left_over(self._owners())
+            problems += advisor.left_over(self._owners())
         else:
             problems += audit(self._local, None)
         problems += [
@@ -382,11 +382,11 @@ class Queries:
         left_s = max(0.0, self._startup.alone_at - now)
         return f"waiting for members to answer before serving; it serves alone in {left_s:.1f} s if none does"
 
-    def _members(self, now: float) -> Members:
+    def _members(self, now: float) -> MemberList:
         sizes = self._local.rings.sizes()
         table = self._gossip.members
         rows = sorted((table.me, *table.all()), key=lambda member: member.peer)
-        return Members(
+        return MemberList(
             tuple(
                 MemberView(
                     row.peer,

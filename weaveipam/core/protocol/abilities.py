@@ -50,7 +50,7 @@ class Link(NamedTuple):
         return tuple(own.network for own in self.addresses if own.network.prefixlen < own.max_prefixlen)
 
 
-class Conflict(NamedTuple):
+class AddressConflict(NamedTuple):
     """A host that has answered the probe for an address."""
 
     hardware: str
@@ -64,7 +64,7 @@ class Abilities(NamedTuple):
 
     links: tuple[Link, ...] = ()
     gateways: tuple[Address, ...] = ()
-    conflicts: Mapping[Address, Conflict] = {}
+    conflicts: Mapping[Address, AddressConflict] = {}
     """Addresses that another host has. No node announces them."""
     failures: Mapping[Address, str] = {}
     """Why this node cannot hold some addresses. Other nodes announce them."""
@@ -109,7 +109,7 @@ def abilities_of(document: Any) -> Abilities:
             links=tuple(_link(*entry[: len(Link._fields)]) for entry in values["links"]),
             gateways=tuple(map(_address, values["gateways"])),
             conflicts={
-                _address(address): Conflict(_typed(str, entry[0]), tuple(map(_address, entry[1])))
+                _address(address): AddressConflict(_typed(str, entry[0]), tuple(map(_address, entry[1])))
                 for address, entry in values["conflicts"].items()
             },
             failures={_address(address): _typed(str, why) for address, why in values["failures"].items()},
@@ -140,7 +140,7 @@ def content_of(abilities: Abilities, bytes_max: int) -> bytes:
     """A profile of at most this size. It loses further addresses of each network first, and then links."""
     conflicts = islice(abilities.conflicts.items(), TROUBLES_MAX)
     short = abilities._replace(
-        conflicts={address: Conflict(conflict.hardware) for address, conflict in conflicts},
+        conflicts={address: AddressConflict(conflict.hardware) for address, conflict in conflicts},
         failures=dict(islice(abilities.failures.items(), TROUBLES_MAX)),
     )
     if len(_encoded(short)) > bytes_max:

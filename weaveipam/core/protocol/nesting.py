@@ -20,7 +20,7 @@ from ring.address import Family, Range, blocks, format_range, subtract
 from weaveipam.core.protocol.wording import listed
 
 
-class Kind(StrEnum):
+class PrefixKind(StrEnum):
     """The purpose of a prefix."""
 
     AGGREGATE = "aggregate"
@@ -33,35 +33,35 @@ class Kind(StrEnum):
     """Addresses of hosts without a subnet."""
 
 
-PARENTS: Mapping[Kind, tuple[Kind, ...]] = {
-    Kind.AGGREGATE: (Kind.AGGREGATE,),
-    Kind.NETWORK: (Kind.AGGREGATE,),
-    Kind.POOL: (Kind.POOL, Kind.AGGREGATE),
-    Kind.LOOPBACK: (Kind.AGGREGATE,),
+PARENTS: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
+    PrefixKind.AGGREGATE: (PrefixKind.AGGREGATE,),
+    PrefixKind.NETWORK: (PrefixKind.AGGREGATE,),
+    PrefixKind.POOL: (PrefixKind.POOL, PrefixKind.AGGREGATE),
+    PrefixKind.LOOPBACK: (PrefixKind.AGGREGATE,),
 }
 """Kinds that may be directly above a prefix."""
 
-ADDRESS_PARENTS: Mapping[Kind, tuple[Kind, ...]] = {
-    Kind.AGGREGATE: (),
-    Kind.NETWORK: (Kind.NETWORK,),
-    Kind.POOL: (Kind.POOL, Kind.AGGREGATE),
-    Kind.LOOPBACK: (Kind.LOOPBACK, Kind.AGGREGATE),
+ADDRESS_PARENTS: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
+    PrefixKind.AGGREGATE: (),
+    PrefixKind.NETWORK: (PrefixKind.NETWORK,),
+    PrefixKind.POOL: (PrefixKind.POOL, PrefixKind.AGGREGATE),
+    PrefixKind.LOOPBACK: (PrefixKind.LOOPBACK, PrefixKind.AGGREGATE),
 }
 """Kinds that may be directly above an address, if a request names the address."""
 
-ADDRESS_SOURCES: Mapping[Kind, tuple[Kind, ...]] = {
-    Kind.AGGREGATE: (),
-    Kind.NETWORK: (Kind.NETWORK, Kind.AGGREGATE),
-    Kind.POOL: (Kind.POOL,),
-    Kind.LOOPBACK: (Kind.LOOPBACK, Kind.AGGREGATE),
+ADDRESS_SOURCES: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
+    PrefixKind.AGGREGATE: (),
+    PrefixKind.NETWORK: (PrefixKind.NETWORK, PrefixKind.AGGREGATE),
+    PrefixKind.POOL: (PrefixKind.POOL,),
+    PrefixKind.LOOPBACK: (PrefixKind.LOOPBACK, PrefixKind.AGGREGATE),
 }
 """Kinds that an address comes from if a request names none, in this order."""
 
-_A: Mapping[Kind, str] = {
-    Kind.AGGREGATE: "an aggregate",
-    Kind.NETWORK: "a network prefix",
-    Kind.POOL: "a pool prefix",
-    Kind.LOOPBACK: "a loopback prefix",
+_A: Mapping[PrefixKind, str] = {
+    PrefixKind.AGGREGATE: "an aggregate",
+    PrefixKind.NETWORK: "a network prefix",
+    PrefixKind.POOL: "a pool prefix",
+    PrefixKind.LOOPBACK: "a loopback prefix",
 }
 
 _TRIED_MAX = 8
@@ -79,7 +79,7 @@ class Prefix:
 
     name: str
     """For messages. For an address, the name of its user."""
-    kind: Kind
+    kind: PrefixKind
     family: Family
     range: Range
 
@@ -133,7 +133,7 @@ def _misplaced(prefix: Prefix, parent: Prefix | None) -> str:
     """Why a prefix cannot be directly in another one, or in none; empty if it can."""
     needed = f"{_A[prefix.kind]} must be directly in {_any_of(PARENTS[prefix.kind])}"
     if parent is None:
-        return "" if prefix.kind is Kind.AGGREGATE else f"{needed}, but this one is in no prefix"
+        return "" if prefix.kind is PrefixKind.AGGREGATE else f"{needed}, but this one is in no prefix"
     if parent.range == prefix.range:
         return f"{_kinded(parent)} has the same addresses"
     return "" if parent.kind in PARENTS[prefix.kind] else f"{needed}, but this one is in {_kinded(parent)}"
@@ -216,5 +216,5 @@ def _kinded(prefix: Prefix) -> str:
     return f"{prefix} ({prefix.kind})"
 
 
-def _any_of(kinds: Sequence[Kind]) -> str:
+def _any_of(kinds: Sequence[PrefixKind]) -> str:
     return " or ".join(_A[kind] for kind in kinds)

@@ -244,7 +244,7 @@ class Pool:
     """Sorted. At most one for each name and family, and for each address."""
     kind: str = ""
     """
-    Its purpose, a `protocol.nesting.Kind`, if pools may contain each other.
+    Its purpose, a `protocol.nesting.PrefixKind`, if pools may contain each other.
 
     Empty: it overlaps with no other pool.
 

@@ -37,7 +37,7 @@ from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.resolve import AddressQuery, name_query, repeated, resolve, satisfies
 from weaveipam.core.requests.swap import exchange, reusable
 from weaveipam.core.state.gateways import GatewayReservations
-from weaveipam.core.state.leasing import Leasing, Taken
+from weaveipam.core.state.leasing import LeaseManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.rings import combine
 from weaveipam.core.state.sticky_names import is_name_address, lacks_name_pool, name_place, sticky_name_of
@@ -71,8 +71,8 @@ class ClientRequests:
         self._confirmation = confirmation
         self._block_limits = block_limits
         self._names = names
-        self._leasing = Leasing(local)
-        self.gateways = GatewayReservations(local, self._leasing, block_limits.assigned)
+        self._lease_manager = LeaseManager(local)
+        self.gateways = GatewayReservations(local, self._lease_manager, block_limits.assigned)
 
     def allocate(self, request_id: int, request: Allocate, now: float) -> list[Step]:
         """Answer an allocation at once, or let it wait for space."""
@@ -141,23 +141,25 @@ class ClientRequests:
     def collect(self, request_id: int, request: Collect, now: float) -> list[Step]:
         """Release all keys with a prefix, but for those to keep. Addresses that are kept for names stay."""
         if request.boot:
-            unused, steps = self._leasing.of_earlier_boots(request.network, request.prefix, request.boot)
+            unused, steps = self._lease_manager.of_earlier_boots(
+                request.network, request.prefix, request.boot
+            )
         else:
             unused, steps = sharing.collected(self._local.leases, request)
         return [*steps, *self._release(request_id, unused, now)]
 
     def _release(self, request_id: int, allocations: tuple[Allocation, ...], now: float) -> list[Step]:
-        steps = [*self._leasing.release(allocations, now), Reply(request_id, Released(allocations))]
+        steps = [*self._lease_manager.release(allocations, now), Reply(request_id, Released(allocations))]
         self._giver.defragment_timer.start(now)
         return [*steps, *self.retry(now)] if allocations else steps
 
     def expire(self, now: float) -> list[Step]:
         """Release leases whose time is over, and kept addresses of names that another node owns now."""
-        over = self._leasing.take_expired(now)
+        over = self._lease_manager.take_expired(now)
         lost = self._local.foreign.waiting()
         if not over and not lost:
             return []
-        steps = self._leasing.release((*over, *lost), now)
+        steps = self._lease_manager.release((*over, *lost), now)
         for allocation in over:
             fields = (
                 ("key", allocation.key),
@@ -273,7 +275,7 @@ class ClientRequests:
                 "To see both: weaveipam conflicts"
             )
             return self._refuse(waiting, Refusal(Reason.CONFLICT, detail))
-        return [*self._leasing.release((existing,), now), *self._attempt(waiting, now)]
+        return [*self._lease_manager.release((existing,), now), *self._attempt(waiting, now)]
 
     def _give_again(
         self, waiting: WaitingClient, existing: Allocation, queries: tuple[AddressQuery, ...], now: float
@@ -298,14 +300,14 @@ class ClientRequests:
         if existing.shared:
             allocation, persist = existing, None
         elif existing.key == key:
-            allocation, persist = self._leasing.renew(
+            allocation, persist = self._lease_manager.renew(
                 existing, now, durable=request.durable, ttl_s=request.ttl_s, boot=request.boot
             )
         elif (unused := why_unused(self._local, existing)) is not None:
             return self._refuse(waiting, unused)
         else:
             allocation = _allocation(request, existing.addresses, existing.name)
-            persist = self._leasing.move_to_key(existing, allocation, request.boot)
+            persist = self._lease_manager.move_to_key(existing, allocation, request.boot)
             self._local.leases.expirations.begin(now)
         attached = sharing.attach(self._local.leases, allocation, request)
         if persist is None and attached is None:
@@ -393,7 +395,7 @@ class ClientRequests:
                 found = self._take(query, waiting)
             if found is None:  # all or nothing
                 for space in taken:
-                    self._leasing.put_back(space)
+                    self._lease_manager.put_back(space)
                 return None, [*steps, *self._search(query, waiting, now)]
             taken.append(found)
         return taken, steps
@@ -414,8 +416,8 @@ class ClientRequests:
             if not (cooling or waiting.late or self._searches.is_lowest(wanted, waiting)):
                 return None
             if query.ranged and len(query.within) > 1:
-                self._leasing.restore_position(pool_slice, query.within, waiting.request.key)
-            taken = self._leasing.take(
+                self._lease_manager.restore_position(pool_slice, query.within, waiting.request.key)
+            taken = self._lease_manager.take(
                 pool_slice, query.size, query.within, cooling=cooling and not query.later
             )
             if taken is not None:
@@ -441,12 +443,12 @@ class ClientRequests:
         request = waiting.request
         if request.dry_run:
             for space in taken:
-                self._leasing.put_back(space)
+                self._lease_manager.put_back(space)
             return self._answer(waiting, allocation, now)
         self._giver.defragment_timer.postpone(now)
         self._rollback.note_allocation(now)
         persist = (
-            self._leasing.lease(allocation, request.boot)
+            self._lease_manager.lease(allocation, request.boot)
             if replaced is None
             else exchange(self._local, replaced, allocation, now, request.boot)
         )

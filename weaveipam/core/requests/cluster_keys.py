@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.sticky_names import name_address, requested_allocation, sticky_name_of
@@ -44,7 +44,7 @@ class ClusterKeys:
         self._giver = giver
         self._rollback = rollback
         self._confirmation = confirmation
-        self._leasing = Leasing(local)
+        self._lease_manager = LeaseManager(local)
 
     def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """
@@ -67,7 +67,7 @@ class ClusterKeys:
             case OwnerAnswer.CONFIRMED:
                 return self._tell(header, request, allocation, now)
             case OwnerAnswer.LOST:
-                return [*self._leasing.release([allocation], now), *not_ready]
+                return [*self._lease_manager.release([allocation], now), *not_ready]
             case _:
                 self._confirmation.ask(now)
                 return not_ready
@@ -90,7 +90,7 @@ class ClusterKeys:
     def _tell(self, header: Header, request: SpaceRequest, allocation: Allocation, now: float) -> list[Step]:
         steps: list[Step] = []
         if request.durable:
-            allocation, persist = self._leasing.renew(allocation, now, durable=True, ttl_s=None)
+            allocation, persist = self._lease_manager.renew(allocation, now, durable=True, ttl_s=None)
             if persist is not None:
                 self._rollback.note_allocation(now)
                 steps.append(persist)

@@ -18,7 +18,7 @@ PAGE_BYTES = 1 << 20
 """A page ends after this many bytes of text, even if it has fewer allocations than its limit."""
 
 
-class Listing:
+class AllocationLister:
     """Answers `GetAllocations`."""
 
     def __init__(self, local: LocalState) -> None:

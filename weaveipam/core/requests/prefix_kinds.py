@@ -9,8 +9,8 @@ from weaveipam.core.protocol.nesting import (
     ADDRESS_PARENTS,
     ADDRESS_SOURCES,
     PARENTS,
-    Kind,
     Prefix,
+    PrefixKind,
     address_problem,
 )
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -22,13 +22,13 @@ from weaveipam.core.state.pools import Pools
 
 PLAIN = ""
 """The kind of a pool that is no nested prefix."""
-ANY_ADDRESS = (PLAIN, Kind.NETWORK, Kind.POOL, Kind.LOOPBACK)
+ANY_ADDRESS = (PLAIN, PrefixKind.NETWORK, PrefixKind.POOL, PrefixKind.LOOPBACK)
 """
 Kinds of pools that serve a request for an address of no particular kind.
 
 Loopbacks serve it only if it names the pool or the address.
 """
-ANY_BLOCK = (PLAIN, Kind.AGGREGATE, Kind.POOL)
+ANY_BLOCK = (PLAIN, PrefixKind.AGGREGATE, PrefixKind.POOL)
 """The same for blocks. Pools of the other two kinds have only single addresses."""
 
 
@@ -44,12 +44,12 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
     """
     if not want.kind and not pools.has_kinds(network):
         return tuple(names)
-    if want.kind and want.kind not in list(Kind):
-        return Refusal(Reason.INVALID, f"there is no kind {want.kind}. Use one of {', '.join(Kind)}.")
+    if want.kind and want.kind not in list(PrefixKind):
+        return Refusal(Reason.INVALID, f"there is no kind {want.kind}. Use one of {', '.join(PrefixKind)}.")
     block, exact = _is_block(want, names, pools), _exact(want)
     allowed = _allowed(want.kind, block=block, exact=exact is not None)
     if not (block or want.kind or want.pools or want.selector or exact is not None):
-        allowed = tuple(kind for kind in allowed if kind != Kind.LOOPBACK)
+        allowed = tuple(kind for kind in allowed if kind != PrefixKind.LOOPBACK)
     if exact is not None and not block:
         found = pools.range_at(RingId(network, exact[0]), exact[1].start)
         if found is not None and found[0] in names:
@@ -63,7 +63,7 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
     if fits:
         return tuple(fits)
     if exact is not None and not block and want.kind:
-        address = Prefix("", Kind(want.kind), *exact)
+        address = Prefix("", PrefixKind(want.kind), *exact)
         if problem := address_problem(prefixes(list(pools), network), address):
             return Refusal(Reason.INVALID, problem)
     return Refusal(Reason.INVALID, _why(want, block, allowed, names, pools, network))
@@ -95,8 +95,8 @@ def _allowed(kind: str, *, block: bool, exact: bool) -> tuple[str, ...]:
     if not kind:
         return ANY_BLOCK if block else ANY_ADDRESS
     if block:
-        return PARENTS[Kind(kind)]
-    return (ADDRESS_PARENTS if exact else ADDRESS_SOURCES)[Kind(kind)]
+        return PARENTS[PrefixKind(kind)]
+    return (ADDRESS_PARENTS if exact else ADDRESS_SOURCES)[PrefixKind(kind)]
 
 
 def _why(

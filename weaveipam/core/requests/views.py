@@ -8,7 +8,7 @@ from ring.address import Family, format_address
 from ring.ring import Peer
 from weaveipam.core.protocol.name_pools import is_automatic, is_for_names
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Found, Lookup
+from weaveipam.core.protocol.requests.allocation import Lookup, LookupResult
 from weaveipam.core.protocol.requests.pools import NetworkView, PoolUse
 from weaveipam.core.protocol.requests.remote import PoolCount
 from weaveipam.core.protocol.requests.status import GetRing, RingView
@@ -81,13 +81,13 @@ def ring_view(local: LocalState, query: GetRing) -> RingView | Refusal:
     return RingView(query.ring, tuple(local.rings[query.ring]))
 
 
-def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> Found | Refusal:
+def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> LookupResult | Refusal:
     """The allocation of a key at this node, or the owner of any address."""
     if query.key is not None:
         allocation = local.leases.get(query.network, query.key)
         if allocation is None:
             return Refusal(Reason.NOT_FOUND, f"key {query.key} holds no address at this daemon")
-        return Found(
+        return LookupResult(
             allocation, me, allocation.addresses[0].pool, local.leases.expirations.left_s(allocation, now)
         )
     if query.address is None:
@@ -103,7 +103,7 @@ def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> Found | Re
     owner = None if run is None else run.owner
     allocation = local.leases.at(ring, address)
     left_s = None if allocation is None else local.leases.expirations.left_s(allocation, now)
-    return Found(allocation, owner, found[0], left_s)
+    return LookupResult(allocation, owner, found[0], left_s)
 
 
 def _in_no_pool(local: LocalState, ring: RingId, address: int) -> str:

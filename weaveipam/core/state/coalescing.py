@@ -15,7 +15,7 @@ from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.values import RingId
 
 
-class Coalescing:
+class Coalescer:
     """The addresses that a daemon has gained, and when to join them with their neighbours."""
 
     def __init__(self, me: Peer, pause_s: float, restatable: Callable[[Run], bool]) -> None:

@@ -16,7 +16,7 @@ from weaveipam.core.protocol.effects import Persist
 from weaveipam.core.protocol.keys import gateway_key
 from weaveipam.core.protocol.requests.allocation import Allocate, first_of_link
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
-from weaveipam.core.state.leasing import Leasing, Taken
+from weaveipam.core.state.leasing import LeaseManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 
@@ -41,10 +41,10 @@ class GatewayReservations:
     """Reserves gateways among the addresses of one daemon."""
 
     def __init__(
-        self, local: LocalState, leasing: Leasing, assigned: Callable[[RingId, Range], Assigned]
+        self, local: LocalState, lease_manager: LeaseManager, assigned: Callable[[RingId, Range], Assigned]
     ) -> None:
         self._local = local
-        self._leasing = leasing
+        self._lease_manager = lease_manager
         self._assigned = assigned
         """Adds prefix length and gateway to an address."""
         self.claims: dict[tuple[RingId, int], GatewayClaim] = {}
@@ -102,7 +102,7 @@ class GatewayReservations:
     def reserve(self, network: str, pool_slice: PoolSlice, address: int) -> Persist | None:
         """Reserve a gateway of a client's network. None: it is in use, or this daemon does not own it."""
         addresses = Range(address, address + 1)
-        if self._leasing.take(pool_slice, 1, (addresses,), cooling=True) is None:
+        if self._lease_manager.take(pool_slice, 1, (addresses,), cooling=True) is None:
             return None
         return self._lease(network, pool_slice.ring, self._assigned(pool_slice.ring, addresses))
 
@@ -123,7 +123,7 @@ class GatewayReservations:
     def _lease(self, network: str, ring: RingId, gateway: Assigned) -> Persist:
         self.claims.pop((ring, gateway.range.start), None)
         key = gateway_key(network, gateway.family, gateway.range.start)
-        return self._leasing.lease(Allocation(key, ring.network, (gateway,), durable=True))
+        return self._lease_manager.lease(Allocation(key, ring.network, (gateway,), durable=True))
 
 
 def _gateway_of(assigned: Assigned) -> int | None:

@@ -34,7 +34,7 @@ class Taken(NamedTuple):
     """
 
 
-class Leasing:
+class LeaseManager:
     """Allocates the addresses of one daemon."""
 
     def __init__(self, local: LocalState) -> None:

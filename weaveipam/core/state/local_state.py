@@ -34,7 +34,7 @@ from weaveipam.core.protocol.records import (
 )
 from weaveipam.core.protocol.requests.conflicts import ReportVanished
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Birth, Pool, RingId, RingRuns
-from weaveipam.core.state.coalescing import Coalescing
+from weaveipam.core.state.coalescing import Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
 from weaveipam.core.state.cordons import Cordons
 from weaveipam.core.state.extent import merge_spans
@@ -83,7 +83,7 @@ class LocalState:
         self.trust = TrustFilter()
         self.advise: Advise = no_advice
         """For messages about members that do not answer. The node sets it."""
-        self._coalescing = Coalescing(me, settings.coalesce_s, self._restatable)
+        self._coalescer = Coalescer(me, settings.coalesce_s, self._restatable)
 
     def set_object_labels(self, labels: Iterable[tuple[str, str]]) -> None:
         """Change the labels that this node has in Kubernetes."""
@@ -116,7 +116,7 @@ class LocalState:
         self.names = NameStore(record.name for record in records if isinstance(record, StoredName))
         self.departing = {record.peer: record.attempt for record in records if isinstance(record, Departing)}
         for ring, run in self.rings.owned():
-            self._coalescing.restore(ring, self.rings[ring], Range(run.start, run.stop), now)
+            self._coalescer.restore(ring, self.rings[ring], Range(run.start, run.stop), now)
         split = self._split(birth)
         for record in leased:
             self.leases.add(record.allocation, record.boot, record.containers)
@@ -353,7 +353,7 @@ class LocalState:
     @property
     def coalesce_at(self) -> float:
         """Seconds on the monotonic clock: when to call `coalesce` next."""
-        return self._coalescing.wake_at
+        return self._coalescer.wake_at
 
     def trusted(self, ownership: Ownership) -> Ring | None:
         """As `TrustFilter.trusted`."""
@@ -399,7 +399,7 @@ class LocalState:
         """Raise the token of addresses that this daemon owns."""
         change = self.rings.merge(ring, grant(self.rings[ring], addresses, self.me, self.me))
         assert change.persist is not None, "a higher epoch always changes the ring"
-        self._coalescing.expect(ring, addresses, now)
+        self._coalescer.expect(ring, addresses, now)
         return [change.persist, Publish(Ownership(ring, change.won))]
 
     def has_received(self, ring: RingId, addresses: Range) -> bool:
@@ -439,7 +439,7 @@ class LocalState:
         """Start to use addresses that were awaited: their grant has arrived."""
         self._gain(ring, addresses)
         self.foreign.drop_owned(self.has_received)
-        self._coalescing.expect(ring, addresses, now)
+        self._coalescer.expect(ring, addresses, now)
 
     def receive_lease(self, allocation: Allocation) -> None:
         """Store an allocation that another daemon made, of addresses that are free here."""
@@ -461,16 +461,16 @@ class LocalState:
         lost = (part for part in change.lost if part.start not in NAMES)  # decisions take unused ones
         steps += [report_lost(change.ring, part, self.rings, self.leases) for part in lost]
         for gained in change.gained:
-            self._coalescing.expect(change.ring, gained, now)
+            self._coalescer.expect(change.ring, gained, now)
         return steps
 
     def coalesce(self, now: float) -> list[Step]:
         """Join neighbouring runs of this daemon where it has gained some."""
         steps: list[Step] = []
-        for ring, addresses in self._coalescing.take_due(now):
+        for ring, addresses in self._coalescer.take_due(now):
             if self.awaited(self.rings[ring].within(addresses)):
                 continue  # `receive_awaited` makes it due again
-            joined = self._coalescing.joined(self.rings[ring], addresses)
+            joined = self._coalescer.joined(self.rings[ring], addresses)
             change = self.merge(ring, joined)
             assert not change.gained, "coalescing moves no address"
             if change.persist is not None:

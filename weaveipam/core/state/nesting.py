@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ring.address import Family, Range, subtract
-from weaveipam.core.protocol.nesting import Kind, Prefix
+from weaveipam.core.protocol.nesting import Prefix, PrefixKind
 from weaveipam.core.protocol.values import Pool, PoolRange
 
 
@@ -59,15 +59,15 @@ def prefix_of(pool: Pool) -> Prefix:
     Raises:
         ValueError: the kind is unknown, or the pool is not one CIDR.
     """
-    kinds = ", ".join(Kind)
-    if pool.kind not in list(Kind):
+    kinds = ", ".join(PrefixKind)
+    if pool.kind not in list(PrefixKind):
         raise ValueError(f"there is no kind {pool.kind}; use one of: {kinds}")
     if len(pool.ranges) != 1:
         raise ValueError(
             f"a pool of a kind is one CIDR, and not {len(pool.ranges)} ranges; make several pools"
         )
     (pool_range,) = pool.ranges
-    prefix = Prefix(pool.name, Kind(pool.kind), pool_range.family, pool_range.range)
+    prefix = Prefix(pool.name, PrefixKind(pool.kind), pool_range.family, pool_range.range)
     if prefix.is_address:
         raise ValueError(
             f"{prefix.cidr} is one address, and a pool of a kind is a prefix; leave the kind out"
@@ -77,7 +77,7 @@ def prefix_of(pool: Pool) -> Prefix:
 
 def prefixes(pools: Collection[Pool], network: str) -> list[Prefix]:
     """The pools of a kind in a network, as prefixes. Kinds of later releases are left out."""
-    kinds = list(Kind)
+    kinds = list(PrefixKind)
     return [prefix_of(pool) for pool in pools if pool.network == network and pool.kind in kinds]
 
 

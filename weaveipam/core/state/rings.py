@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from ring.address import Range, subtract
-from ring.merge import Conflict, merge
+from ring.merge import TokenConflict, merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring, Run, Weight
 from weaveipam.core.protocol.codec import run_digests
 from weaveipam.core.protocol.effects import Durability, Persist
@@ -27,7 +27,7 @@ class RingChange:
     """Addresses that this daemon owns since the merge."""
     lost: tuple[Range, ...]
     """Addresses that this daemon owned until the merge."""
-    conflicts: tuple[Conflict, ...]
+    conflicts: tuple[TokenConflict, ...]
     """Addresses with one token and two owners. The rules prevent this, so each is worth a report."""
     persist: Persist | None
     """Write this before you tell others of the change; None if nothing changed."""
@@ -43,25 +43,25 @@ class RingTable:
 
     @property
     def places(self) -> int:
-        """As `reconcile.Table`."""
+        """As `reconcile.SharedTable`."""
         return self.name.family.size
 
     def count(self, low: int, high: int) -> int:
-        """As `reconcile.Table`."""
+        """As `reconcile.SharedTable`."""
         return self.ring.rank(high) - self.ring.rank(low)
 
     def total(self, low: int, high: int) -> int:
-        """As `reconcile.Table`."""
+        """As `reconcile.SharedTable`."""
         return self.ring.total(Range(low, high), self.digest)
 
     def cuts(self, low: int, high: int, parts: int) -> Sequence[int]:
-        """As `reconcile.Table`."""
+        """As `reconcile.SharedTable`."""
         first, count = self.ring.rank(low), self.count(low, high)
         ranks = sorted({first + count * part // parts for part in range(1, parts)} - {first})
         return [self.ring.nth(rank).start for rank in ranks]
 
     def share(self, low: int, high: int) -> RingShare:
-        """As `reconcile.Table`."""
+        """As `reconcile.SharedTable`."""
         return RingShare(low, high, True, self.name, tuple(self.ring.starting(Range(low, high))))
 
 

@@ -25,15 +25,15 @@ from weaveipam.core.protocol.messages.transfer import (
     RefusalReason,
 )
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.transfer.block_candidates import Candidate, Piece, candidates
-from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests, Requester
+from weaveipam.core.transfer.block_candidates import BlockPiece, Candidate, candidates
+from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests, Requester
 from weaveipam.core.transfer.space_query import Search
 
 WAVE_PIECES = 128
 """Pieces to ask about at a time. All pieces of a candidate are asked about together."""
 
 
-class Outcome(Enum):
+class AssemblyOutcome(Enum):
     """How an assembly ended."""
 
     FOUND = auto()
@@ -74,10 +74,10 @@ class Assembly:
         self._queue = candidates(search.query, self._rings[pool_slice.ring], area, space, local.me, there)
         self._wave: list[Candidate] = []
         """The candidates that owners are asked about now."""
-        self._free: set[Piece] = set()
+        self._free: set[BlockPiece] = set()
         """Pieces that are free, as their owners said."""
         self._target: Candidate | None = None
-        self.outcome: Outcome | None = None
+        self.outcome: AssemblyOutcome | None = None
 
     @property
     def is_whole(self) -> bool:
@@ -89,11 +89,11 @@ class Assembly:
         """Let this daemon give addresses of the block to others again."""
         self._pool_space.collecting = None
 
-    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
         """Handle an owner's answer about its pieces, or to the request for one."""
         owner = request.peer
         if isinstance(answer, PieceFindings):
-            self._free.update(Piece(addresses, owner) for addresses in answer.free)
+            self._free.update(BlockPiece(addresses, owner) for addresses in answer.free)
         elif not isinstance(answer, Grant):
             if answer is None or answer.reason is RefusalReason.NOT_READY:
                 self._search.silent.append(owner)
@@ -111,7 +111,7 @@ class Assembly:
                 return self._collect(self._target, now)
             if not self._queue:
                 moved = self._moves != self._rings.merge_counts.get(self._search.query.pool_slice.ring, 0)
-                self.outcome = Outcome.MOVED if moved else Outcome.NOTHING
+                self.outcome = AssemblyOutcome.MOVED if moved else AssemblyOutcome.NOTHING
                 return []
             if requests := self._survey(now):
                 return requests
@@ -152,13 +152,13 @@ class Assembly:
         self._pool_space.collecting = target.block
         requests = self._requests.collect(self._requester, self._search.query, target.block, now)
         if requests is None:
-            self.outcome = Outcome.FOUND
+            self.outcome = AssemblyOutcome.FOUND
             text = format_range(self._search.query.pool_slice.ring.family, target.block)
             givers = ",".join(sorted({str(piece.owner) for piece in target.pieces}))
             return [Report(Level.INFO, "block-assembled", (("range", text), ("peers", givers)))]
         return requests or self._fail(target, "an owner is gone")
 
     def _fail(self, target: Candidate, why: str) -> list[Step]:
-        self.outcome = Outcome.MOVED
+        self.outcome = AssemblyOutcome.MOVED
         text = format_range(self._search.query.pool_slice.ring.family, target.block)
         return [Report(Level.INFO, "block-given-up", (("range", text), ("why", why)))]

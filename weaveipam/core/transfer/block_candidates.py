@@ -11,7 +11,7 @@ from ring.space import Space
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 
-class Piece(NamedTuple):
+class BlockPiece(NamedTuple):
     """Adjacent addresses of one owner within a block."""
 
     addresses: Range
@@ -24,18 +24,18 @@ class Candidate(NamedTuple):
     block: Range
     own: tuple[Range, ...]
     """The ranges of it that this daemon owns."""
-    pieces: tuple[Piece, ...]
+    pieces: tuple[BlockPiece, ...]
     """The ranges of others, by address."""
 
 
-def pieces_of(ring: Ring, block: Range) -> list[Piece]:
+def pieces_of(ring: Ring, block: Range) -> list[BlockPiece]:
     """The owners of a block, by address. Ranges without a known owner are left out."""
-    pieces: list[Piece] = []
+    pieces: list[BlockPiece] = []
     for run in ring.within(block):
         start = run.start
         if pieces and pieces[-1].owner == run.owner and pieces[-1].addresses.stop == start:
             start = pieces.pop().addresses.start
-        pieces.append(Piece(Range(start, run.stop), run.owner))
+        pieces.append(BlockPiece(Range(start, run.stop), run.owner))
     return pieces
 
 

@@ -11,7 +11,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.conflicts import (
     Conflicts,
     Foreign,
-    Holder,
+    KeyHolder,
     LentOut,
     Problem,
     Resolution,
@@ -34,16 +34,16 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
         foreign.append(Foreign(loan.ring, loan.range, loan.key, owner, kept))
         other = reclaimer.conflicting_key(loan, owner)
         if other:
-            holders = Holder(loan.key, local.me), Holder(other, owner)
+            holders = KeyHolder(loan.key, local.me), KeyHolder(other, owner)
             twice.append(UsedTwice(loan.ring, loan.range, *holders))
     for ring in local.pools.rings():
         for loan, holder in ((lent.loan, lent.holder) for lent in local.loans.of(ring)):
             if not local.rings.owns(ring, loan.range):
                 continue
-            lent.append(LentOut(ring, loan.range, Holder(loan.key, holder)))
+            lent.append(LentOut(ring, loan.range, KeyHolder(loan.key, holder)))
             for allocation in local.leases.within(ring, loan.range):
                 if not is_shared(allocation.key, loan.key):
-                    holders = Holder(loan.key, holder), Holder(allocation.key, local.me)
+                    holders = KeyHolder(loan.key, holder), KeyHolder(allocation.key, local.me)
                     twice.append(UsedTwice(ring, loan.range, *holders))
     foreign.sort(key=lambda found: (found.ring, found.range, found.key))
     return Conflicts(tuple(foreign), tuple(lent), tuple(twice))

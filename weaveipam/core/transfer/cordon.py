@@ -62,7 +62,7 @@ class Cordon:
         """Questions since the last gift."""
         self._postponed = 0
         self._starts = -1
-        """`Timer.starts` when there was last nothing to give."""
+        """`DefragmentTimer.starts` when there was last nothing to give."""
 
     def change(self, now: float, *, cordoned: bool) -> list[Step]:
         """Begin or end the cordon. Addresses that were given away do not come back by themselves."""

@@ -16,7 +16,7 @@ from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import can_move
 from weaveipam.core.transfer.defragment import own_blocks
-from weaveipam.core.transfer.leave_plan import Bundle, transferable
+from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
 
 FRAGMENTS_MAX = 16
 """
@@ -52,9 +52,9 @@ def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
     return spare
 
 
-def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[Bundle]:
+def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
     """The spare ranges, divided as those of a daemon that leaves: one grant for each receiver and ring."""
-    found: list[Bundle] = []
+    found: list[RangeBundle] = []
     for ring, ranges in spare_ranges(local).items():
         owners = local.rings[ring]
         others = (run for run in owners if run.owner != local.me)
@@ -62,7 +62,7 @@ def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[Bundle]:
         parts: dict[Peer, list[tuple[RingId, Range]]] = {}
         for addresses, receiver in new_owners(view, [local.me], receivers):
             parts.setdefault(receiver, []).append((ring, addresses))
-        found += [Bundle(receiver, tuple(given)) for receiver, given in parts.items()]
+        found += [RangeBundle(receiver, tuple(given)) for receiver, given in parts.items()]
     return found
 
 

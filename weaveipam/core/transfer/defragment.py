@@ -39,7 +39,7 @@ PATIENCE = 10
 """After so many pauses, islands are given even if clients never stop asking."""
 
 
-class Timer:
+class DefragmentTimer:
     """Says when to look for islands to give: after a time without allocations, but not never."""
 
     def __init__(self, settings: AllocationSettings, rng: Random) -> None:

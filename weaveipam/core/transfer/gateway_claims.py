@@ -15,7 +15,7 @@ from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, Space
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.gateways import GatewayClaim, GatewayReservations
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 DOUBLINGS_MAX = 4
@@ -45,7 +45,7 @@ class GatewayClaims:
         due = [(at, claim) for at, claim in self._claims.items() if claim.is_due and claim.ask_at <= now]
         return [step for (ring, address), claim in due for step in self._go_on(ring, address, claim, now)]
 
-    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
         """Handle an owner's answer; see `Requester`."""
         ring, (addresses,) = request.query.pool_slice.ring, request.query.within
         claim = self._claims.get((ring, addresses.start))

@@ -35,14 +35,14 @@ from weaveipam.core.state.neighbours import Neighbours, as_identity, is_present
 from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.rings import RingChange, combine
-from weaveipam.core.transfer.defragment import GIFTS_MAX, Timer, islands
+from weaveipam.core.transfer.defragment import GIFTS_MAX, DefragmentTimer, islands
 from weaveipam.core.transfer.grant_contents import (
     TransferredContents,
     keep_lease,
     report_name_lost,
     take_contents,
 )
-from weaveipam.core.transfer.leave_plan import Bundle
+from weaveipam.core.transfer.leave_plan import RangeBundle
 from weaveipam.core.transfer.range_to_give import take_donation, take_home_range
 
 
@@ -58,12 +58,12 @@ class Giver:
         self._neighbours = neighbours
         self._rng = rng
         self._local = local
-        self.defragment_timer = Timer(local.settings, rng)
+        self.defragment_timer = DefragmentTimer(local.settings, rng)
         self.grants = local.grants
         self.home_ranges = HomeRanges(local)
 
     def transfer(
-        self, bundle: Bundle, now: float, request: int = UNSOLICITED, event: str = "space-bequeathed"
+        self, bundle: RangeBundle, now: float, request: int = UNSOLICITED, event: str = "space-bequeathed"
     ) -> list[Step]:
         """
         Give away ranges with the allocations and cooldowns in them.
@@ -152,7 +152,7 @@ class Giver:
 
         The receiver publishes the new ownership, so no other member hears of it before the grant has arrived.
         """
-        bundle = Bundle(receiver, tuple(sorted(kept.ranges)))
+        bundle = RangeBundle(receiver, tuple(sorted(kept.ranges)))
         steps = self.transfer(bundle, now, request, "name-moved")
         self.defragment_timer.start(now)
         return [step for step in steps if not isinstance(step, Publish)]

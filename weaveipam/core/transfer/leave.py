@@ -42,7 +42,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, with_advice
 from weaveipam.core.transfer.defragment import GIFTS_MAX
@@ -162,7 +162,7 @@ class Leaver:
         detail = "this daemon leaves the cluster: it allocates nothing, and transfers its ranges"
         steps.append(Report(Level.INFO, "leaving", (("detail", detail),)))
         own = [lease for lease in self._local.leases if is_of_node(lease.key, self._local.me.name)]
-        steps += Leasing(self._local).release(own, now)
+        steps += LeaseManager(self._local).release(own, now)
         return [*steps, *self.wake(now), Reply(request_id, self.departure())]
 
     def stay(self, request_id: int) -> list[Step]:

@@ -22,7 +22,7 @@ from weaveipam.core.state.leases import ranges_held
 from weaveipam.core.state.local_state import LocalState
 
 
-class Bundle(NamedTuple):
+class RangeBundle(NamedTuple):
     """Ranges that one member gets in one grant."""
 
     receiver: Peer
@@ -51,7 +51,7 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     return found
 
 
-def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[Bundle]:
+def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[RangeBundle]:
     """
     The next grants of this daemon, which leaves.
 
@@ -63,15 +63,15 @@ def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[Bundle
     if not receivers:
         return []
     owners = {ring: new_owners(local.rings[ring], [local.me], receivers) for ring in local.pools.rings()}
-    bundles: list[Bundle] = []
-    tied: list[Bundle] = []
+    bundles: list[RangeBundle] = []
+    tied: list[RangeBundle] = []
     for ring, addresses in transferable(local):
         parts = [
-            Bundle(receiver, ((ring, both),))
+            RangeBundle(receiver, ((ring, both),))
             for part, receiver in owners[ring]
             if (both := part.meet(addresses))
         ]
-        undivided = Bundle(parts[0].receiver, ((ring, addresses),))
+        undivided = RangeBundle(parts[0].receiver, ((ring, addresses),))
         leases = local.leases.within(ring, addresses)
         if any(len(lease.addresses) > 1 for lease in leases):
             tied.append(undivided)
@@ -80,11 +80,13 @@ def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[Bundle
         else:
             bundles += parts
     if tied and _contain_whole_leases(local, tied):
-        bundles.insert(0, Bundle(tied[0].receiver, tuple(part for bundle in tied for part in bundle.parts)))
+        bundles.insert(
+            0, RangeBundle(tied[0].receiver, tuple(part for bundle in tied for part in bundle.parts))
+        )
     return bundles[:most]
 
 
-def _contain_whole_leases(local: LocalState, bundles: Sequence[Bundle]) -> bool:
+def _contain_whole_leases(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:
     """Whether all keys with several addresses have all of them in some bundles."""
     ranges: dict[RingId, list[Range]] = {}
     for bundle in bundles:

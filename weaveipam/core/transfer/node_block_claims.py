@@ -26,7 +26,7 @@ from weaveipam.core.state.node_blocks import block_of, block_size, blocks_of, cl
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.rings import RingChange
 from weaveipam.core.transfer.leave import Leaver
-from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 LOOK_S = 5.0
@@ -127,7 +127,7 @@ class NodeBlockClaims:
         self._look_at = min(self._look_at, look_at) if lacking else math.inf
         return steps
 
-    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
         """Handle an owner's answer; see `Requester`."""
         if isinstance(answer, Grant):  # the caller calls `follow` after each grant
             return []

@@ -29,13 +29,13 @@ from weaveipam.core.transfer.block_candidates import pieces_of
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 Request: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
-Answer: TypeAlias = Grant | PieceFindings | SpaceRefusal
+PeerAnswer: TypeAlias = Grant | PieceFindings | SpaceRefusal
 
 
 class Requester(Protocol):
     """A part of this package that sends requests to owners."""
 
-    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
         """Handle an answer; None if the owner gave none. A grant is on disk and in the ring already."""
 
 
@@ -125,7 +125,7 @@ class PeerRequests:
             now,
         )
 
-    def receive(self, sender: Peer, answer: Answer, now: float) -> list[Step]:
+    def receive(self, sender: Peer, answer: PeerAnswer, now: float) -> list[Step]:
         """Handle an answer. Late and repeated answers, and those of other members, are ignored."""
         request = self._open.get(answer.request)
         if request is None or request.peer != sender:

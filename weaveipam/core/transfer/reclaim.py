@@ -30,9 +30,9 @@ from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
 from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.records import Lent
-from weaveipam.core.protocol.requests.conflicts import Holder, UsedTwice
+from weaveipam.core.protocol.requests.conflicts import KeyHolder, UsedTwice
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState
-from weaveipam.core.state.leasing import Leasing
+from weaveipam.core.state.leasing import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, as_identity
 from weaveipam.core.state.sticky_names import can_move
@@ -152,7 +152,7 @@ class Reclaimer:
             key, loan.key
         )
         if allocation is not None and is_copy:  # it was transferred, and then an old disk was restored here
-            return Leasing(self._local).release([allocation], now)
+            return LeaseManager(self._local).release([allocation], now)
         return self._note_answer(wanted, key)
 
     def _note_answer(self, wanted: _Wanted, key: str) -> list[Step]:
@@ -160,7 +160,7 @@ class Reclaimer:
         other, (loan, owner) = self.conflicting_key(*wanted), wanted
         if not other or other == before:
             return []
-        return [_report_twice(loan, Holder(loan.key, self._local.me), Holder(other, owner))]
+        return [_report_twice(loan, KeyHolder(loan.key, self._local.me), KeyHolder(other, owner))]
 
     # The owner's side
 
@@ -182,7 +182,10 @@ class Reclaimer:
         if allocation is not None and allocation.waits and allocation.name == request.name:
             # The sender was removed, and its container still runs. The name is kept until it can be granted.
             if ready and addresses.start not in NAMES:
-                return [*Leasing(self._local).release([allocation], now), *self.answer(header, request, now)]
+                return [
+                    *LeaseManager(self._local).release([allocation], now),
+                    *self.answer(header, request, now),
+                ]
             allocation = allocation if ready else None
         if ready and allocation is None and self._can_grant(loan):
             cooling = [CoolingRange(request.ring, addresses)]  # in case the key there was released meanwhile
@@ -226,7 +229,9 @@ class Reclaimer:
         steps = self._local.lend([lent], until)
         if steps and allocation is not None and not is_shared(allocation.key, loan.key):
             steps.append(
-                _report_twice(loan, Holder(loan.key, lent.holder), Holder(allocation.key, self._local.me))
+                _report_twice(
+                    loan, KeyHolder(loan.key, lent.holder), KeyHolder(allocation.key, self._local.me)
+                )
             )
         return steps
 
@@ -241,7 +246,7 @@ def describe_conflict(found: UsedTwice) -> str:
     )
 
 
-def _report_twice(loan: Loan, user: Holder, other: Holder) -> Report:
+def _report_twice(loan: Loan, user: KeyHolder, other: KeyHolder) -> Report:
     detail = describe_conflict(UsedTwice(loan.ring, loan.range, user, other))
     text = range_in_words(loan.ring.family, loan.range)
     return Report(Level.ERROR, "address-in-use-twice", (("range", text), ("detail", detail)))

@@ -19,9 +19,9 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.messages.transfer import Grant, Need, RefusalReason, SpaceRefusal, SpaceRequest
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
-from weaveipam.core.transfer.block_assembly import Assembly, Outcome
+from weaveipam.core.transfer.block_assembly import Assembly, AssemblyOutcome
 from weaveipam.core.transfer.donor_choice import DonorChoice
-from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.refill import HOME_DOUBLINGS_MAX, REFILL_DOUBLINGS_MAX, Refiller
 from weaveipam.core.transfer.sequential_search import SequentialSearches
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
@@ -161,7 +161,7 @@ class Searches:
 
     # Going on
 
-    def answered(self, request: PeerRequest, answer: Answer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
         """Handle an owner's answer; see `Requester`."""
         query = request.query
         if query in self._sequential:
@@ -241,11 +241,11 @@ class Searches:
         if assembly.outcome is None:
             return steps
         self._assemblies.pop(search.query).end()
-        if assembly.outcome is Outcome.FOUND:
+        if assembly.outcome is AssemblyOutcome.FOUND:
             self._end(search.query)
             self._note_lowest(search.query)
             self._to_retry[search.query] = None
-        elif assembly.outcome is Outcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
+        elif assembly.outcome is AssemblyOutcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
             search.attempts += 1  # pauses get longer, and differ between daemons that compete
             pause_s = self._local.settings.round_pause_s * 2**search.attempts
             search.again(now + pause_s * (0.5 + self._rng.random()))

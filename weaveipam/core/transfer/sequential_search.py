@@ -20,7 +20,7 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.messages.transfer import Grant, Need, PieceFindings, SpaceRequest
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.donor_choice import DonorChoice
-from weaveipam.core.transfer.peer_requests import Answer, PeerRequest, PeerRequests, Requester
+from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests, Requester
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 DIRECT_MAX = 2
@@ -99,7 +99,7 @@ class SequentialSearches:
                     return request
         return None
 
-    def answered(self, request: PeerRequest, answer: Answer | None) -> None:
+    def answered(self, request: PeerRequest, answer: PeerAnswer | None) -> None:
         """Note from an owner's answer below which address it has nothing free."""
         free_from = self._free_from[request.query]
         if isinstance(answer, PieceFindings) and answer.free:

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Reque
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, GetLeaveProgress, Leave, Stay
-from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, GetPools, Pools
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, GetPools, PoolList
 from weaveipam.core.protocol.requests.settings import GetKeyring, Join
 from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Status
 from weaveipam.core.protocol.values import RingId
@@ -251,7 +251,7 @@ class _Handlers:
         family = schema.family_of(query.get("family"))
         network = schema.name_of("network", query.get("network"))
         pools = await self.ask(GetPools())
-        if not isinstance(pools, Pools):
+        if not isinstance(pools, PoolList):
             return await reply(pools)
         rings = {
             RingId(use.pool.network, part.family)

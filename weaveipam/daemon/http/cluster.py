@@ -18,7 +18,7 @@ from aiohttp import web
 from ring.address import Family
 from ring.ring import Peer
 from weaveipam.core.protocol.requests import Ask, Refusal, Request
-from weaveipam.core.protocol.requests.allocation import Allocations, Found, GetAllocations, Released
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.network import Depth, Inspection
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
@@ -71,12 +71,12 @@ class _Handlers:
         here = await self.ask(wanted)
         if wanted.address is not None:
             query = GetAllocations(address=wanted.address, network=wanted.network)
-            if not isinstance(here, Found):
+            if not isinstance(here, LookupResult):
                 return await reply(here)  # the address is in no pool
         else:
             query = GetAllocations(key=wanted.key, network=asked.get("network"))
-            if not isinstance(here, Found):
-                here = Found(None, None, None)
+            if not isinstance(here, LookupResult):
+                here = LookupResult(None, None, None)
         finding = answer_document(here)
         assert isinstance(finding, dict), finding
         answers = await self._members(AskMembers(query, wait_s=_wait_s(asked)))

@@ -18,12 +18,12 @@ from ring.ring import Peer, Run
 from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, Found, Released
+from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
 from weaveipam.core.protocol.requests.conflicts import (
     Check,
     Conflicts,
     Foreign,
-    Holder,
+    KeyHolder,
     LentOut,
     Problem,
     Resolution,
@@ -35,7 +35,7 @@ from weaveipam.core.protocol.requests.pools import (
     Networks,
     NetworkView,
     PoolChanged,
-    Pools,
+    PoolList,
     PoolUse,
 )
 from weaveipam.core.protocol.requests.remote import MemberAnswers, MemberReport
@@ -43,7 +43,7 @@ from weaveipam.core.protocol.requests.routing import MemberAddresses, RoutingVie
 from weaveipam.core.protocol.requests.settings import Keyring, KeyView
 from weaveipam.core.protocol.requests.status import (
     Forming,
-    Members,
+    MemberList,
     MemberView,
     RingView,
     ServicePools,
@@ -90,15 +90,15 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
             return [allocation_document(allocation, each_s, at) for allocation, each_s in pairs]
         case Released(allocations):
             return {"released": _plain(allocations)}
-        case Found(allocation, owner, pool, left_s):
+        case LookupResult(allocation, owner, pool, left_s):
             document = None if allocation is None else allocation_document(allocation, left_s, at)
             return {"allocation": document, **peer_document(owner, "owner"), "pool": pool}
         case Status():
             pools = _listed(answer.pools)
             return {**peer_document(answer.peer), **_fields(answer, "peer", "pools"), "pools": pools}
-        case Pools(uses):
+        case PoolList(uses):
             return _listed(uses)
-        case Members(views) | Networks(views) | Keyring(views) | Check(views):
+        case MemberList(views) | Networks(views) | Keyring(views) | Check(views):
             return [_plain(view) for view in views]
         case RingView():
             return [_run(answer.ring, run) for whole in answer.runs for run in _without_names(whole)]
@@ -308,5 +308,5 @@ def _routed_pool(pool: Pool) -> dict[str, Any]:
     return {"name": pool.name, "network": pool.network, "ranges": ranges, "masquerade": pool.masquerade}
 
 
-def _holder(holder: Holder) -> dict[str, Any]:
+def _holder(holder: KeyHolder) -> dict[str, Any]:
     return {"key": holder.key, **peer_document(holder.peer, "holder")}

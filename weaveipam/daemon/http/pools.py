@@ -14,10 +14,10 @@ from aiohttp import web
 from ring.address import Family, Range, format_range
 from weaveipam.config.pool_patch import patched, replaced, without_unset
 from weaveipam.config.pools import name_problem, parse_pool
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, Pools
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.http import schema
@@ -118,7 +118,7 @@ class _Handlers:
         answer = await self.ask(GetPools())
         if isinstance(answer, Refusal):
             raise RefusedError(answer)
-        assert isinstance(answer, Pools)
+        assert isinstance(answer, PoolList)
         return next((use.pool for use in answer.pools if use.pool.name == name), None)
 
     async def _unknown(self, name: str) -> web.Response:
@@ -208,7 +208,7 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
         "network": settings.get("network"),
         "pool": settings.get("parent"),
         "selector": settings.get("selector"),
-        "kind": settings.get("kind", Kind.POOL.value),
+        "kind": settings.get("kind", PrefixKind.POOL.value),
         "prefix_length": length,
         "family": int(Family.V6) if length > Family.V4.bits else None,
     }
@@ -218,7 +218,7 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
 def table_of(settings: Mapping[str, Any], family: Family, block: Range) -> dict[str, Any]:
     """The table with this block as its range."""
     kept = {key: value for key, value in settings.items() if key not in SOURCE_KEYS}
-    return {"kind": Kind.POOL.value, **kept, "ranges": format_range(family, block)}
+    return {"kind": PrefixKind.POOL.value, **kept, "ranges": format_range(family, block)}
 
 
 def block_of(pool: Pool, length: int) -> tuple[Family, Range]:

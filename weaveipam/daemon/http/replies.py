@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from weaveipam.core.protocol.requests import Answer, Refusal
-from weaveipam.core.protocol.requests.pools import PoolChanged, Pools
+from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
 from weaveipam.daemon.http.documents import answer_document, problem
 from weaveipam.daemon.http.schema import InvalidError
@@ -35,7 +35,7 @@ class RefusedError(Exception):
 
 async def reply(answer: Answer) -> web.Response:
     """The response for an answer."""
-    if isinstance(answer, Status | Pools | PoolChanged):
+    if isinstance(answer, Status | PoolList | PoolChanged):
         # In a thread, because writing thousands of ranges takes long, and other clients wait for the daemon.
         return await asyncio.to_thread(_response, answer)
     return _response(answer)

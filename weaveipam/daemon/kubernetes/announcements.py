@@ -22,7 +22,7 @@ from weaveipam.core.protocol.requests.status import (
     GetForming,
     GetMembers,
     GetServicePools,
-    Members,
+    MemberList,
     MemberView,
     ServicePools,
 )
@@ -260,7 +260,7 @@ class Announcements:
     async def _members(self) -> list[MemberView] | None:
         """The members that have not left, and were not removed; None if this daemon is in no cluster."""
         node, answer = await self._ask(GetForming()), await self._ask(GetMembers())
-        if not isinstance(node, Forming) or not node.cluster_id or not isinstance(answer, Members):
+        if not isinstance(node, Forming) or not node.cluster_id or not isinstance(answer, MemberList):
             self._joined_at = math.inf
             return None
         self._joined_at = min(self._joined_at, time.monotonic())

@@ -19,10 +19,10 @@ from typing import Any, NamedTuple
 from ring.address import Family, Range, format_address, subtract, union
 from weaveipam.core.protocol.wording import nearest
 from weaveipam.integrations.migration.cluster import (
-    Cluster,
-    Keys,
     Object,
+    SourceCluster,
     SourcePool,
+    SpecKeys,
     apart,
     items,
     name_of,
@@ -32,7 +32,14 @@ from weaveipam.integrations.migration.cluster import (
     texts,
     within,
 )
-from weaveipam.integrations.migration.entries import Address, Attachment, Entry, Fault, FormatError, short
+from weaveipam.integrations.migration.entries import (
+    Address,
+    Attachment,
+    Fault,
+    FormatError,
+    SourceEntry,
+    short,
+)
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.listing import PREFIX
 from weaveipam.integrations.migration.selectors import translate
@@ -40,7 +47,7 @@ from weaveipam.integrations.migration.selectors import translate
 PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
 """The API version of the stored objects, and that of `calicoctl` and of Calico's own API server."""
 KINDS = {
-    "IPPool": Keys(
+    "IPPool": SpecKeys(
         (
             "cidr",
             "blockSize",
@@ -54,8 +61,8 @@ KINDS = {
         ),
         ("vxlanMode", "ipipMode", "ipip", "disableBGPExport"),
     ),
-    "IPReservation": Keys(("reservedCIDRs",)),
-    "IPAMBlock": Keys(
+    "IPReservation": SpecKeys(("reservedCIDRs",)),
+    "IPAMBlock": SpecKeys(
         ("cidr", "affinity", "allocations", "attributes"),
         (
             *("unallocated", "deleted", "strictAffinity", "affinityClaimTime"),
@@ -93,7 +100,7 @@ class _Addresses(NamedTuple):
     used: set[Address]
 
 
-def read_calico(objects: Iterable[Object]) -> Cluster:
+def read_calico(objects: Iterable[Object]) -> SourceCluster:
     """
     What the objects of Calico say. Objects of other kinds are ignored.
 
@@ -112,7 +119,7 @@ def read_calico(objects: Iterable[Object]) -> Cluster:
     pools.sort(key=lambda pool: (pool.family, -pool.range.size, pool.range.start))
     if kept:
         facts["of no node"] = f"{len(kept)}, such as those of Services; reserved in their pools"
-    return Cluster(tuple(pools), tuple(_entry(use) for use in uses if use.node), tuple(faults), facts)
+    return SourceCluster(tuple(pools), tuple(_entry(use) for use in uses if use.node), tuple(faults), facts)
 
 
 def _reservations(found: Iterable[Object], faults: list[Fault]) -> Iterator[tuple[Family, Range]]:
@@ -169,14 +176,14 @@ def _node(attribute: Object, host: str) -> str:
     return "" if owner.get("service") else str(owner.get("node") or host)
 
 
-def _entry(use: _Use) -> Entry:
+def _entry(use: _Use) -> SourceEntry:
     # Calico's own import from host-local has left carriage returns.
     handle = str(use.attribute.get("handle_id") or "").split("\r")[0]
     owner = table(use.attribute, "secondary")
     sandbox = _SANDBOX.fullmatch(handle)
     holder = Attachment(sandbox[1]) if sandbox else PREFIX + (handle or format_address(*use.address))
     labels = tuple((key, str(owner[key])) for key in ("namespace", "pod") if owner.get(key))
-    return Entry(use.where, use.address, holder, labels, use.node)
+    return SourceEntry(use.where, use.address, holder, labels, use.node)
 
 
 def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[SourcePool]:

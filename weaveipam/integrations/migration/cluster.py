@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_range, meeting, union
 from weaveipam.core.protocol.wording import nearest
-from weaveipam.integrations.migration.entries import Entry, Fault, FormatError, short
+from weaveipam.integrations.migration.entries import Fault, FormatError, SourceEntry, short
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.listing import read_address
 
@@ -39,18 +39,18 @@ class SourcePool:
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class SourceCluster:
     """The content of a source."""
 
     pools: tuple[SourcePool, ...]
     """Larger ones first."""
-    entries: tuple[Entry, ...]
+    entries: tuple[SourceEntry, ...]
     """With their nodes."""
     faults: tuple[Fault, ...] = ()
     facts: Mapping[str, str] = field(default_factory=dict)
     """As in `Findings`."""
 
-    def at(self, node: str) -> tuple[Entry, ...]:
+    def at(self, node: str) -> tuple[SourceEntry, ...]:
         """The addresses in use on a node."""
         return tuple(entry for entry in self.entries if entry.node == node)
 
@@ -64,7 +64,7 @@ def name_of(found: Object) -> str:
     return f"{found.get('kind')} {table(found, 'metadata').get('name', 'without a name')}"
 
 
-class Keys(NamedTuple):
+class SpecKeys(NamedTuple):
     """The keys in `spec` of one kind of object."""
 
     read: tuple[str, ...]
@@ -73,7 +73,7 @@ class Keys(NamedTuple):
 
 
 def sorted_by_kind(
-    objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, Keys]
+    objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, SpecKeys]
 ) -> tuple[dict[str, list[Object]], dict[str, str]]:
     """
     The objects of one address manager by their kind, and a fact that names their unknown keys, if any.

@@ -31,7 +31,7 @@ class Attachment:
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class SourceEntry:
     """One address in use."""
 
     where: str
@@ -59,14 +59,14 @@ class Fault:
 class Findings:
     """The content of a source."""
 
-    entries: tuple[Entry, ...]
+    entries: tuple[SourceEntry, ...]
     faults: tuple[Fault, ...] = ()
     facts: Mapping[str, str] = field(default_factory=dict)
     """Further information that helps to set up the new cluster: sentences by name."""
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class ImportClaim:
     """All addresses of one key."""
 
     key: str
@@ -82,8 +82,8 @@ class Claim:
 
 
 def claims_of(
-    entries: Iterable[Entry], key_of: Callable[[Attachment], str]
-) -> tuple[tuple[Claim, ...], tuple[Fault, ...]]:
+    entries: Iterable[SourceEntry], key_of: Callable[[Attachment], str]
+) -> tuple[tuple[ImportClaim, ...], tuple[Fault, ...]]:
     """
     One claim for each key, in order of their first addresses, and the entries that cannot be claimed.
 
@@ -110,10 +110,10 @@ def claims_of(
             continue
         places_of.setdefault(key, {}).setdefault(entry.address, entry.where)
         labels.setdefault(key, entry.labels)
-    claims: list[Claim] = []
+    claims: list[ImportClaim] = []
     for key, places in places_of.items():
         if len(places) <= ADDRESSES_MAX:
-            claims.append(Claim(key, tuple(sorted(places.items())), labels[key]))
+            claims.append(ImportClaim(key, tuple(sorted(places.items())), labels[key]))
             continue
         detail = f"{short(key)} has {len(places)} addresses; a key can have {ADDRESSES_MAX}"
         faults += [Fault(where, detail, address) for address, where in places.items()]

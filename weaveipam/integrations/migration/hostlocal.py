@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterable
 
 from ring.address import format_address, parse_address
-from weaveipam.integrations.migration.entries import Attachment, Entry, Fault, Findings, short
+from weaveipam.integrations.migration.entries import Attachment, Fault, Findings, SourceEntry, short
 from weaveipam.integrations.migration.listing import PREFIX
 
 FILE_BYTES_MAX = 4096
@@ -38,7 +38,7 @@ def read_directory(files: Iterable[tuple[str, str, bytes]]) -> Findings:
     Args:
         files: For each file its name, its place for messages, and its first `FILE_BYTES_MAX` + 1 bytes.
     """
-    entries: list[Entry] = []
+    entries: list[SourceEntry] = []
     faults: list[Fault] = []
     for name, where, content in sorted(files):
         if is_note(name):
@@ -48,7 +48,7 @@ def read_directory(files: Iterable[tuple[str, str, bytes]]) -> Findings:
         except ValueError:
             faults.append(Fault(where, f"the file name {short(name)} is not an address"))
             continue
-        entries.append(Entry(where, address, _holder(content) or PREFIX + format_address(*address)))
+        entries.append(SourceEntry(where, address, _holder(content) or PREFIX + format_address(*address)))
     unnamed = sum(isinstance(entry.holder, str) for entry in entries)
     facts = {"no container": f"{unnamed}; only weaveipam release --key frees them"} if unnamed else {}
     return Findings(tuple(entries), tuple(faults), facts)

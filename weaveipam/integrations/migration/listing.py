@@ -15,7 +15,7 @@ from typing import NamedTuple
 from ring.address import Family, format_address, parse_address
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import ADDRESSES_MAX
-from weaveipam.integrations.migration.entries import Address, Entry, Fault, Findings, short
+from weaveipam.integrations.migration.entries import Address, Fault, Findings, SourceEntry, short
 from weaveipam.integrations.migration.headings import Columns, columns_of
 
 PREFIX = "imported/"
@@ -62,7 +62,7 @@ def read_list(text: bytes, name: str) -> Findings:
         lines = enumerate(decode_text(text, lenient=True).split("\n"), 1)
     except ValueError as error:
         return Findings((), (Fault(name, str(error)),))
-    entries: list[Entry] = []
+    entries: list[SourceEntry] = []
     faults: list[Fault] = []
     heading: _Heading | None = None
     for number, line in lines:
@@ -111,7 +111,7 @@ def _cells(lines: Iterator[str], separator: str) -> list[str]:
         raise ValueError(f"{what} cannot be read: {error}. Check the quotes") from None
 
 
-def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> list[Entry]:
+def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> list[SourceEntry]:
     """The addresses in a line of a table."""
     columns = heading.columns
     cells = _cells(chain([line], following), heading.separator) if heading.separator else _fields(line)
@@ -162,7 +162,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _pair(where: str, fields: list[str]) -> list[Entry]:
+def _pair(where: str, fields: list[str]) -> list[SourceEntry]:
     """The addresses of a line with an address and maybe a key, in any order."""
     if len(fields) > _FIELDS_MAX:
         raise ValueError(
@@ -174,7 +174,7 @@ def _pair(where: str, fields: list[str]) -> list[Entry]:
     return _entries(where, fields[:1], fields[1] if fields[1:] else "")
 
 
-def _entries(where: str, texts: list[str], key: str) -> list[Entry]:
+def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
     """An empty key means the default one."""
     if any("\udc80" <= character <= "\udcff" for character in "".join([*texts, key])):
         raise ValueError("the line is not UTF-8; save the file as UTF-8")
@@ -184,7 +184,7 @@ def _entries(where: str, texts: list[str], key: str) -> list[Entry]:
         raise ValueError(
             f"{short(key)} is a second address, and no key; give each address a line, or {_NAME_COLUMNS}"
         )
-    return [Entry(where, address, key or PREFIX + format_address(*address)) for address in addresses]
+    return [SourceEntry(where, address, key or PREFIX + format_address(*address)) for address in addresses]
 
 
 def _block(text: str) -> list[Address]:

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 from ring.address import Family, Range, format_range, parse_range
 from weaveipam.core.protocol.selectors import Selector
 from weaveipam.integrations.migration.cluster import (
-    Keys,
     Object,
+    SpecKeys,
     items,
     name_of,
     sorted_by_kind,
@@ -39,9 +39,9 @@ _OF_ROUTES = {
 }
 """Keys of a BGPAdvertisement with their defaults."""
 _KINDS = {
-    POOL: Keys(("addresses", "autoAssign", "avoidBuggyIPs", "serviceAllocation")),
-    LAYER_2: Keys((*_OF_BOTH, "interfaces", "preferredNodeSelectors")),
-    BGP: Keys((*_OF_BOTH, *_OF_ROUTES)),
+    POOL: SpecKeys(("addresses", "autoAssign", "avoidBuggyIPs", "serviceAllocation")),
+    LAYER_2: SpecKeys((*_OF_BOTH, "interfaces", "preferredNodeSelectors")),
+    BGP: SpecKeys((*_OF_BOTH, *_OF_ROUTES)),
 }
 _OF_BGP = ("BGPPeer", "BFDProfile", "Community")
 KINDS = (*_KINDS, *_OF_BGP)
@@ -69,7 +69,7 @@ class Gap(NamedTuple):
     """The consequence, and what to do."""
 
 
-class Setup(NamedTuple):
+class Conversion(NamedTuple):
     """The result for all objects."""
 
     pools: list[dict[str, Any]]
@@ -93,7 +93,7 @@ class _Advertisement(NamedTuple):
         return is_selected or name in self.pools or not (self.pools or self.pool_selectors)
 
 
-def read_metallb(objects: Sequence[Object]) -> Setup:
+def read_metallb(objects: Sequence[Object]) -> Conversion:
     """
     Reads the objects of MetalLB, and ignores others.
 
@@ -118,7 +118,7 @@ def read_metallb(objects: Sequence[Object]) -> Setup:
             own = [each for each in advertisements if each.covers(name, labels)]
             settings = {**_addresses(item), **_allocation(item, gaps), **_announcing(item, own, gaps)}
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
-    return Setup(tables, list(dict.fromkeys(gaps)), facts)
+    return Conversion(tables, list(dict.fromkeys(gaps)), facts)
 
 
 @contextmanager

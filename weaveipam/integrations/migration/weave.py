@@ -17,7 +17,14 @@ from typing import Any, TypeVar
 from ring.address import Family, Range, format_range, parse_address, parse_range
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.integrations.migration import bolt, gob
-from weaveipam.integrations.migration.entries import Attachment, Entry, Fault, Findings, FormatError, short
+from weaveipam.integrations.migration.entries import (
+    Attachment,
+    Fault,
+    Findings,
+    FormatError,
+    SourceEntry,
+    short,
+)
 from weaveipam.integrations.migration.listing import PREFIX, read_address
 
 T = TypeVar("T")
@@ -60,7 +67,7 @@ def _read_store(content: bytes, name: str) -> Findings:
         raise FormatError(f"its version is {version.hex() or 'missing'}, and only {STORE_VERSION} is known")
     values = {key: gob.decode(stored[key]) for key in (_OWNED, _RING, _PEER) if key in stored}
     entries = tuple(
-        Entry(f"{name}: {short(str(ident))}", (Family.V4, _address(cidr)), _holder(str(ident)))
+        SourceEntry(f"{name}: {short(str(ident))}", (Family.V4, _address(cidr)), _holder(str(ident)))
         for ident, container in _fields(values.get(_OWNED)).items()
         for cidr in _listed(_fields(container).get("Cidrs"))
     )
@@ -136,11 +143,11 @@ def _read_lines(text: str, name: str) -> Findings:
 
 
 def _read_texts(found: Iterable[tuple[str, Attachment | str, str]]) -> Findings:
-    entries: list[Entry] = []
+    entries: list[SourceEntry] = []
     faults: list[Fault] = []
     for where, holder, text in found:
         try:
-            entries.append(Entry(where, read_address(text), holder))
+            entries.append(SourceEntry(where, read_address(text), holder))
         except ValueError as error:
             faults.append(Fault(where, str(error)))
     return Findings(tuple(entries), tuple(faults))

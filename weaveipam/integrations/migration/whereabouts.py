@@ -17,10 +17,10 @@ from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
 from weaveipam.integrations.migration.cluster import (
-    Cluster,
-    Keys,
     Object,
+    SourceCluster,
     SourcePool,
+    SpecKeys,
     apart,
     items,
     name_of,
@@ -28,14 +28,21 @@ from weaveipam.integrations.migration.cluster import (
     subnet,
     table,
 )
-from weaveipam.integrations.migration.entries import Address, Attachment, Entry, Fault, FormatError, short
+from weaveipam.integrations.migration.entries import (
+    Address,
+    Attachment,
+    Fault,
+    FormatError,
+    SourceEntry,
+    short,
+)
 from weaveipam.integrations.migration.fields import unknown_keys
 
 _VERSION = "whereabouts.cni.cncf.io/v1alpha1"
 KINDS = {
-    "IPPool": Keys(("range", "allocations")),
-    "NodeSlicePool": Keys(("range",), ("sliceSize",)),
-    "OverlappingRangeIPReservation": Keys(("containerid", "podref", "ifname")),
+    "IPPool": SpecKeys(("range", "allocations")),
+    "NodeSlicePool": SpecKeys(("range",), ("sliceSize",)),
+    "OverlappingRangeIPReservation": SpecKeys(("containerid", "podref", "ifname")),
 }
 PLACES: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys(KINDS, (_VERSION,)),
@@ -61,7 +68,7 @@ class _Pods:
     """The range of each definition, with the name of the CNI network."""
 
 
-def read_whereabouts(objects: Sequence[Object]) -> Cluster:
+def read_whereabouts(objects: Sequence[Object]) -> SourceCluster:
     """
     What the objects of whereabouts say. The nodes are those of the pods that are among the objects.
 
@@ -82,7 +89,7 @@ def read_whereabouts(objects: Sequence[Object]) -> Cluster:
     for item in found["OverlappingRangeIPReservation"]:
         entries += [entry for entry in _reservation(item, known, faults) if entry.address not in used]
     pools = _pools([*found["NodeSlicePool"], *found["IPPool"]], {entry.address for entry in entries})
-    return Cluster(pools, tuple(entries), tuple(faults), facts)
+    return SourceCluster(pools, tuple(entries), tuple(faults), facts)
 
 
 def _pods(objects: Iterable[Object], faults: list[Fault]) -> _Pods:
@@ -143,7 +150,7 @@ def _decoded(text: object, kind: type[Any]) -> Any:
     return value if isinstance(value, kind) else kind()
 
 
-def _allocations(found: Object, known: _Pods, faults: list[Fault]) -> Iterator[Entry]:
+def _allocations(found: Object, known: _Pods, faults: list[Fault]) -> Iterator[SourceEntry]:
     """The addresses of a pool that are in use."""
     where = name_of(found)
     try:
@@ -169,7 +176,7 @@ def _position(offset: str, addresses: Range) -> int:
     return addresses.start + int(offset)
 
 
-def _reservation(found: Object, known: _Pods, faults: list[Fault]) -> Iterator[Entry]:
+def _reservation(found: Object, known: _Pods, faults: list[Fault]) -> Iterator[SourceEntry]:
     """The address of a reservation. Its name is the address, maybe after the name of a network."""
     name = str(table(found, "metadata").get("name"))
     for text in (name.replace("-", ":"), name.rpartition("-")[2]):
@@ -183,7 +190,7 @@ def _reservation(found: Object, known: _Pods, faults: list[Fault]) -> Iterator[E
     faults.append(Fault(name_of(found), "its name does not end with an address"))
 
 
-def _entry(where: str, address: Address, allocation: Mapping[str, Any], known: _Pods) -> Entry:
+def _entry(where: str, address: Address, allocation: Mapping[str, Any], known: _Pods) -> SourceEntry:
     pod = str(allocation.get("podref") or "")
     network, interface = known.attached.get((pod, format_address(*address)), ("", ""))
     name = known.names.get(network, "") or _network_of(address, known)
@@ -191,7 +198,7 @@ def _entry(where: str, address: Address, allocation: Mapping[str, Any], known: _
     namespace, _, short_name = pod.partition("/")
     labels = (("namespace", namespace), ("pod", short_name)) if short_name else ()
     holder = Attachment(str(allocation.get("id") or ""), ifname, name)
-    return Entry(where, address, holder, labels, known.nodes.get(pod, ""))
+    return SourceEntry(where, address, holder, labels, known.nodes.get(pod, ""))
 
 
 def _network_of(address: Address, known: _Pods) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 
 from weaveipam.client.asynchronous import RefusedError
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -52,7 +52,7 @@ async def update(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
     await store.release(plan.instance, [held])
     if held.is_reference:
         return await store.allocate(plan.instance, held.key, stored, ())
-    return await _allocate_at(store, plan, claim, stored, held.ip, list(Kind))
+    return await _allocate_at(store, plan, claim, stored, held.ip, list(PrefixKind))
 
 
 async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Address:
@@ -94,7 +94,12 @@ async def _check_reachable(store: Store, plan: Plan, sources: Sequence[Prefix]) 
 
 
 async def _allocate_at(
-    store: Store, plan: Plan, claim: Claim, stored: Mapping[str, str], address: Ip, kinds: Sequence[Kind] = ()
+    store: Store,
+    plan: Plan,
+    claim: Claim,
+    stored: Mapping[str, str],
+    address: Ip,
+    kinds: Sequence[PrefixKind] = (),
 ) -> Address:
     parent = placement.parent_of_address(plan, claim.kind, address, kinds)
     try:
@@ -124,7 +129,7 @@ async def _refer(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
 async def note_gateway(store: Store, plan: Plan, held: Address, *, goes: bool = False) -> None:
     """Notes in a network whether an address is its gateway, so that other claims need not search for it."""
     around = plan.around(held.ip)
-    if held.is_reference or not around or around[0].kind is not Kind.NETWORK:
+    if held.is_reference or not around or around[0].kind is not PrefixKind.NETWORK:
         return
     host, noted = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(names.GATEWAY)
     is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not goes

@@ -13,7 +13,7 @@ from dataclasses import replace
 from ipaddress import ip_interface
 from typing import Any
 
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import Operator, Requirement
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.integrations.nephio.errors import PlanError
@@ -75,12 +75,12 @@ def read_instance(document: object) -> Instance:
             raise entry.wrong("prefix", "is missing. Write a prefix such as 10.0.0.0/8")
         if prefix in aggregates:
             raise entry.wrong("prefix", f"repeats {prefix}. Remove one of the two")
-        _check_static(Kind.AGGREGATE, prefix, creates=True)
+        _check_static(PrefixKind.AGGREGATE, prefix, creates=True)
         dashed = entry.text("prefix").replace("/", "-").replace(":", "-")
         aggregates[prefix] = Claim(
             instance=name,
             owner=Owner.of(INSTANCE, name.namespace, f"{dashed}-{name.name}-aggregate"),
-            kind=Kind.AGGREGATE,
+            kind=PrefixKind.AGGREGATE,
             is_prefix=True,
             static=prefix,
             labels=entry.labels("labels"),
@@ -129,7 +129,10 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
     spec, is_first = _spec(top), _group(top.values) == FIRST_GROUP
     instance, named = read_names(document)
     owner = owner or named
-    kind, static = Kind(spec.choice("kind", list(Kind)) or Kind.NETWORK), spec.prefix("prefix")
+    kind, static = (
+        PrefixKind(spec.choice("kind", list(PrefixKind)) or PrefixKind.NETWORK),
+        spec.prefix("prefix"),
+    )
     length = spec.number("prefixLength", _BITS[6])
     creates = top.get("kind") == PREFIX or spec.switch("createPrefix") or (is_first and length is not None)
     if static is None and top.get("kind") == PREFIX:
@@ -142,7 +145,7 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
         family=_FAMILIES.get(spec.choice("addressFamily", list(_FAMILIES))),
         labels=_first_labels(top) if is_first else spec.labels("labels"),
         hint=_hint(top),
-        may_be_outermost=kind is Kind.AGGREGATE and (owner.kind == INSTANCE or is_first),
+        may_be_outermost=kind is PrefixKind.AGGREGATE and (owner.kind == INSTANCE or is_first),
     )
     if static is not None:
         return _static(claim, static, length)
@@ -160,7 +163,7 @@ def read_query(document: object) -> Query:
     """Reads an IPClaim that only looks up. It needs no length. Raises as `read_claim`."""
     spec = _spec(_top(document))
     instance, owner = read_names(document)
-    is_block = spec.choice("kind", list(Kind)) in {Kind.POOL, Kind.AGGREGATE}
+    is_block = spec.choice("kind", list(PrefixKind)) in {PrefixKind.POOL, PrefixKind.AGGREGATE}
     return Query(
         instance=instance,
         owner=owner,
@@ -186,15 +189,15 @@ def _static(claim: Claim, prefix: Interface, length: int | None) -> Claim:
         raise invalid(f"The prefix {prefix} is not IPv{claim.family}. Remove spec.addressFamily.")
     if length not in {None, prefix.network.prefixlen}:
         raise invalid(f"The prefix {prefix} does not have the length {length}. Remove spec.prefixLength.")
-    is_prefix = claim.is_prefix or (claim.kind is not Kind.NETWORK and prefix.network.num_addresses > 1)
+    is_prefix = claim.is_prefix or (claim.kind is not PrefixKind.NETWORK and prefix.network.num_addresses > 1)
     return replace(claim, static=prefix, family=prefix.version, is_prefix=is_prefix)
 
 
-def _check_static(kind: Kind, prefix: Interface, *, creates: bool) -> None:
+def _check_static(kind: PrefixKind, prefix: Interface, *, creates: bool) -> None:
     if prefix.network.num_addresses == 1:
-        if kind is Kind.AGGREGATE:
+        if kind is PrefixKind.AGGREGATE:
             raise invalid(f"An aggregate cannot be the single address {prefix}. Write a shorter prefix.")
-        if kind is Kind.NETWORK:
+        if kind is PrefixKind.NETWORK:
             raise invalid(
                 f"A prefix of kind network cannot be the single address {prefix}. "
                 "Write the address with the length of its network, or use kind loopback."
@@ -204,19 +207,19 @@ def _check_static(kind: Kind, prefix: Interface, *, creates: bool) -> None:
                 f"The single address {prefix} cannot be created as a prefix. "
                 "Claim it with an IPClaim without createPrefix."
             )
-    if kind is not Kind.NETWORK and prefix.ip != prefix.network.network_address:
+    if kind is not PrefixKind.NETWORK and prefix.ip != prefix.network.network_address:
         raise invalid(
             f"A prefix of kind {kind} cannot have host bits, as {prefix} has. Write {prefix.network}."
         )
 
 
 def _dynamic(claim: Claim, length: int | None) -> Claim:
-    if claim.kind is Kind.AGGREGATE:
+    if claim.kind is PrefixKind.AGGREGATE:
         raise invalid("An aggregate cannot be claimed dynamically. Set spec.prefix, or use another kind.")
     if length is None:
         if claim.is_prefix:
             raise invalid("A claim with createPrefix needs a length. Set spec.prefixLength or spec.prefix.")
-        if claim.kind is Kind.POOL:
+        if claim.kind is PrefixKind.POOL:
             raise invalid("A claim of kind pool needs a length. Set spec.createPrefix and spec.prefixLength.")
         return claim
     if not claim.is_prefix:

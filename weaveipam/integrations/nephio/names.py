@@ -11,7 +11,7 @@ from contextlib import suppress
 from ipaddress import IPv6Network
 from itertools import count, takewhile
 
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import NAME_CHARACTERS_MAX, value_problem
 from weaveipam.integrations.nephio.fields import OWN_LABELS, free_texts
 from weaveipam.integrations.nephio.values import (
@@ -117,7 +117,7 @@ def users_labels(labels: Mapping[str, str]) -> dict[str, str]:
     return found
 
 
-def system_labels(instance: InstanceName, owner: Owner, kind: Kind, subnet: Block) -> dict[str, str]:
+def system_labels(instance: InstanceName, owner: Owner, kind: PrefixKind, subnet: Block) -> dict[str, str]:
     """The labels that k8s-ipam gives every entry. They are computed, and only selectors see them."""
     namespace, _, name = (owner.made_for or f"{owner.namespace}/{owner.name}").partition("/")
     is_ours = owner.kind in {CLAIM, PREFIX, INSTANCE}
@@ -132,7 +132,7 @@ def system_labels(instance: InstanceName, owner: Owner, kind: Kind, subnet: Bloc
         "prefix-kind": kind.value,
         "address-family": f"ipv{subnet.version}",
         "subnet": subnet_name(subnet),
-    } | ({"pool": "true"} if kind is Kind.POOL else {})
+    } | ({"pool": "true"} if kind is PrefixKind.POOL else {})
     return {f"nephio.org/{key}": value for key, value in labels.items()}
 
 

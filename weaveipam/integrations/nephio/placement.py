@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from ipaddress import ip_network
 
 from ring.address import Range, blocks, subtract
-from weaveipam.core.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PARENTS, Kind
+from weaveipam.core.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PARENTS, PrefixKind
 from weaveipam.core.protocol.selectors import Operator, Selector
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -14,7 +14,7 @@ from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, order
 from weaveipam.integrations.nephio.values import GATEWAY_LABEL, NAME_LABEL, Block, Claim, Holding, Query
 
 KIND_LABEL = "nephio.org/prefix-kind"
-_GATEWAY = {GATEWAY_LABEL: "true", names.KIND: Kind.NETWORK.value}
+_GATEWAY = {GATEWAY_LABEL: "true", names.KIND: PrefixKind.NETWORK.value}
 
 
 def check_prefix(plan: Plan, claim: Claim, block: Block) -> None:
@@ -27,26 +27,30 @@ def check_prefix(plan: Plan, claim: Claim, block: Block) -> None:
     if same := plan.at(block):
         detail = f"The prefix {block} exists already, as the {same}. Choose another prefix"
         way = (
-            ", or claim one address with an IPClaim without createPrefix" if same.kind is Kind.NETWORK else ""
+            ", or claim one address with an IPClaim without createPrefix"
+            if same.kind is PrefixKind.NETWORK
+            else ""
         )
         raise PlanError(Reason.TAKEN, f"{detail}{way}.")
     if not claim.may_be_outermost or plan.around(block):
         _parent(plan, block, f"The {claim.kind} prefix {block}", PARENTS[claim.kind])
-    if claim.kind is not Kind.AGGREGATE and (inside := plan.inside(block)):
+    if claim.kind is not PrefixKind.AGGREGATE and (inside := plan.inside(block)):
         raise _in_the_way(claim.kind, block, inside[0])
 
 
 def check_addresses_inside(new: Prefix, addresses: Iterable[Address]) -> None:
     """Refuses a new prefix that cannot become the parent of the addresses that are in its place."""
     for address in addresses:
-        is_host = address.labels.get(names.KIND) == new.kind == Kind.NETWORK and not new.sets_aside(
+        is_host = address.labels.get(names.KIND) == new.kind == PrefixKind.NETWORK and not new.sets_aside(
             address.ip
         )
-        if address.owner is None or not (is_host or new.kind is Kind.AGGREGATE):
+        if address.owner is None or not (is_host or new.kind is PrefixKind.AGGREGATE):
             raise _in_the_way(new.kind, new.block, address)
 
 
-def parent_of_address(plan: Plan, kind: Kind, address: Ip, allowed: Sequence[Kind] = ()) -> Prefix:
+def parent_of_address(
+    plan: Plan, kind: PrefixKind, address: Ip, allowed: Sequence[PrefixKind] = ()
+) -> Prefix:
     """The prefix that gives out one particular address. `allowed` replaces the kinds that it may have."""
     what = f"The {kind} address {address}"
     parent = _parent(plan, ip_network(address), what, allowed or ADDRESS_PARENTS[kind])
@@ -55,7 +59,7 @@ def parent_of_address(plan: Plan, kind: Kind, address: Ip, allowed: Sequence[Kin
     return parent
 
 
-def _parent(plan: Plan, block: Block, what: str, allowed: Sequence[Kind]) -> Prefix:
+def _parent(plan: Plan, block: Block, what: str, allowed: Sequence[PrefixKind]) -> Prefix:
     around, kinds = plan.around(block), " or ".join(allowed)
     if not around:
         raise PlanError(
@@ -72,7 +76,7 @@ def _parent(plan: Plan, block: Block, what: str, allowed: Sequence[Kind]) -> Pre
     return around[0]
 
 
-def _in_the_way(kind: Kind, block: Block, child: Prefix | Address) -> PlanError:
+def _in_the_way(kind: PrefixKind, block: Block, child: Prefix | Address) -> PlanError:
     return PlanError(
         Reason.NESTING,
         f"The {kind} prefix {block} cannot be created around the {child}, which was claimed before. "
@@ -101,7 +105,7 @@ def sources(plan: Plan, claim: Claim) -> list[Prefix]:
     return [prefix for prefix in fitting if rank(prefix) == best]
 
 
-def source_kinds(claim: Claim) -> Sequence[Kind]:
+def source_kinds(claim: Claim) -> Sequence[PrefixKind]:
     """The kinds of prefixes that serve a dynamic claim, the preferred one first."""
     if claim.is_prefix:
         return PARENTS[claim.kind][::-1]
@@ -111,15 +115,17 @@ def source_kinds(claim: Claim) -> Sequence[Kind]:
         for requirement in claim.selector.requirements
     )
     # An address of an aggregate has no gateway, and can be in the way of the network that the claim awaits.
-    if claim.kind is Kind.NETWORK and not may_name_aggregate:
-        return (Kind.NETWORK,)
+    if claim.kind is PrefixKind.NETWORK and not may_name_aggregate:
+        return (PrefixKind.NETWORK,)
     return ADDRESS_SOURCES[claim.kind]
 
 
-def hint_kinds(plan: Plan, claim: Claim) -> Sequence[Kind]:
+def hint_kinds(plan: Plan, claim: Claim) -> Sequence[PrefixKind]:
     """The kinds that can give back an address. k8s-ipam also takes network addresses from aggregates."""
     named = plan.at(claim.hint.network) if claim.hint else None
-    return ADDRESS_SOURCES[claim.kind] if named and named.kind is Kind.AGGREGATE else source_kinds(claim)
+    return (
+        ADDRESS_SOURCES[claim.kind] if named and named.kind is PrefixKind.AGGREGATE else source_kinds(claim)
+    )
 
 
 def no_source(plan: Plan, claim: Claim) -> PlanError:

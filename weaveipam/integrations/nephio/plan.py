@@ -9,7 +9,7 @@ from functools import cached_property
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import TypeAlias
 
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import Selector
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.values import GATEWAY_LABEL, Block, Holding, InstanceName, Owner
@@ -25,7 +25,7 @@ class Prefix:
     """A pool with a kind."""
 
     pool: str
-    kind: Kind
+    kind: PrefixKind
     block: Block
     labels: Mapping[str, str]
     """As stored."""
@@ -38,7 +38,7 @@ class Prefix:
     @property
     def own_address(self) -> Ip | None:
         """The address that a network keeps for itself: the host part of its prefix, or else its gateway."""
-        if self.kind is not Kind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
+        if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
             return None
         host = int(self.labels.get(names.HOST, 0))
         if 0 < host < self.block.num_addresses - 1:
@@ -58,7 +58,7 @@ class Prefix:
 
     def sets_aside(self, address: Ip) -> bool:
         """Whether an address in it is that of the network, the broadcast address, or its own."""
-        if self.kind is not Kind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
+        if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
             return False
         is_broadcast = isinstance(address, IPv4Address) and address == self.block[-1]
         return is_broadcast or address in {self.block[0], self.own_address}
@@ -166,9 +166,9 @@ class Plan:
     def labels_of_address(self, address: Address) -> dict[str, str]:
         """The labels that selectors see, with those of its parent. Empty if no planner has made it."""
         around, owner, kind = self.around(address.ip), address.owner, address.labels.get(names.KIND, "")
-        if not around or owner is None or kind not in list(Kind):
+        if not around or owner is None or kind not in list(PrefixKind):
             return {}
-        system = names.system_labels(self.instance, owner, Kind(kind), around[0].block)
+        system = names.system_labels(self.instance, owner, PrefixKind(kind), around[0].block)
         return self.labels_of(around[0]) | names.users_labels(address.labels) | system
 
     def matching(self, selector: Selector) -> list[Prefix]:
@@ -186,7 +186,7 @@ class Plan:
         if isinstance(held, Prefix):
             text = f"{held.block[int(held.labels.get(names.HOST, 0))]}/{held.block.prefixlen}"
             gateway = held.own_gateway
-        elif around and held.labels.get(names.KIND) == Kind.NETWORK:
+        elif around and held.labels.get(names.KIND) == PrefixKind.NETWORK:
             text, gateway = f"{held.ip}/{around[0].block.prefixlen}", around[0].gateway
         else:
             text, gateway = f"{held.ip}/{held.ip.max_prefixlen}", None

@@ -13,7 +13,7 @@ from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.client.unanswered import advice_for, name_of
 from weaveipam.core.protocol.keys import cluster_name
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.state.sticky_names import name_address
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -193,7 +193,7 @@ class Store:
         request: dict[str, Any] = {"pools": [names.own_pool_of(instance, names.RECORDS)]}
         if parents:
             # For the daemon, an aggregate only has addresses of hosts without a subnet.
-            kind = Kind.LOOPBACK if parents[0].kind is Kind.AGGREGATE else parents[0].kind
+            kind = PrefixKind.LOOPBACK if parents[0].kind is PrefixKind.AGGREGATE else parents[0].kind
             request = {"pools": [parent.pool for parent in parents], "kind": kind.value}
         request |= {"cluster_key": True, "labels": labels, "address": str(address) if address else None}
         return _addresses([await self._allocate(instance, key, request)])[0]
@@ -240,9 +240,9 @@ def _plan(pools: Sequence[Mapping[str, Any]]) -> Plan | None:
 
 def _prefixes(pools: Iterable[Mapping[str, Any]]) -> list[Prefix]:
     return [
-        Prefix(pool["name"], Kind(pool["kind"]), ip_network(pool["ranges"][0]), _labels(pool))
+        Prefix(pool["name"], PrefixKind(pool["kind"]), ip_network(pool["ranges"][0]), _labels(pool))
         for pool in pools
-        if pool["kind"] in list(Kind)
+        if pool["kind"] in list(PrefixKind)
     ]
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network
 from typing import NamedTuple, Self, TypeAlias
 
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import Selector
 
 GROUP = "ipam.resource.nephio.org"
@@ -78,7 +78,7 @@ class Claim:
 
     instance: InstanceName
     owner: Owner
-    kind: Kind
+    kind: PrefixKind
     is_prefix: bool
     """Whether it asks for a prefix. Otherwise it asks for one address."""
     static: Interface | None = None

@@ -18,7 +18,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from pyroute2.netlink.rtnl import RTM_GETNEIGH
 
-from weaveipam.core.protocol.abilities import Conflict
+from weaveipam.core.protocol.abilities import AddressConflict
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.services.gratuitous_arp import (
@@ -65,7 +65,7 @@ class Probes:
         """By device and family. They are open only during a round, as they get all ARP of the segment."""
         self.free: set[Address] = set()
         """Addresses whose last round had no answer."""
-        self.conflicts: dict[Address, Conflict] = {}
+        self.conflicts: dict[Address, AddressConflict] = {}
         """Addresses whose last round had one."""
 
     @property
@@ -114,7 +114,7 @@ class Probes:
                 others = sorted(
                     (other for other in neighbours.get(hardware, ()) if other != address), key=str
                 )
-                self.conflicts[address] = Conflict(hardware, tuple(others))
+                self.conflicts[address] = AddressConflict(hardware, tuple(others))
                 pause_s = min(max(AGAIN_S[0], (now - probe.began_at) / 20), AGAIN_S[1])
                 probe.sent, probe.due_at = 0, now + pause_s
             elif probe.sent == PROBES and now >= probe.due_at:

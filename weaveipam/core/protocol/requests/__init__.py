@@ -93,12 +93,12 @@ Answer: TypeAlias = (
     | membership.DecisionProgress
     | allocation.Allocated
     | allocation.Released
-    | allocation.Found
+    | allocation.LookupResult
     | status.Status
-    | status.Members
+    | status.MemberList
     | status.RingView
     | status.ServicePools
-    | pools.Pools
+    | pools.PoolList
     | pools.Networks
     | allocation.Allocations
     | settings.Keyring

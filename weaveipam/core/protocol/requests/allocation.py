@@ -66,7 +66,7 @@ class Want:
     """Whether to use the pools that select the client once the named pools are full."""
     kind: str = ""
     """
-    The purpose, a `protocol.nesting.Kind`. It determines from which kinds of pools the address comes.
+    The purpose, a `protocol.nesting.PrefixKind`. It determines from which kinds of pools the address comes.
 
     Empty: any purpose. An address then comes from no aggregate, and a block from no network or loopback
     pool.
@@ -245,7 +245,7 @@ class Released:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class LookupResult:
     """Answers `Lookup`. A key without an allocation here, and an address of no pool, are refused instead."""
 
     allocation: Allocation | None

@@ -54,7 +54,7 @@ class ReportVanished:
     unallocated: tuple[UnallocatedPod, ...] = ()
 
 
-class Holder(NamedTuple):
+class KeyHolder(NamedTuple):
     """A key, and the daemon that has its allocation."""
 
     key: str
@@ -79,7 +79,7 @@ class LentOut:
 
     ring: RingId
     range: Range
-    holder: Holder
+    holder: KeyHolder
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,8 +88,8 @@ class UsedTwice:
 
     ring: RingId
     range: Range
-    one: Holder
-    other: Holder
+    one: KeyHolder
+    other: KeyHolder
 
 
 @dataclass(frozen=True, slots=True)

@@ -78,7 +78,7 @@ class PoolUse:
 
 
 @dataclass(frozen=True, slots=True)
-class Pools:
+class PoolList:
     """Answers `GetPools`; sorted by name."""
 
     pools: tuple[PoolUse, ...]

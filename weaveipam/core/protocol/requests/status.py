@@ -85,7 +85,7 @@ class MemberView:
 
 
 @dataclass(frozen=True, slots=True)
-class Members:
+class MemberList:
     """Answers `GetMembers`; sorted by name and incarnation."""
 
     members: tuple[MemberView, ...]

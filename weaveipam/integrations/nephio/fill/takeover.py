@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_interface, ip_network
 from typing import Any
 
-from weaveipam.core.protocol.nesting import Kind
+from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.integrations.nephio.documents import OWNER_LABELS, read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.fields import Fields
@@ -130,7 +130,7 @@ def _address(routes: Routes, address: Block) -> dict[str, Any]:
     """A network address can be in an aggregate, where only an index can name it."""
     around = (address.supernet(new_prefix=length) for length in reversed(range(address.prefixlen)))
     parent = next((block for block in around if block in routes), None)
-    if parent is None or routes[address].get(KIND_LABEL) != Kind.NETWORK:
+    if parent is None or routes[address].get(KIND_LABEL) != PrefixKind.NETWORK:
         return {"prefix": str(address)}
     labels = {KIND_LABEL: routes[parent].get(KIND_LABEL), "nephio.org/subnet": subnet_name(parent)}
     return {"selector": {"matchLabels": labels}, "index": int(address[0]) - int(parent[0])}

@@ -129,7 +129,7 @@ TESTED_THROUGH = {
     "weaveipam.core.node.queries": "tests/core/node/test_node.py",
     "weaveipam.core.node.remote_requests": "tests/core/node/test_remote_requests.py",
     "weaveipam.core.requests.cluster_keys": "tests/core/node/test_cluster_keys.py",
-    "weaveipam.core.requests.listing": "tests/core/node/test_remote_requests.py",
+    "weaveipam.core.requests.allocation_list": "tests/core/node/test_remote_requests.py",
     "weaveipam.core.requests.node_block_limits": "tests/core/node/test_blocks_of_nodes.py",
     "weaveipam.core.requests.name_pools": "tests/core/node/test_name_pools.py",
     "weaveipam.core.requests.routing": "tests/core/node/test_routing.py",

@@ -125,7 +125,7 @@ def addresses(*, file: Any, **options: Any) -> None:
     spreadsheets work too: a first line such as ip,name,comment names the columns. FILE may be - for standard
     input.
     """
-    from weaveipam.integrations.migration.listing import read_list  # noqa: PLC0415 - help is quick
+    from weaveipam.integrations.migration.address_list import read_list  # noqa: PLC0415 - help is quick
 
     _take(read_list(_whole(file), file.name), "", "", **options)
 

@@ -8,7 +8,7 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
 from weaveipam.core.protocol.values import Allocation, Birth, Loan, Pool, PoolRange, RingId
 from weaveipam.core.state.audit import audit
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.records import (
     RecordKey,
 )
 from weaveipam.core.protocol.values import Allocation, Assigned, Birth, Loan, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRefusal,
 )
 from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings

@@ -11,7 +11,7 @@ from ring.address import Family, Range, subtract, union
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.records import Departing
 from weaveipam.core.protocol.values import Allocation, Assigned, Birth, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings

@@ -35,10 +35,10 @@ from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.requests.clients import ClientRequests
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.state.arriving_names import ArrivingNames
-from weaveipam.core.state.coalescing import Coalescer
+from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import Rings

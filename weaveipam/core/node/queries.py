@@ -44,8 +44,8 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests import views
+from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.allocator import Allocator
-from weaveipam.core.requests.listing import AllocationLister
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit

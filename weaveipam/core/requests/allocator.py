@@ -44,7 +44,7 @@ from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.confirmation import Confirmation
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
-from weaveipam.core.requests.sharing import join
+from weaveipam.core.requests.shared_leases import join
 from weaveipam.core.state.arriving_names import ArrivingNames
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.effects import Level, Reply, Report, Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Collect, Release, Released
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
-from weaveipam.core.requests import sharing
+from weaveipam.core.requests import shared_leases
 from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
 from weaveipam.core.requests.explain import (
     text_of,
@@ -37,7 +37,7 @@ from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.resolve import AddressQuery, name_query, repeated, resolve, satisfies
 from weaveipam.core.requests.swap import exchange, reusable
 from weaveipam.core.state.gateways import GatewayReservations
-from weaveipam.core.state.leasing import LeaseManager, Taken
+from weaveipam.core.state.lease_manager import LeaseManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.rings import combine
 from weaveipam.core.state.sticky_names import is_name_address, lacks_name_pool, name_place, sticky_name_of
@@ -119,7 +119,11 @@ class ClientRequests:
                 refusal = Refusal(Reason.CONFLICT, "the key was released while it waited")
                 steps += self._refuse(waiting, refusal)
             existing = self._local.leases.get(request.network, request.key)
-            others = None if existing is None else sharing.detach(self._local.leases, existing, [request.key])
+            others = (
+                None
+                if existing is None
+                else shared_leases.detach(self._local.leases, existing, [request.key])
+            )
             if others is not None:
                 return [*steps, others, Reply(request_id, Released(()))]
         elif request.address is not None:
@@ -145,7 +149,7 @@ class ClientRequests:
                 request.network, request.prefix, request.boot
             )
         else:
-            unused, steps = sharing.collected(self._local.leases, request)
+            unused, steps = shared_leases.collected(self._local.leases, request)
         return [*steps, *self._release(request_id, unused, now)]
 
     def _release(self, request_id: int, allocations: tuple[Allocation, ...], now: float) -> list[Step]:
@@ -237,11 +241,11 @@ class ClientRequests:
     def _attempt(self, waiting: WaitingClient, now: float) -> list[Step]:
         """Answer a request with what its key has, or with new addresses, or let it wait for some."""
         request, pools = waiting.request, self._local.pools
-        existing = None if request.dry_run else sharing.existing_for(self._local.leases, request)
+        existing = None if request.dry_run else shared_leases.existing_for(self._local.leases, request)
         if existing is not None and (answer := self._confirmation.of(existing)) is not OwnerAnswer.CONFIRMED:
             return self._doubt(waiting, existing, answer, now)
         waiting.unconfirmed = False
-        if existing is not None and existing.key == sharing.key_for(request):
+        if existing is not None and existing.key == shared_leases.key_for(request):
             queries = resolve(repeated(request, existing), pools)
         else:
             queries = resolve(request, pools, self._local.node_labels)
@@ -269,7 +273,7 @@ class ClientRequests:
             return self._wait(waiting)
         if stays and answer is not OwnerAnswer.LOST:
             return self._refuse(waiting, self._confirmation.why_not(existing))
-        if sharing.has_others(self._local.leases, existing, waiting.request):
+        if shared_leases.has_others(self._local.leases, existing, waiting.request):
             detail = (
                 f"an address of key {existing.key} was given to another key too. "
                 "To see both: weaveipam conflicts"
@@ -281,15 +285,15 @@ class ClientRequests:
         self, waiting: WaitingClient, existing: Allocation, queries: tuple[AddressQuery, ...], now: float
     ) -> list[Step]:
         """Answer with the addresses that the key has, or that are kept for its name."""
-        request, key = waiting.request, sharing.key_for(waiting.request)
+        request, key = waiting.request, shared_leases.key_for(waiting.request)
         if request.wants:
             fits = satisfies(existing, queries)
         else:
             serving = {pool_slice.pool for query in queries for pool_slice in query.slices}
             fits = existing.key == key or all(assigned.pool in serving for assigned in existing.given)
-        users = sharing.users_elsewhere(self._local, existing) if existing.waits else ()
+        users = shared_leases.users_elsewhere(self._local, existing) if existing.waits else ()
         if users and not (fits and request.shared):
-            return self._refuse(waiting, Refusal(Reason.IN_USE, sharing.why_elsewhere(existing, users)))
+            return self._refuse(waiting, Refusal(Reason.IN_USE, shared_leases.why_elsewhere(existing, users)))
         if not fits and existing.waits and request.exchange:
             return self._give_new(waiting, queries, now, existing)
         if not fits or sticky_name_of(request) not in {"", existing.name}:
@@ -309,7 +313,7 @@ class ClientRequests:
             allocation = _allocation(request, existing.addresses, existing.name)
             persist = self._lease_manager.move_to_key(existing, allocation, request.boot)
             self._local.leases.expirations.begin(now)
-        attached = sharing.attach(self._local.leases, allocation, request)
+        attached = shared_leases.attach(self._local.leases, allocation, request)
         if persist is None and attached is None:
             return self._answer(waiting, allocation, now)
         self._rollback.note_allocation(now)
@@ -452,7 +456,7 @@ class ClientRequests:
             if replaced is None
             else exchange(self._local, replaced, allocation, now, request.boot)
         )
-        attached = sharing.attach(self._local.leases, allocation, request)
+        attached = shared_leases.attach(self._local.leases, allocation, request)
         steps: list[Step] = []
         if replaced is not None and self._local.has_received(*replaced.ranges[-1]):
             steps += self._local.restate(*replaced.ranges[-1], now)  # the name's new record must win
@@ -535,7 +539,7 @@ def _alike(request: Allocate) -> Allocate:
 def _allocation(request: Allocate, addresses: tuple[Assigned, ...], name: str) -> Allocation:
     """The allocation for a request, with the name that keeps its addresses."""
     return Allocation(
-        sharing.key_for(request),
+        shared_leases.key_for(request),
         request.network,
         addresses,
         request.durable,

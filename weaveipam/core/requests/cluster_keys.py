@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.sticky_names import name_address, requested_allocation, sticky_name_of

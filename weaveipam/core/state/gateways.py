@@ -16,7 +16,7 @@ from weaveipam.core.protocol.effects import Persist
 from weaveipam.core.protocol.keys import gateway_key
 from weaveipam.core.protocol.requests.allocation import Allocate, first_of_link
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
-from weaveipam.core.state.leasing import LeaseManager, Taken
+from weaveipam.core.state.lease_manager import LeaseManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 

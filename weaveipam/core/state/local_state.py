@@ -34,7 +34,7 @@ from weaveipam.core.protocol.records import (
 )
 from weaveipam.core.protocol.requests.conflicts import ReportVanished
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Birth, Pool, RingId, RingRuns
-from weaveipam.core.state.coalescing import Coalescer
+from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
 from weaveipam.core.state.cordons import Cordons
 from weaveipam.core.state.extent import merge_spans

@@ -42,7 +42,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, with_advice
 from weaveipam.core.transfer.defragment import GIFTS_MAX

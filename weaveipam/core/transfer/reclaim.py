@@ -13,7 +13,7 @@ an old snapshot. And while a virtual machine migrates, containers on two hosts u
 
 If a key at the owner has them too, two pods use one address. Both daemons list this (`conflicts`) until one
 of the keys is released. Only containers of one virtual machine may share addresses. The sticky name that has
-them is transferred as a whole when no container at the owner uses it (`sharing`).
+them is transferred as a whole when no container at the owner uses it (`shared_leases`).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import KeyHolder, UsedTwice
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, as_identity
 from weaveipam.core.state.sticky_names import can_move

@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_range, meeting, union
 from weaveipam.core.protocol.wording import nearest
+from weaveipam.integrations.migration.address_list import read_address
 from weaveipam.integrations.migration.entries import Fault, FormatError, SourceEntry, short
 from weaveipam.integrations.migration.fields import unknown_keys
-from weaveipam.integrations.migration.listing import read_address
 
 Object = Mapping[str, Any]
 """A Kubernetes object, as decoded from JSON."""

@@ -16,8 +16,8 @@ import re
 from collections.abc import Iterable
 
 from ring.address import format_address, parse_address
+from weaveipam.integrations.migration.address_list import PREFIX
 from weaveipam.integrations.migration.entries import Attachment, Fault, Findings, SourceEntry, short
-from weaveipam.integrations.migration.listing import PREFIX
 
 FILE_BYTES_MAX = 4096
 """More than the bytes of a container's id and an interface's name."""

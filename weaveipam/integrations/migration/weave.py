@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from ring.address import Family, Range, format_range, parse_address, parse_range
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.integrations.migration import bolt, gob
+from weaveipam.integrations.migration.address_list import PREFIX, read_address
 from weaveipam.integrations.migration.entries import (
     Attachment,
     Fault,
@@ -25,7 +26,6 @@ from weaveipam.integrations.migration.entries import (
     SourceEntry,
     short,
 )
-from weaveipam.integrations.migration.listing import PREFIX, read_address
 
 T = TypeVar("T")
 

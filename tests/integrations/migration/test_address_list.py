@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import format_address
-from weaveipam.integrations.migration.listing import read_list
+from weaveipam.integrations.migration.address_list import read_list
 
 
 def test_each_line_is_an_address_with_an_optional_key() -> None:

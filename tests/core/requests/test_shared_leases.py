@@ -9,7 +9,7 @@ from weaveipam.core.protocol.keys import is_shared, kept_key, shared_key
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.core.requests.sharing import attach, collected, detach, existing_for, key_for
+from weaveipam.core.requests.shared_leases import attach, collected, detach, existing_for, key_for
 from weaveipam.core.state.leases import Leases
 
 KEY = shared_key("vm")

@@ -10,7 +10,7 @@ from ring.address import Family, Range
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.values import RingId
-from weaveipam.core.state.coalescing import Coalescer
+from weaveipam.core.state.coalescer import Coalescer
 
 ME, OTHER, LEAVER = Peer("me", 1), Peer("other", 1), Peer("leaver", 1)
 V4 = RingId("default", Family.V4)

@@ -9,7 +9,7 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Cooling, Leased
 from weaveipam.core.protocol.values import Allocation, Birth, Pool, PoolRange, RingId
-from weaveipam.core.state.leasing import LeaseManager
+from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
 from weaveipam.core.state.settings import AllocationSettings

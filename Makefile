@@ -29,7 +29,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Many images set it, and then every daemon that a test starts compiles all its sources first.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly wheel lock clean
+.PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly wheel generate lock clean
 
 help: ## this list
 	@echo "make TARGET [ARGS=...]"
@@ -87,6 +87,9 @@ wheel: $(VENV)/compiler $(VENV)/installed ## dist/weaveipam-*.whl, for Linux on 
 	@rm -rf dist
 	WEAVEIPAM_RELEASE=1 $(BIN)/python -m build --wheel --no-isolation --outdir dist
 	ls -l dist
+
+generate: $(VENV)/installed ## the definition of WeavePool and the manual's tables, from the settings of pools
+	@exec $(BIN)/python tools/pool_settings.py
 
 lock: ## the files of requirements/ anew from pyproject.toml; ARGS=--upgrade takes newer releases
 	@$(find_python)

@@ -64,174 +64,91 @@ spec:
               description: The settings of the pool. A change replaces all settings of the pool, if all
                 members of the cluster agree. Settings that are not here have their defaults.
               properties:
+                # `make generate` writes the following lines from the settings of pools.
                 name:
-                  type: string
                   description: The name of the pool, if it is not the name of the object. It cannot change.
+                  type: string
                   maxLength: 63
-                  pattern: '^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$'
+                  pattern: ^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$
                 ranges:
-                  type: array
                   description: CIDRs such as 10.32.0.0/16, ranges such as 10.32.0.5-10.32.0.9, or single
                     addresses. IPv4 and IPv6 can be mixed.
+                  type: array
                   items:
                     type: string
                     maxLength: 79
-                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
-                subnets:
-                  type: array
-                  description: More ranges, each with settings of its own. They override the settings
-                    of the pool.
-                  items:
-                    type: object
-                    required: [range]
-                    properties:
-                      range:
-                        type: string
-                        maxLength: 79
-                        pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
-                        description: A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.
-                      gateway:
-                        type: string
-                        description: 'The gateway that pods get. It is never given out. "none" means no
-                          gateway. A pool with several subnets can have several gateways, separated by
-                          commas. Default: the first usable address of each CIDR of a new pool.'
-                        pattern: '^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$'
-                      prefixLength:
-                        type: integer
-                        description: 'The prefix length of the subnet that the addresses are in. Default:
-                          that of the CIDR.'
-                        minimum: 0
-                        maximum: 128
-                      setAside:
-                        type: boolean
-                        description: 'Whether network and broadcast addresses are never given out. Default:
-                          true for CIDRs.'
-                      exclude:
-                        type: array
-                        description: Addresses and ranges that are never given out.
-                        items:
-                          type: string
-                          maxLength: 79
-                          pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
-                      reserve:
-                        type: array
-                        description: Addresses and ranges that only a request for exactly that address
-                          gets. For addresses that you reserve one by one, create a WeaveReservation.
-                        items:
-                          type: string
-                          maxLength: 79
-                          pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
-                      dns:
-                        type: object
-                        description: Name servers that pods get with their address.
-                        properties:
-                          nameservers:
-                            type: array
-                            description: Addresses of name servers.
-                            items:
-                              type: string
-                          domain:
-                            type: string
-                            description: The domain of the pods.
-                          search:
-                            type: array
-                            description: Domains in which names are looked up.
-                            items:
-                              type: string
-                          options:
-                            type: array
-                            description: Options as in resolv.conf.
-                            items:
-                              type: string
-                      routes:
-                        type: array
-                        description: Routes that pods get with their address.
-                        items:
-                          type: object
-                          required: [dst]
-                          properties:
-                            dst:
-                              type: string
-                              description: The destination, a CIDR.
-                            gw:
-                              type: string
-                              description: 'The gateway. Default: that of the pool.'
-                      vlan:
-                        type: integer
-                        description: The VLAN that pods get with their address.
-                        minimum: 1
-                        maximum: 4094
+                    pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
                 network:
+                  description: 'An address space of its own: pools of different networks can have the same
+                    addresses. It cannot change. Default: the network "default".'
                   type: string
-                  description: 'An address space of its own: pools of different networks can have the
-                    same addresses. It cannot change. Default: the network "default".'
                   maxLength: 63
-                  pattern: '^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$'
+                  pattern: ^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$
                 gateway:
+                  description: 'The gateway that pods get. It is never given out. "none" means no gateway. A
+                    pool with several subnets can have several gateways, separated by commas. Default: the
+                    first usable address of each CIDR of a new pool.'
                   type: string
-                  description: 'The gateway that pods get. It is never given out. "none" means no gateway.
-                    A pool with several subnets can have several gateways, separated by commas. Default:
-                    the first usable address of each CIDR of a new pool.'
-                  pattern: '^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$'
+                  pattern: ^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$
                 prefixLength:
+                  description: 'The prefix length of the subnet that the addresses are in. Default: that of
+                    the CIDR.'
                   type: integer
-                  description: 'The prefix length of the subnet that the addresses are in. Default: that
-                    of the CIDR.'
                   minimum: 0
                   maximum: 128
                 setAside:
+                  description: 'Whether network and broadcast addresses are never given out. Default: true for
+                    CIDRs.'
                   type: boolean
-                  description: 'Whether network and broadcast addresses are never given out. Default:
-                    true for CIDRs.'
                 exclude:
-                  type: array
                   description: Addresses and ranges that are never given out.
-                  items:
-                    type: string
-                    maxLength: 79
-                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
-                reserve:
                   type: array
-                  description: Addresses and ranges that only a request for exactly that address gets.
-                    For addresses that you reserve one by one, create a WeaveReservation.
                   items:
                     type: string
                     maxLength: 79
-                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
+                    pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                reserve:
+                  description: Addresses and ranges that only a request for exactly that address gets. For
+                    addresses that you reserve one by one, create a WeaveReservation.
+                  type: array
+                  items:
+                    type: string
+                    maxLength: 79
+                    pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
                 preallocate:
+                  description: 'Addresses by the name of a pod, NAMESPACE/NAME. Only this pod gets them: one
+                    address, or one of each family.'
                   type: object
-                  description: 'Addresses by the name of a pod, NAMESPACE/NAME. Only this pod gets them:
-                    one address, or one of each family.'
                   additionalProperties:
                     type: array
                     maxItems: 2
                     items:
                       type: string
                 dns:
-                  type: object
                   description: Name servers that pods get with their address.
+                  type: object
                   properties:
                     nameservers:
-                      type: array
                       description: Addresses of name servers.
+                      type: array
                       items:
                         type: string
                     domain:
-                      type: string
                       description: The domain of the pods.
+                      type: string
                     search:
-                      type: array
                       description: Domains in which names are looked up.
+                      type: array
                       items:
                         type: string
                     options:
-                      type: array
                       description: Options as in resolv.conf.
+                      type: array
                       items:
                         type: string
                 routes:
-                  type: array
                   description: Routes that pods get with their address.
+                  type: array
                   items:
                     type: object
                     required: [dst]
@@ -243,103 +160,187 @@ spec:
                         type: string
                         description: 'The gateway. Default: that of the pool.'
                 vlan:
-                  type: integer
                   description: The VLAN that pods get with their address.
+                  type: integer
                   minimum: 1
                   maximum: 4094
-                nodeSelector:
-                  type: string
-                  description: Which nodes the pool serves, by the labels of their daemons. Selectors
-                    are written as for `kubectl -l`, for example "zone in (a, b), !gpu".
-                namespaceSelector:
-                  type: string
-                  description: Which namespaces the pool serves, by their labels.
-                podSelector:
-                  type: string
-                  description: Which pods the pool serves, by their labels.
+                labels:
+                  description: Labels of the pool, by which requests can select it.
+                  type: object
+                  additionalProperties:
+                    type: string
                 services:
+                  description: Makes this a pool for Services of type LoadBalancer, and not for pods. With
+                    "local", one node answers ARP and neighbour discovery for an address. With "remote", all
+                    nodes have it, for a BGP daemon. "auto" is "local" inside the networks of a node.
                   type: string
-                  description: 'Makes this a pool for Services of type LoadBalancer, and not for pods. With
-                    "local", one node answers ARP and neighbour discovery for an address. With "remote",
-                    all nodes have it, for a BGP daemon. "auto" is "local" inside the networks of a node.'
                   enum: [local, remote, auto]
                 serviceSelector:
-                  type: string
                   description: Which Services the pool serves, by their labels.
-                announcerSelector:
                   type: string
-                  description: Which nodes announce the addresses of its Services, by their labels.
-                    By default, nodeSelector decides.
+                announcerSelector:
+                  description: Which nodes announce the addresses of its Services, by their labels. By
+                    default, nodeSelector decides.
+                  type: string
                 announcerInterfaces:
+                  description: The interfaces on which nodes announce local addresses, as names or as regular
+                    expressions for whole names. By default, all.
                   type: array
-                  description: The interfaces on which nodes announce local addresses, as names or as
-                    regular expressions for whole names. By default, all.
                   items:
                     type: string
                 masquerade:
+                  description: Whether packets of its pods to other networks get the address of the node. By
+                    default, "masquerade" in the table [routes] decides, and that is true.
                   type: boolean
-                  description: Whether packets of its pods to other networks get the address of the node.
-                    By default, "masquerade" in the table [routes] decides, and that is true.
-                manual:
-                  type: boolean
-                  description: Whether the pool only serves pods that name it, or select it by its labels.
-                disabled:
-                  type: boolean
-                  description: Whether the pool gives out no new addresses. Pods keep those that they
-                    have.
-                labels:
-                  type: object
-                  description: Labels of the pool, by which requests can select it.
-                  additionalProperties:
-                    type: string
-                limit:
-                  description: How many addresses of each family the pool gives out. Write numbers from
-                    2^63 as text.
-                  x-kubernetes-int-or-string: true
-                  minimum: 1
-                  pattern: '^[1-9][0-9]*$'
-                nodeLimit:
-                  description: How many addresses of each family one node gives out. Write numbers from
-                    2^63 as text.
-                  x-kubernetes-int-or-string: true
-                  minimum: 1
-                  pattern: '^[1-9][0-9]*$'
-                perNode:
-                  type: array
-                  description: 'Gives each node one block: its prefix length, such as "/24", and a second
-                    one if the pool has both families.'
-                  maxItems: 2
-                  items:
-                    type: string
-                    pattern: '^/?[0-9]{1,3}$'
-                blockSize:
-                  type: array
-                  description: 'Nodes own whole blocks of this size, so that routes stay few: a prefix
-                    length such as "/26", and a second one if the pool has both families. A busy node
-                    owns several blocks.'
-                  maxItems: 2
-                  items:
-                    type: string
-                    pattern: '^/?[0-9]{1,3}$'
-                podCIDR:
-                  type: boolean
-                  description: Whether the block of each node is the one that Kubernetes has assigned
-                    to it, in spec.podCIDRs of its Node.
-                order:
+                nodeSelector:
+                  description: Which nodes the pool serves, by the labels of their daemons. Selectors are
+                    written as for `kubectl -l`, for example "zone in (a, b), !gpu".
                   type: string
-                  description: 'Which free address comes next: any ("spread", the default), or the lowest
-                    one of the whole pool ("sequential").'
+                namespaceSelector:
+                  description: Which namespaces the pool serves, by their labels.
+                  type: string
+                podSelector:
+                  description: Which pods the pool serves, by their labels.
+                  type: string
+                manual:
+                  description: Whether the pool only serves pods that name it, or select it by its labels.
+                  type: boolean
+                disabled:
+                  description: Whether the pool gives out no new addresses. Pods keep those that they have.
+                  type: boolean
+                limit:
+                  description: How many addresses of each family the pool gives out. Write numbers from 2^63
+                    as text.
+                  x-kubernetes-int-or-string: true
+                  pattern: ^[1-9][0-9]*$
+                  minimum: 1
+                nodeLimit:
+                  description: How many addresses of each family one node gives out. Write numbers from 2^63
+                    as text.
+                  x-kubernetes-int-or-string: true
+                  pattern: ^[1-9][0-9]*$
+                  minimum: 1
+                perNode:
+                  description: 'Gives each node one block: its prefix length, such as "/24", and a second one
+                    if the pool has both families.'
+                  type: array
+                  maxItems: 2
+                  items:
+                    type: string
+                    pattern: ^/?[0-9]{1,3}$
+                podCIDR:
+                  description: Whether the block of each node is the one that Kubernetes has assigned to it,
+                    in spec.podCIDRs of its Node.
+                  type: boolean
+                blockSize:
+                  description: 'Nodes own whole blocks of this size, so that routes stay few: a prefix length
+                    such as "/26", and a second one if the pool has both families. A busy node owns several
+                    blocks.'
+                  type: array
+                  maxItems: 2
+                  items:
+                    type: string
+                    pattern: ^/?[0-9]{1,3}$
+                order:
+                  description: 'Which free address comes next: any ("spread", the default), or the lowest one
+                    of the whole pool ("sequential").'
+                  type: string
                   enum: [spread, sequential]
                 cooldown:
+                  description: 'Seconds for which a released address is given out only if no other is left.
+                    Default: 30.'
                   type: integer
-                  description: 'Seconds for which a released address is given out only if no other is
-                    left. Default: 30.'
                   minimum: 0
                   maximum: 31536000
                 kind:
-                  type: string
                   description: Allows the pool to be inside another one. It cannot change.
+                  type: string
                   enum: [aggregate, network, pool, loopback]
+                subnets:
+                  description: More ranges, each with settings of its own. They override the settings of the
+                    pool.
+                  type: array
+                  items:
+                    type: object
+                    required: [range]
+                    properties:
+                      range:
+                        description: A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.
+                        type: string
+                        maxLength: 79
+                        pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                      gateway:
+                        description: 'The gateway that pods get. It is never given out. "none" means no
+                          gateway. A pool with several subnets can have several gateways, separated by commas.
+                          Default: the first usable address of each CIDR of a new pool.'
+                        type: string
+                        pattern: ^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$
+                      prefixLength:
+                        description: 'The prefix length of the subnet that the addresses are in. Default: that
+                          of the CIDR.'
+                        type: integer
+                        minimum: 0
+                        maximum: 128
+                      setAside:
+                        description: 'Whether network and broadcast addresses are never given out. Default:
+                          true for CIDRs.'
+                        type: boolean
+                      exclude:
+                        description: Addresses and ranges that are never given out.
+                        type: array
+                        items:
+                          type: string
+                          maxLength: 79
+                          pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                      reserve:
+                        description: Addresses and ranges that only a request for exactly that address gets.
+                          For addresses that you reserve one by one, create a WeaveReservation.
+                        type: array
+                        items:
+                          type: string
+                          maxLength: 79
+                          pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                      dns:
+                        description: Name servers that pods get with their address.
+                        type: object
+                        properties:
+                          nameservers:
+                            description: Addresses of name servers.
+                            type: array
+                            items:
+                              type: string
+                          domain:
+                            description: The domain of the pods.
+                            type: string
+                          search:
+                            description: Domains in which names are looked up.
+                            type: array
+                            items:
+                              type: string
+                          options:
+                            description: Options as in resolv.conf.
+                            type: array
+                            items:
+                              type: string
+                      routes:
+                        description: Routes that pods get with their address.
+                        type: array
+                        items:
+                          type: object
+                          required: [dst]
+                          properties:
+                            dst:
+                              type: string
+                              description: The destination, a CIDR.
+                            gw:
+                              type: string
+                              description: 'The gateway. Default: that of the pool.'
+                      vlan:
+                        description: The VLAN that pods get with their address.
+                        type: integer
+                        minimum: 1
+                        maximum: 4094
+                # End of the generated lines.
             status:
               type: object
               description: What the cluster has. The controller writes it.

@@ -68,6 +68,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "sim",
         "sim-nightly",
         "wheel",
+        "generate",
         "lock",
         "clean",
     ]

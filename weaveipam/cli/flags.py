@@ -6,11 +6,14 @@ Their values are stored in the context, because users can write them before or a
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Protocol, TypeVar
 
 import click
 
 from weaveipam import __version__
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 FORMATS = ("table", "wide", "json", "yaml", "name")
 JSONPATH = "jsonpath="
@@ -22,6 +25,41 @@ TOKEN_FILE = "weaveipam.token-file"  # noqa: S105 - not a token
 FORMAT = "weaveipam.output"
 BUNDLE = "weaveipam.bundle"
 """Where the context has the values."""
+
+
+class Decorator(Protocol):
+    """Adds options to the function of a command."""
+
+    def __call__(self, function: F, /) -> F:
+        """Returns the same function."""
+
+
+def combined(*options: Decorator) -> Decorator:
+    """One decorator for several options, in this order."""
+
+    def add(function: F) -> F:
+        for option in reversed(options):
+            function = option(function)
+        return function
+
+    return add
+
+
+def setting_option(usage: str, text: str, *, key: str = "", **more: Any) -> Decorator:
+    """
+    The option for a key of a configuration file. Without the flag, its value is None or an empty tuple.
+
+    Args:
+        usage: Such as `--mtu BYTES`. A flag without a placeholder is a switch, and also gets `--no-...`.
+        text: Its help.
+        key: The name of the argument, if it is not that of the flag.
+        more: For `click.option`.
+    """
+    flag, _, metavar = usage.partition(" ")
+    name = key or flag.removeprefix("--").replace("-", "_")
+    if not metavar:
+        return click.option(f"{flag}/--no-{flag.removeprefix('--')}", name, default=None, help=text)
+    return click.option(flag, name, metavar=metavar, help=text, **more)
 
 
 def common_options(*, remote: bool) -> list[click.Option]:

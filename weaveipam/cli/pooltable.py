@@ -3,101 +3,43 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
-from typing import IO, Any, TypeVar
+from collections.abc import Mapping, Sequence
+from typing import IO, Any
 
 import click
 
 from weaveipam.cli.common import Failure
+from weaveipam.cli.flags import Decorator, combined, setting_option
 from weaveipam.config.file_formats import read_table
+from weaveipam.config.pool_settings import DNS_SETTINGS, SETTINGS, Setting, Type
 
-F = TypeVar("F", bound=Callable[..., Any])
+_WITH_FLAG = [
+    part
+    for setting in SETTINGS.values()
+    for part in (DNS_SETTINGS if setting.type is Type.DNS else [setting])
+    if part.flag
+]
+_OPTIONAL = [
+    key
+    for key, setting in SETTINGS.items()
+    if key not in {"name", "network", "ranges"} and setting.default is not False
+]
+CLEARABLE = sorted(_OPTIONAL, key=lambda key: key.startswith("announcer_"))
+"""The keys for `--clear`. A switch that is off by default has a flag `--no-...` instead."""
 
-CLEARABLE = (
-    *("gateway", "prefix_length", "set_aside", "exclude", "reserve", "dns", "routes", "vlan", "labels"),
-    *("order", "node_selector", "namespace_selector", "pod_selector", "cooldown", "limit", "node_limit"),
-    *("preallocate", "kind", "per_node", "block_size", "services", "service_selector", "masquerade"),
-    *("announcer_selector", "announcer_interfaces"),
-)
-"""Keys that are optional in a pool."""
 
-_OPTIONS = (
-    click.option("--range", "ranges", metavar="R", multiple=True, help="A CIDR, first-last, or one address."),
-    click.option(
-        "--gateway",
-        metavar="A",
-        multiple=True,
-        help="The gateway of the addresses on its link; `none` for no gateway.",
-    ),
-    click.option(
-        "--prefix-length", type=int, metavar="L", help="Prefix length of the link that the ranges are on."
-    ),
-    click.option(
-        "--set-aside/--no-set-aside",
-        default=None,
-        help="Never allocate network, broadcast and anycast addresses. Default: for CIDRs.",
-    ),
-    click.option("--exclude", metavar="R", multiple=True, help="Addresses that are never allocated."),
-    click.option(
-        "--reserve", metavar="R", multiple=True, help="Addresses that are only allocated on request."
-    ),
-    click.option("--dns", metavar="A", multiple=True, help="A name server for the users of the pool."),
-    click.option("--domain", metavar="D", help="The domain of these users."),
-    click.option("--search", metavar="D", multiple=True, help="A search domain of these users."),
-    click.option("--route", metavar="DST[=GW]", multiple=True, help="A route for the users of the pool."),
-    click.option("--vlan", type=int, metavar="V", help="The VLAN of the pool."),
-    click.option("--kind", metavar="K", help="For nested pools: aggregate, network, pool or loopback."),
-    click.option(
-        "--label", metavar="K=V", multiple=True, help="A label, by which requests can select the pool."
-    ),
-    click.option("--order", metavar="spread|sequential", help="Which free address comes next."),
-    click.option(
-        "--manual/--no-manual", default=None, help="Use the pool only if a request names or selects it."
-    ),
-    click.option("--node-selector", metavar="S", help="Serve only these nodes, such as zone in (a,b)."),
-    click.option("--namespace-selector", metavar="S", help="Serve only pods in these namespaces."),
-    click.option("--pod-selector", metavar="S", help="Serve only these pods."),
-    click.option(
-        "--services", metavar="local|remote|auto", help="Serve Services of type LoadBalancer, and no pods."
-    ),
-    click.option("--service-selector", metavar="S", help="Serve only these Services."),
-    click.option("--announcer-selector", metavar="S", help="Only these nodes announce its Services."),
-    click.option(
-        "--announcer-interfaces", metavar="REGEX", multiple=True, help="They announce only on these."
-    ),
-    click.option(
-        "--masquerade/--no-masquerade",
-        default=None,
-        help="Packets of its pods to other networks leave with the node's address. Default: as in [routes].",
-    ),
-    click.option(
-        "--cooldown", type=int, metavar="S", help="Seconds before a released address is allocated again."
-    ),
-    click.option("--limit", type=int, metavar="N", help="Allocate at most N addresses of each family."),
-    click.option(
-        "--node-limit",
-        type=int,
-        metavar="N",
-        help="Allocate at most N addresses of each family on each node.",
-    ),
-    click.option(
-        "--per-node",
-        metavar="/L",
-        multiple=True,
-        help="Give each node a block of this prefix length. Repeat the option for IPv4 and IPv6.",
-    ),
-    click.option(
-        "--pod-cidr/--no-pod-cidr",
-        default=None,
-        help="Give each node the block that Kubernetes assigned to it, its podCIDR.",
-    ),
-    click.option(
-        "--block-size",
-        metavar="/L",
-        multiple=True,
-        help="Exchange whole blocks of this prefix length between nodes. Repeat the option as above.",
-    ),
-    click.option("--preallocate", metavar="NAME=A", multiple=True, help="Keep this address for this name."),
+def _option(setting: Setting) -> Decorator:
+    return setting_option(
+        setting.flag,
+        setting.help,
+        key=setting.key,
+        type=int if setting.type is Type.NUMBER else None,
+        multiple=setting.type not in {Type.NAME, Type.TEXT, Type.SELECTOR, Type.SWITCH, Type.NUMBER},
+    )
+
+
+pool_options = combined(
+    *map(_option, _WITH_FLAG),
     click.option(
         "--file",
         metavar="FILE",
@@ -105,16 +47,7 @@ _OPTIONS = (
         help="The pool's table in TOML, JSON or YAML, - for standard input; options override it.",
     ),
 )
-
-_CONVERTED = ("file", "dns", "domain", "search", "route", "label", "preallocate")
-"""Options whose value is not that of a key in the table."""
-
-
-def pool_options(command: F) -> F:
-    """Adds the options for a pool to a command. `table_of_options` takes their values."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+"""Adds the options for a pool to a command. `table_of_options` takes their values."""
 
 
 def table_of_options(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -131,12 +64,11 @@ def table_of_options(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
     table = {} if options["file"] is None else _read(options["file"])
     if table.setdefault("name", name) != name:
         raise Failure(f"{options['file'].name} describes pool {table['name']}, not {name}")
-    dns = {"nameservers": options["dns"], "domain": options["domain"], "search": options["search"]}
     settings = {
-        **{key: value for key, value in options.items() if key not in _CONVERTED},
-        "dns": _given(dns),
-        "routes": [_route(text) for text in options["route"]],
-        "labels": dict(_label(text) for text in options["label"]),
+        **{key: value for key, value in options.items() if key in SETTINGS},
+        "dns": _given({setting.key: options.get(setting.key) for setting in DNS_SETTINGS}),
+        "routes": [_route(text) for text in options["routes"]],
+        "labels": dict(_label(text) for text in options["labels"]),
         "preallocate": _preallocated(options["preallocate"]),
     }
     return table | _given(settings)

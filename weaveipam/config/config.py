@@ -24,7 +24,8 @@ from weaveipam.config.options import (
     gather,
     one_of,
 )
-from weaveipam.config.pools import name_problem, parse_pools
+from weaveipam.config.pool_settings import name_problem
+from weaveipam.config.pools import parse_pools
 from weaveipam.config.routes import routes_problems
 from weaveipam.core.forming.election import CONSENSUS_MAX
 from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init

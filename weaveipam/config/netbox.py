@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from weaveipam.config.options import DEFAULT_SOCKET, NETBOX_TABLE, check_keys, normal, one_of
-from weaveipam.config.pools import name_problem
+from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.sections import Section, parsed
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.errors import ConfigError

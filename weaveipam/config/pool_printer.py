@@ -7,17 +7,18 @@ from typing import Any
 
 from ring.address import format_address, format_range
 from weaveipam.config.gateways import gateway_entries
+from weaveipam.config.pool_settings import RANGE_SETTINGS, SETTINGS
 from weaveipam.config.pools import has_subnets
 from weaveipam.config.range_drafts import cidr_length, written_of
 from weaveipam.core.protocol.values import (
-    DEFAULT_NETWORK,
     NO_ATTRIBUTES,
     Attributes,
-    Order,
     Pool,
     PoolRange,
     is_setting,
 )
+
+_OF_POOL = {key: setting for key, setting in SETTINGS.items() if setting not in RANGE_SETTINGS}
 
 
 def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
@@ -30,41 +31,30 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         pool: The pool.
         subnets: Whether the defaults of the table are those for subnets. None: as for this pool.
     """
+    subnets = has_subnets(pool) if subnets is None else subnets
+    gateway, gateways = gateway_entries(pool.ranges, subnets=subnets)
     named: dict[str, list[str]] = {}
     for kept in pool.preallocations:
         named.setdefault(kept.name, []).append(format_address(kept.family, kept.address))
-    table = {
-        "network": "" if pool.network == DEFAULT_NETWORK else pool.network,
-        "kind": pool.kind,
-        "disabled": pool.disabled,
-        "labels": {key: text for key, text in pool.labels if not is_setting(key)},
-        "services": pool.services,
-        "announcer_selector": pool.announcer_selector,
-        "announcer_interfaces": list(pool.announcer_interfaces),
-        "order": "" if pool.order is Order.SPREAD else pool.order.name.lower(),
-        "manual": pool.manual and not pool.services,
-        "node_selector": pool.node_selector,
-        "namespace_selector": pool.namespace_selector,
-        "service_selector" if pool.services else "pod_selector": pool.pod_selector,
-        "limit": pool.limit,
-        "node_limit": pool.node_limit,
-        "per_node": [f"/{block.prefix_length}" for block in pool.per_node],
-        "block_size": [f"/{block.prefix_length}" for block in pool.block_size],
-        "pod_cidr": pool.pod_cidr,
-        "preallocate": named,
-    }
-    optional = {"cooldown": pool.cooldown_s, "masquerade": pool.masquerade}
-    subnets = has_subnets(pool) if subnets is None else subnets
-    gateway, gateways = gateway_entries(pool.ranges, subnets=subnets)
-    return {
-        "name": pool.name,
+    converted = {
         "ranges": [
             _range(part, entry, subnets=subnets) for part, entry in zip(pool.ranges, gateways, strict=True)
         ],
-        **gateway,
-        **{key: value for key, value in table.items() if value},
-        **{key: value for key, value in optional.items() if value is not None},
+        "labels": {key: text for key, text in pool.labels if not is_setting(key)},
+        "order": pool.order.name.lower(),
+        "manual": pool.manual and not pool.services,
+        "pod_selector": "" if pool.services else pool.pod_selector,
+        "service_selector": pool.pod_selector if pool.services else "",
+        "per_node": [f"/{block.prefix_length}" for block in pool.per_node],
+        "block_size": [f"/{block.prefix_length}" for block in pool.block_size],
+        "preallocate": named,
     }
+    table = {}
+    for key, setting in _OF_POOL.items():
+        value = converted[key] if key in converted else getattr(pool, setting.attribute)
+        if value not in (setting.default, "", (), [], {}):
+            table[key] = list(value) if isinstance(value, tuple) else value
+    return table | gateway
 
 
 def _range(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str | dict[str, Any]:

@@ -9,19 +9,19 @@ from typing import Any
 from ring.address import Range, format_address, format_range, meeting, parse_address, subtract
 from weaveipam.config.blocks import read_block_size, read_per_node
 from weaveipam.config.gateways import Address
+from weaveipam.config.pool_settings import SETTINGS
 from weaveipam.config.range_drafts import overlapping
-from weaveipam.config.ranges import LINK_KEYS, read_ranges
+from weaveipam.config.ranges import read_ranges
 from weaveipam.config.tables import Table
 from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes
 from weaveipam.core.protocol.fields import codec_of
 from weaveipam.core.protocol.nesting import PrefixKind
-from weaveipam.core.protocol.selectors import labels_problems, parse_selector
+from weaveipam.core.protocol.selectors import labels_problems
 from weaveipam.core.protocol.values import (
     ANNOUNCERS_LABEL,
     DEFAULT_NETWORK,
     INTERFACES_LABEL,
     MASQUERADE_LABEL,
-    NAME_CHARACTERS_MAX,
     SERVICES_LABEL,
     Order,
     Pool,
@@ -30,35 +30,7 @@ from weaveipam.core.protocol.values import (
     text_labels,
 )
 
-COOLDOWN_S_MAX = 86_400 * 365
-_ADDRESSES_MAX = 1 << 128
-_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?")
-_SELECTORS = ("node_selector", "namespace_selector", "pod_selector")
-KEYS = (
-    "name",
-    "network",
-    "ranges",
-    *LINK_KEYS,
-    "disabled",
-    "labels",
-    "order",
-    "manual",
-    *_SELECTORS,
-    "cooldown",
-    "limit",
-    "node_limit",
-    "preallocate",
-    "kind",
-    "per_node",
-    "block_size",
-    "pod_cidr",
-    "services",
-    "service_selector",
-    "announcer_selector",
-    "announcer_interfaces",
-    "masquerade",
-)
-SERVICE_MODES = ("local", "remote", "auto")
+KEYS = tuple(SETTINGS)
 WHOLE_KINDS = (PrefixKind.AGGREGATE, PrefixKind.POOL, PrefixKind.LOOPBACK)
 """Kinds of pools that are not subnets. By default they set no addresses aside, and have no gateway."""
 
@@ -119,34 +91,8 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
     """
     problems: list[str] = []
     table = Table(values, KEYS, problems)
-    limit = table.number("limit", 1, _ADDRESSES_MAX)
-    kind = _kind(table)
-    named = _preallocated(table)
-    labels = _labels(table)
-    for_services = SERVICES_LABEL in dict(labels)
-    subnets = kind not in WHOLE_KINDS and not for_services
-    ranges = read_ranges(table, subnets=subnets, current=current, kept=named.keys(), limit=limit)
-    pool = Pool(
-        name=_name(table, "name", None),
-        network=_name(table, "network", DEFAULT_NETWORK),
-        ranges=ranges,
-        disabled=bool(table.switch("disabled")),
-        labels=labels,
-        order=_order(table),
-        manual=bool(table.switch("manual")) or for_services,
-        cooldown_s=table.number("cooldown", 0, COOLDOWN_S_MAX),
-        limit=limit,
-        node_limit=table.number("node_limit", 1, _ADDRESSES_MAX),
-        preallocations=_preallocations(table, named, ranges),
-        kind=kind,
-        per_node=read_per_node(table, ranges),
-        block_size=read_block_size(table, ranges),
-        pod_cidr=bool(table.switch("pod_cidr")),
-        node_selector=_selector(table, "node_selector"),
-        namespace_selector=_selector(table, "namespace_selector"),
-        pod_selector=_user_selector(table, for_services=for_services),
-    )
-    if not problems and not any(subtract((part.range,), part.excluded) for part in ranges):
+    pool = Pool(**_fields(table, current))
+    if not problems and not any(subtract((part.range,), part.excluded) for part in pool.ranges):
         problems.append(
             "no address can be allocated: each is a network, broadcast, gateway or excluded address"
         )
@@ -160,51 +106,44 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
     return pool
 
 
-def _name(table: Table, key: str, default: str | None) -> str:
-    value = table.get(key)
-    if value is None and default is not None:
-        return default
-    problem = name_problem(value)
-    if problem:
-        table.wrong(key, problem)
-        return ""
-    return str(value)
-
-
-def name_problem(value: object, characters_max: int = NAME_CHARACTERS_MAX) -> str:
-    """Why a value cannot be the name of a pool, network or daemon; empty if it can."""
-    if isinstance(value, str) and len(value) <= characters_max and _NAME.fullmatch(value):
-        return ""
-    return f"expected a name of 1 to {characters_max} letters, digits and ._- between them, not {value!r}"
-
-
-def _order(table: Table) -> Order:
-    text = table.text("order", Order.SPREAD.name.lower())
-    for order in Order:
-        if order.name.lower() == text:
-            return order
-    table.wrong("order", f"expected {' or '.join(choice.name.lower() for choice in Order)}, not {text!r}")
-    return Order.SPREAD
-
-
-def _kind(table: Table) -> str:
-    kind = table.text("kind")
-    if kind and kind not in list(PrefixKind):
-        table.wrong("kind", f"expected {', '.join(PrefixKind)} or nothing, not {kind!r}")
-    return kind
+def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
+    """The fields of the pool. Those that do not depend on other settings have the value of their key."""
+    limit, kind = SETTINGS["limit"].read(table), SETTINGS["kind"].read(table)
+    named = _preallocated(table)
+    labels = _labels(table)
+    for_services = SERVICES_LABEL in dict(labels)
+    subnets = kind not in WHOLE_KINDS and not for_services
+    ranges = read_ranges(table, subnets=subnets, current=current, kept=named.keys(), limit=limit)
+    fields = {
+        "limit": limit,
+        "kind": kind,
+        "labels": labels,
+        "ranges": ranges,
+        "order": Order.__members__.get(SETTINGS["order"].read(table).upper()),
+        "manual": SETTINGS["manual"].read(table) or for_services,
+        "preallocations": _preallocations(table, named, ranges),
+        "per_node": read_per_node(table, ranges),
+        "block_size": read_block_size(table, ranges),
+        "pod_selector": _user_selector(table, for_services=for_services),
+    }
+    plain = Pool.__dataclass_fields__.keys() - fields.keys()
+    return fields | {
+        setting.attribute: setting.read(table) for setting in SETTINGS.values() if setting.attribute in plain
+    }
 
 
 def _labels(table: Table) -> tuple[tuple[str, str], ...]:
+    """The labels of the pool, with the reserved ones that store settings."""
     labels = table.pairs("labels")
     for problem in labels_problems(labels):
         table.wrong("labels", problem)
     if mode := table.text("services") or labels.get(SERVICES_LABEL):
         labels = {**labels, SERVICES_LABEL: mode}
-        if mode not in SERVICE_MODES:
-            table.wrong("services", f"expected {', '.join(SERVICE_MODES)} or nothing, not {mode!r}")
-        elif table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:
+        services = SETTINGS["services"]
+        services.check_choice(table, mode)
+        if mode in services.choices and table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:
             table.wrong("services", f"only pools of the network {DEFAULT_NETWORK} can serve Services")
-    if (masquerade := table.switch("masquerade")) is not None:
+    if (masquerade := SETTINGS["masquerade"].read(table)) is not None:
         labels = {**labels, MASQUERADE_LABEL: "true" if masquerade else "false"}
     if labels.get(MASQUERADE_LABEL, "true") not in {"true", "false"}:
         table.wrong("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
@@ -213,7 +152,7 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
 
 def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, str]:
     """Adds the labels that store which nodes and interfaces announce the addresses of Services."""
-    patterns = table.texts("announcer_interfaces")
+    patterns = SETTINGS["announcer_interfaces"].read(table)
     for pattern in patterns:
         try:
             re.compile(pattern)
@@ -222,7 +161,7 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
         if pattern.split() != [pattern]:
             table.wrong("announcer_interfaces", f"expected one name in each entry, not {pattern!r}")
     settings = {
-        "announcer_selector": (ANNOUNCERS_LABEL, _selector(table, "announcer_selector")),
+        "announcer_selector": (ANNOUNCERS_LABEL, SETTINGS["announcer_selector"].read(table)),
         "announcer_interfaces": (INTERFACES_LABEL, " ".join(patterns)),
     }
     for key, (label, text) in settings.items():
@@ -240,20 +179,12 @@ def _user_selector(table: Table, *, for_services: bool) -> str:
         table.wrong("pod_selector", "a pool for Services serves no pods. Write service_selector")
     if not for_services and table.text("service_selector"):
         table.wrong("service_selector", "the pool serves no Services. Add services, for example local")
-    return _selector(table, "service_selector" if for_services else "pod_selector")
+    return str(SETTINGS["service_selector" if for_services else "pod_selector"].read(table))
 
 
 def has_subnets(pool: Pool) -> bool:
     """Whether the CIDRs of a pool have a gateway and set addresses aside by default."""
     return pool.kind not in WHOLE_KINDS and not pool.services
-
-
-def _selector(table: Table, key: str) -> str:
-    try:
-        return str(parse_selector(table.text(key)))
-    except ValueError as error:
-        table.wrong(key, str(error))
-        return ""
 
 
 def _preallocated(table: Table) -> dict[Address, str]:

@@ -22,15 +22,15 @@ from ring.address import (
     union,
 )
 from weaveipam.config.gateways import Address, gateways_in, set_gateways
+from weaveipam.config.pool_settings import DNS_SETTINGS, RANGE_SETTINGS, SETTINGS
 from weaveipam.config.range_drafts import Draft, cidr_length, compact, draft_of, overlapping, range_tables
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 
-LINK_KEYS = ("gateway", "prefix_length", "set_aside", "exclude", "reserve", "dns", "routes", "vlan")
+LINK_KEYS = tuple(setting.key for setting in RANGE_SETTINGS)
 """Settings that both pools and ranges can have."""
 _RANGE_KEYS = ("range", *LINK_KEYS)
-_DNS_KEYS = ("nameservers", "domain", "search", "options")
-VLAN_MAX = 4094
+_DNS_KEYS = tuple(setting.key for setting in DNS_SETTINGS)
 
 
 def read_ranges(
@@ -50,7 +50,7 @@ def read_ranges(
         kept: Addresses that the pool keeps for names.
         limit: How many addresses of each family can be allocated; None for all.
     """
-    set_aside, length = table.switch("set_aside"), table.number("prefix_length", 0, Family.V6.bits)
+    set_aside, length = SETTINGS["set_aside"].read(table), SETTINGS["prefix_length"].read(table)
     attributes = _attributes(table, NO_ATTRIBUTES)
     drafts: list[Draft] = []
     for entry in _entries(table):
@@ -130,7 +130,7 @@ def _entries(table: Table) -> list[Table]:
 def _read(
     entry: Table, length: int | None, attributes: Attributes, *, aside: bool | None, subnets: bool
 ) -> Draft | None:
-    own_length, own_aside = entry.number("prefix_length", 0, Family.V6.bits), entry.switch("set_aside")
+    own_length, own_aside = SETTINGS["prefix_length"].read(entry), SETTINGS["set_aside"].read(entry)
     aside = aside if own_aside is None else own_aside
     try:
         draft = draft_of(
@@ -181,7 +181,7 @@ def _attributes(table: Table, default: Attributes) -> Attributes:
     if "routes" in table:
         attributes = replace(attributes, routes=tuple(_routes(table.tables("routes", ("dst", "gw")))))
     if "vlan" in table:
-        attributes = replace(attributes, vlan=table.number("vlan", 1, VLAN_MAX))
+        attributes = replace(attributes, vlan=SETTINGS["vlan"].read(table))
     return attributes
 
 

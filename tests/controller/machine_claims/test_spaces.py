@@ -16,7 +16,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
 from support.machine_claims import ClaimCluster, serving_claims
 from support.management import until
-from weaveipam.config.pools import name_problem
+from weaveipam.config.pool_settings import name_problem
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.contract import PoolKey
 from weaveipam.controller.machine_claims.spaces import ANNOTATION, Separation, network_of

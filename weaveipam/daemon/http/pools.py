@@ -13,7 +13,8 @@ from aiohttp import web
 
 from ring.address import Family, Range, format_range
 from weaveipam.config.pool_patch import patched, replaced, without_unset
-from weaveipam.config.pools import name_problem, parse_pool
+from weaveipam.config.pool_settings import name_problem
+from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated

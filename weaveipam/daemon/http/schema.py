@@ -14,7 +14,7 @@ from typing import Any, NoReturn, TypeVar
 
 from ring.address import Family, Range, format_address, parse_address, parse_range
 from weaveipam.config.file_formats import no_doubles
-from weaveipam.config.pools import name_problem
+from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,

@@ -1,0 +1,165 @@
+"""
+Writes the parts of the manual and of the definition of WeavePool that follow from the settings of pools.
+
+`make generate` runs it. With `--check` it changes nothing, and fails if a file is out of date.
+"""
+
+from __future__ import annotations
+
+import sys
+import textwrap
+import tomllib
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, TypeAlias
+
+import yaml
+
+from weaveipam.config.pool_settings import DNS_SETTINGS, NAME, RANGE_SETTINGS, SETTINGS, Setting, Type
+from weaveipam.controller.pools.spec import INTEGER_MAX, camel
+from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
+
+Schema: TypeAlias = dict[str, Any]
+Words: TypeAlias = Mapping[str, Any]
+"""The tables of pool_settings.toml, by the key of the setting."""
+
+ROOT = Path(__file__).resolve().parents[1]
+BEGIN = "`make generate` writes the following lines from the settings of pools."
+END = "End of the generated lines."
+COLUMNS = 110
+
+TEXT = {"type": "string"}
+RANGE = {**TEXT, "maxLength": 79, "pattern": "^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$"}
+ROUTE = {
+    "type": "object",
+    "required": ["dst"],
+    "properties": {
+        "dst": {**TEXT, "description": "The destination, a CIDR."},
+        "gw": {**TEXT, "description": "The gateway. Default: that of the pool."},
+    },
+}
+SCHEMAS: Mapping[Type, Schema] = {
+    Type.NAME: {**TEXT, "maxLength": NAME_CHARACTERS_MAX, "pattern": f"^{NAME.pattern}$"},
+    Type.TEXT: TEXT,
+    Type.TEXTS: {"type": "array", "items": TEXT},
+    Type.SELECTOR: TEXT,
+    Type.SWITCH: {"type": "boolean"},
+    Type.NUMBER: {"type": "integer"},
+    Type.RANGES: {"type": "array", "items": RANGE},
+    Type.GATEWAYS: {**TEXT, "pattern": "^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$"},
+    Type.PREFIX_LENGTHS: {"type": "array", "maxItems": 2, "items": {**TEXT, "pattern": "^/?[0-9]{1,3}$"}},
+    Type.DNS: {"type": "object"},
+    Type.ROUTES: {"type": "array", "items": ROUTE},
+    Type.LABELS: {"type": "object", "additionalProperties": TEXT},
+    Type.ADDRESSES_BY_NAME: {
+        "type": "object",
+        "additionalProperties": {"type": "array", "maxItems": 2, "items": TEXT},
+    },
+}
+LARGE_NUMBER = {"x-kubernetes-int-or-string": True, "pattern": "^[1-9][0-9]*$"}
+
+
+def one_line(text: str) -> str:
+    """Joins the lines of a text."""
+    return " ".join(text.split())
+
+
+def properties(settings: Iterable[Setting], words: Words) -> Schema:
+    """The schema of each setting, by its key in the Kubernetes API."""
+    return {camel(setting.key): schema_of(setting, words[setting.key]) for setting in settings}
+
+
+def schema_of(setting: Setting, words: Words) -> Schema:
+    """The schema of one setting. `words` is its table in pool_settings.toml."""
+    least, greatest = setting.bounds
+    schema = {"description": one_line(words["explain"])}
+    if greatest > INTEGER_MAX:
+        return {**schema, **LARGE_NUMBER, "minimum": least}
+    more: Schema = {"enum": list(setting.choices)} if setting.choices else {}
+    if setting.type is Type.NUMBER:
+        more = {"minimum": least, "maximum": greatest}
+    elif setting.type is Type.DNS:
+        more = {"properties": properties(DNS_SETTINGS, words)}
+    return {**schema, **SCHEMAS[setting.type], **more}
+
+
+def definition(words: Words) -> Iterator[str]:
+    """The lines for the properties of a WeavePool's `spec`."""
+    one_range = {"description": "A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.", **RANGE}
+    subnets = {
+        "description": "More ranges, each with settings of its own. They override the settings of the pool.",
+        "type": "array",
+        "items": {
+            "type": "object",
+            "required": ["range"],
+            "properties": {"range": one_range, **properties(RANGE_SETTINGS, words)},
+        },
+    }
+    return yaml_lines({**properties(map(SETTINGS.__getitem__, words), words), "subnets": subnets}, " " * 16)
+
+
+def yaml_lines(schema: Schema, indent: str) -> Iterator[str]:
+    """A schema as YAML, with folded descriptions and each list on one line."""
+    for key, value in schema.items():
+        if isinstance(value, dict):
+            yield f"{indent}{key}:"
+            yield from yaml_lines(value, f"{indent}  ")
+        else:
+            style = None if isinstance(value, list) else False
+            text = yaml.safe_dump({key: value}, width=sys.maxsize, default_flow_style=style)
+            yield from textwrap.wrap(
+                text, COLUMNS, initial_indent=indent, subsequent_indent=f"{indent}  ", break_on_hyphens=False
+            )
+
+
+def key_table(words: Words) -> Iterator[str]:
+    """The lines for the table of keys in config.md."""
+    yield "| key of `[[pool]]` | meaning | default |"
+    yield "| --- | --- | --- |"
+    for key, texts in words.items():
+        yield one_line(f"| `{key}` | {texts['manual']} | {texts.get('default', '')} |")
+
+
+def flag_table(words: Words) -> Iterator[str]:
+    """The lines for the table of flags in cli.md."""
+    yield "| option of `pool create` and `pool change` | [key in the configuration](config.md#pools) |"
+    yield "| --- | --- |"
+    for key in words:
+        setting = SETTINGS[key]
+        flags = [part.flag for part in (DNS_SETTINGS if setting.type is Type.DNS else [setting]) if part.flag]
+        if setting.type is Type.SWITCH:
+            flags += [flag.replace("--", "--no-") for flag in flags]
+        if flags:
+            cell = ", ".join(f"`{flag}`" for flag in flags).replace("|", "\\|")
+            yield f"| {cell} | `{key}` |"
+
+
+def with_lines(text: str, lines: Iterable[str]) -> str:
+    """Replaces the lines between the two comments that have `BEGIN` and `END`."""
+    start = text.index("\n", text.index(BEGIN)) + 1
+    stop = text.rindex("\n", 0, text.index(END)) + 1
+    return text[:start] + "".join(f"{line}\n" for line in lines) + text[stop:]
+
+
+def main(*, check: bool) -> str | None:
+    """Writes or checks the files. Returns an error message, or None."""
+    words = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
+    if unmatched := words.keys() ^ SETTINGS.keys():
+        return f"tools/pool_settings.toml needs one table for each setting: {', '.join(sorted(unmatched))}"
+    parts = {
+        "deploy/kubernetes/objects.yaml": [*definition(words)],
+        "docs/reference/config.md": ["", *key_table(words), ""],
+        "docs/reference/cli.md": ["", *flag_table(words), ""],
+    }
+    stale = []
+    for name, lines in parts.items():
+        present = (ROOT / name).read_text()
+        if (wanted := with_lines(present, lines)) != present:
+            stale.append(name)
+            if not check:
+                (ROOT / name).write_text(wanted)
+    return f"out of date: {', '.join(stale)}. Run `make generate`" if check and stale else None
+
+
+if __name__ == "__main__":
+    sys.exit(main(check="--check" in sys.argv[1:]))

@@ -1,0 +1,245 @@
+"""
+The table of all settings of a pool.
+
+The reader, the printer, the flags, the definition of WeavePool and the tables of the manual follow from it.
+README.md in this directory says how to add a setting.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass
+from enum import Enum, auto
+from typing import Any
+
+from ring.address import Family
+from weaveipam.config.tables import Table
+from weaveipam.core.protocol.nesting import PrefixKind
+from weaveipam.core.protocol.selectors import parse_selector
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAME_CHARACTERS_MAX
+
+NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?")
+
+
+class Type(Enum):
+    """The type of a setting's value."""
+
+    NAME = auto()
+    TEXT = auto()
+    TEXTS = auto()
+    SELECTOR = auto()
+    SWITCH = auto()
+    NUMBER = auto()
+    RANGES = auto()
+    GATEWAYS = auto()
+    PREFIX_LENGTHS = auto()
+    DNS = auto()
+    ROUTES = auto()
+    LABELS = auto()
+    ADDRESSES_BY_NAME = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One key in the table of a pool."""
+
+    key: str
+    type: Type
+    flag: str = ""
+    """Its flag of `pool create` and `pool change`, with the placeholder of the value."""
+    help: str = ""
+    _: KW_ONLY
+    default: Any = None
+    bounds: tuple[int, int] = (0, 0)
+    """The least and the greatest number."""
+    choices: tuple[str, ...] = ()
+    """The allowed texts. Empty: all."""
+    field: str = ""
+    """The field of `Pool`, if its name is not the key."""
+
+    @property
+    def attribute(self) -> str:
+        """The attribute of `Pool` with the value."""
+        return self.field or self.key
+
+    def read(self, table: Table) -> Any:
+        """The value in a table, or the default. Adds a problem to the table if the value is wrong."""
+        match self.type:
+            case Type.SWITCH:
+                value: Any = table.switch(self.key)
+            case Type.NUMBER:
+                value = table.number(self.key, *self.bounds)
+            case Type.TEXTS:
+                value = tuple(table.texts(self.key))
+            case Type.TEXT:
+                value = table.text(self.key, self.default or "")
+                self.check_choice(table, value)
+            case Type.NAME:
+                value = self.default if table.get(self.key) is None else table.get(self.key)
+                if problem := name_problem(value):
+                    table.wrong(self.key, problem)
+            case Type.SELECTOR:
+                try:
+                    value = str(parse_selector(table.text(self.key)))
+                except ValueError as error:
+                    table.wrong(self.key, str(error))
+                    value = ""
+            case _:
+                raise AssertionError(f"{self.key} needs a reader of its own in pools.py")
+        return self.default if value is None else value
+
+    def check_choice(self, table: Table, text: str) -> None:
+        """Adds a problem to the table if the text is neither the default nor one of the choices."""
+        if self.choices and text not in (*self.choices, self.default or ""):
+            *others, last = self.choices if self.default else (*self.choices, "nothing")
+            table.wrong(self.key, f"expected {', '.join(others)} or {last}, not {text!r}")
+
+
+def name_problem(value: object, characters_max: int = NAME_CHARACTERS_MAX) -> str:
+    """Why a value cannot be the name of a pool, network or daemon; empty if it can."""
+    if isinstance(value, str) and len(value) <= characters_max and NAME.fullmatch(value):
+        return ""
+    return f"expected a name of 1 to {characters_max} letters, digits and ._- between them, not {value!r}"
+
+
+RANGE_SETTINGS = (
+    Setting(
+        "gateway",
+        Type.GATEWAYS,
+        "--gateway A",
+        "The gateway of the addresses on its link; `none` for no gateway.",
+    ),
+    Setting(
+        "prefix_length",
+        Type.NUMBER,
+        "--prefix-length L",
+        "Prefix length of the link that the ranges are on.",
+        bounds=(0, Family.V6.bits),
+    ),
+    Setting(
+        "set_aside",
+        Type.SWITCH,
+        "--set-aside",
+        "Never allocate network, broadcast and anycast addresses. Default: for CIDRs.",
+    ),
+    Setting("exclude", Type.RANGES, "--exclude R", "Addresses that are never allocated."),
+    Setting("reserve", Type.RANGES, "--reserve R", "Addresses that are only allocated on request."),
+    Setting("dns", Type.DNS),
+    Setting("routes", Type.ROUTES, "--route DST[=GW]", "A route for the users of the pool."),
+    Setting("vlan", Type.NUMBER, "--vlan V", "The VLAN of the pool.", bounds=(1, 4094)),
+)
+"""Settings that both pools and ranges can have. Each `PoolRange` stores them."""
+_SETTINGS = (
+    Setting("name", Type.NAME),
+    Setting("network", Type.NAME, default=DEFAULT_NETWORK),
+    Setting("ranges", Type.RANGES, "--range R", "A CIDR, first-last, or one address."),
+    *RANGE_SETTINGS,
+    Setting("disabled", Type.SWITCH, default=False),
+    Setting("labels", Type.LABELS, "--label K=V", "A label, by which requests can select the pool."),
+    Setting(
+        "order",
+        Type.TEXT,
+        "--order spread|sequential",
+        "Which free address comes next.",
+        default="spread",
+        choices=("spread", "sequential"),
+    ),
+    Setting(
+        "manual",
+        Type.SWITCH,
+        "--manual",
+        "Use the pool only if a request names or selects it.",
+        default=False,
+    ),
+    Setting(
+        "node_selector", Type.SELECTOR, "--node-selector S", "Serve only these nodes, such as zone in (a,b)."
+    ),
+    Setting(
+        "namespace_selector", Type.SELECTOR, "--namespace-selector S", "Serve only pods in these namespaces."
+    ),
+    Setting("pod_selector", Type.SELECTOR, "--pod-selector S", "Serve only these pods."),
+    Setting(
+        "cooldown",
+        Type.NUMBER,
+        "--cooldown S",
+        "Seconds before a released address is allocated again.",
+        bounds=(0, 86_400 * 365),
+        field="cooldown_s",
+    ),
+    Setting(
+        "limit",
+        Type.NUMBER,
+        "--limit N",
+        "Allocate at most N addresses of each family.",
+        bounds=(1, Family.V6.size),
+    ),
+    Setting(
+        "node_limit",
+        Type.NUMBER,
+        "--node-limit N",
+        "Allocate at most N addresses of each family on each node.",
+        bounds=(1, Family.V6.size),
+    ),
+    Setting(
+        "preallocate", Type.ADDRESSES_BY_NAME, "--preallocate NAME=A", "Keep this address for this name."
+    ),
+    Setting(
+        "kind",
+        Type.TEXT,
+        "--kind K",
+        "For nested pools: aggregate, network, pool or loopback.",
+        choices=tuple(map(str, PrefixKind)),
+    ),
+    Setting(
+        "per_node",
+        Type.PREFIX_LENGTHS,
+        "--per-node /L",
+        "Give each node a block of this prefix length. Repeat the option for IPv4 and IPv6.",
+    ),
+    Setting(
+        "block_size",
+        Type.PREFIX_LENGTHS,
+        "--block-size /L",
+        "Exchange whole blocks of this prefix length between nodes. Repeat the option as above.",
+    ),
+    Setting(
+        "pod_cidr",
+        Type.SWITCH,
+        "--pod-cidr",
+        "Give each node the block that Kubernetes assigned to it, its podCIDR.",
+        default=False,
+    ),
+    Setting(
+        "services",
+        Type.TEXT,
+        "--services local|remote|auto",
+        "Serve Services of type LoadBalancer, and no pods.",
+        choices=("local", "remote", "auto"),
+    ),
+    Setting("service_selector", Type.SELECTOR, "--service-selector S", "Serve only these Services."),
+    Setting(
+        "announcer_selector",
+        Type.SELECTOR,
+        "--announcer-selector S",
+        "Only these nodes announce its Services.",
+    ),
+    Setting(
+        "announcer_interfaces", Type.TEXTS, "--announcer-interfaces REGEX", "They announce only on these."
+    ),
+    Setting(
+        "masquerade",
+        Type.SWITCH,
+        "--masquerade",
+        "Packets of its pods to other networks leave with the node's address. Default: as in [routes].",
+    ),
+)
+SETTINGS: Mapping[str, Setting] = {setting.key: setting for setting in _SETTINGS}
+"""By key, in the order of messages and of the help."""
+DNS_SETTINGS = (
+    Setting("nameservers", Type.TEXTS, "--dns A", "A name server for the users of the pool."),
+    Setting("domain", Type.TEXT, "--domain D", "The domain of these users."),
+    Setting("search", Type.TEXTS, "--search D", "A search domain of these users."),
+    Setting("options", Type.TEXTS),
+)
+"""The keys in the table `dns`."""

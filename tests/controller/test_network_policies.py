@@ -11,7 +11,7 @@ import yaml
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
-from weaveipam.cli.policies import policy_problems
+from weaveipam.cli.check.network_policies import policy_problems
 from weaveipam.controller.events import Announcer
 from weaveipam.controller.log import Diary
 from weaveipam.controller.network_policies import warn_of_policies

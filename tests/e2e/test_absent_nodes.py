@@ -18,7 +18,7 @@ from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.processes import Daemon
 from weaveipam.cli.common import Failure
 from weaveipam.cli.flags import SOCKET
-from weaveipam.cli.rotating import wait_for_members
+from weaveipam.cli.key_rotation import wait_for_members
 from weaveipam.daemon.keyring import KeyringFile
 
 HOME = Path(__file__).parents[2]

@@ -8,11 +8,11 @@ from typing import Any
 import click
 
 from ring.address import Family, format_address, parse_address, parse_range
-from weaveipam.cli.cluster import ask_cluster
+from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, ask, common, filled
-from weaveipam.cli.completing import complete_key, complete_member, complete_network, complete_pool
+from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.repeating import watchable
+from weaveipam.cli.watch_and_wait import watchable
 from weaveipam.client.blocking import path_of, query_of
 
 ALLOCATION_COLUMNS = (

@@ -25,6 +25,8 @@ EXIT_FAILED = 1
 """The request was refused, or failed."""
 EXIT_USAGE = 2
 EXIT_UNREACHABLE = 3
+EXIT_PROBLEMS = 4
+"""A check found problems."""
 
 SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 """Seconds in each unit of time."""

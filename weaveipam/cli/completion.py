@@ -1,12 +1,21 @@
-"""The command that prints a completion script."""
+"""Completion in the shell: the command that prints the script, and names from the daemon."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TypeAlias
 
 import click
 from click.shell_completion import BashComplete, FishComplete, ShellComplete, ZshComplete
 
-from weaveipam.cli.common import common
+from weaveipam.cli.common import ask, common
 
+Complete: TypeAlias = Callable[[click.Context, click.Parameter, str], list[str]]
+"""The type of `shell_complete` of an option or argument."""
+
+SHOWN_MAX = 100
+"""Most names that a shell gets."""
 _SHELLS: dict[str, type[ShellComplete]] = {"bash": BashComplete, "zsh": ZshComplete, "fish": FishComplete}
 
 
@@ -23,3 +32,21 @@ def completion(shell: str) -> None:
     script = _SHELLS[shell](click.get_current_context().command, {}, "weaveipam", "_WEAVEIPAM_COMPLETE")
     # Not source(): it would start the shell to find out its version.
     print(script.source_template % script.source_vars())
+
+
+def _complete(
+    target: str, field: str, context: click.Context, _param: click.Parameter, begun: str
+) -> list[str]:
+    try:
+        with context.scope(cleanup=False):  # has --socket and --host
+            document = ask("GET", target)
+    except click.ClickException:
+        return []  # a message would be between the user's words
+    names = dict.fromkeys(entry[field] for entry in document)
+    return [name for name in names if name.startswith(begun)][:SHOWN_MAX]
+
+
+complete_pool: Complete = partial(_complete, "/v1/pools", "name")
+complete_member: Complete = partial(_complete, "/v1/members", "name")
+complete_network: Complete = partial(_complete, "/v1/networks", "name")
+complete_key: Complete = partial(_complete, "/v1/allocations", "key")

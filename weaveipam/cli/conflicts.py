@@ -1,37 +1,20 @@
-"""The commands that show problems: conflicts and check."""
+"""The commands for addresses that are in use twice, foreign or lent."""
 
 from __future__ import annotations
 
-import os
-import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Mapping
 from typing import Any
 
 import click
 
-from weaveipam.cli.audit import Use, full_pools, member_problems, silent_problem, twice_problem, used_twice
-from weaveipam.cli.common import Failure, ask, ask_entries, common
-from weaveipam.cli.completing import complete_member
-from weaveipam.cli.notices import notices
+from weaveipam.cli.common import ask, common
+from weaveipam.cli.completion import complete_member
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.probes import network_document, probe_problems, probe_tables
-from weaveipam.cli.repeating import repeat_until, waiting, watchable
-from weaveipam.client.blocking import query_of
 from weaveipam.core.protocol.name_pools import are_names
-from weaveipam.errors import ConfigError
-
-EXIT_PROBLEMS = 4
-"""A check found problems."""
 
 TWICE_COLUMNS = "in_use_twice network by and_by"
 FOREIGN_COLUMNS = "foreign network key owner adopted owner_incarnation+"
 LENT_COLUMNS = "lent network key holder holder_incarnation+"
-PROBLEM_COLUMNS = "kind node? detail"
-PROBE_S = 20.0
-"""Seconds for which the daemon may wait for the probes of all members."""
-TWICE_MAX = 100
-"""Most addresses in use twice that `check --all` names."""
 
 
 @common(
@@ -85,131 +68,6 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
     body = {"range": contested, "owner": owner, "network": network}
     document = ask("POST", "/v1/conflicts/resolve", body)
     emit(document, facts={"decided": document["detail"]})
-
-
-@common(
-    "weaveipam check",
-    "weaveipam check --all",
-    "weaveipam check --all --wait --timeout 600",
-    "weaveipam check --network",
-    "weaveipam check -o json | jq -r '.[].detail'",
-)
-@click.command()
-@click.option("--all", "everywhere", is_flag=True, help="Check every daemon, and compare them.")
-@click.option("--network", is_flag=True, help="Send packets between the nodes, and show their times.")
-@waiting("there are no problems")
-@watchable
-def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> None:
-    """
-    Check this daemon, and what it knows of the others.
-
-    Prints all problems, and exits with status 4 if there are any: conflicts, addresses in use twice,
-    addresses of pods that are gone, owners that do not exist, totals that do not add up, and settings of the
-    host that keep packets from pods.
-
-    With --all, these are the problems of all daemons, and also: members that do not answer, addresses that
-    two keys have anywhere in the cluster, full pools, and daemons with another version, preset or keys.
-
-    With --network, all nodes send small and large packets to some others, on the way that those of pods
-    take. A matrix shows the time of both, and the problems are those of all daemons.
-
-    Notices on standard error say if packets are not sealed, or if the configuration file differs from the
-    pools of the cluster. They do not change the exit status.
-    """
-    document: list[dict[str, Any]] = []
-    probed: dict[str, Any] = {}
-
-    def look() -> str:
-        if network:
-            answer = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)
-            probed.update(network_document(answer))
-            document[:] = [
-                *(_check_all(answer) if everywhere else member_problems(answer)),
-                *probe_problems(answer),
-            ]
-        else:
-            document[:] = (
-                _check_all(ask("GET", "/v1/cluster/check")) if everywhere else ask("GET", "/v1/check")
-            )
-        nodes: dict[str, Any] = {"nodes": []} if everywhere or network else {}
-        document.extend({**nodes, **problem} for problem in _of_kubernetes())
-        return "there are problems" if document else ""
-
-    repeat_until(look, timeout if wait else 0)
-    rows = [{**problem, "node": _one_or_number(problem.get("nodes"))} for problem in document]
-    tables = [Table(PROBLEM_COLUMNS, rows)] if document else []
-    facts = {} if document else {"problems": "none"}
-    if network:
-        facts["times"] = "small / large packets" if probed["probes"] else "none: no two nodes keep routes"
-        emit({**probed, "problems": document}, *probe_tables(probed), *tables, facts=facts)
-    else:
-        emit(document, *tables, facts=facts)
-    for notice in notices():
-        print(f"notice: {notice}", file=sys.stderr)
-    if document:
-        raise click.exceptions.Exit(EXIT_PROBLEMS)
-
-
-def _of_kubernetes() -> list[dict[str, Any]]:
-    """The problems at the API server, if the command runs in the pod of a daemon."""
-    if (
-        "KUBERNETES_SERVICE_HOST" not in os.environ
-        or not ask("GET", "/v1/config")["options"]["kubernetes"]["value"]
-    ):
-        return []
-    from weaveipam.cli.policies import policy_problems  # noqa: PLC0415 - slow to import
-    from weaveipam.kube.access import from_pod  # noqa: PLC0415 - as above
-
-    try:
-        return policy_problems(from_pod(os.environ))
-    except ConfigError:  # another pod on the node, without an account
-        return []
-
-
-def _one_or_number(nodes: Sequence[str] | None) -> str | None:
-    """The name of a single node, or how many there are."""
-    return nodes[0] if nodes and len(nodes) == 1 else f"{len(nodes)} nodes" if nodes else None
-
-
-def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
-    problems = list(member_problems(checked))
-    problems += full_pools(ask("GET", "/v1/cluster/pools")["pools"])
-    silent: list[dict[str, Any]] = []
-
-    def allocations() -> Iterator[dict[str, Any]]:
-        for name, entry in ask_entries("/v1/cluster/allocations"):
-            if name == "allocations":
-                yield entry
-            else:
-                silent.append(silent_problem(entry))
-
-    try:
-        pairs = islice(filter(_is_present, used_twice(allocations())), TWICE_MAX)
-        found = [twice_problem(pair) for pair in pairs]
-    except OSError as error:
-        raise Failure(f"cannot write a temporary file: {error}. Name another directory in $TMPDIR") from None
-    known = {_contested(problem) for problem in problems}
-    problems += (problem for problem in found if _contested(problem) not in known)
-    named = [problem["nodes"] for problem in problems if problem["kind"] == "no-answer"]
-    return problems + [problem for problem in silent if problem["nodes"] not in named]
-
-
-def _contested(problem: Mapping[str, Any]) -> str | None:
-    """The range that is in use twice, with which the sentence begins."""
-    return str(problem["detail"]).split()[0] if problem["kind"] == "in-use-twice" else None
-
-
-def _is_present(uses: Iterable[Use]) -> bool:
-    """Whether all of these exist at the same time. An address can change its user while others are listed."""
-    for use in uses:
-        query = query_of(node=use.node, network=use.network, range=use.range)
-        answer = ask("GET", f"/v1/cluster/allocations{query}")
-        held = {
-            (row["key"], address["range"]) for row in answer["allocations"] for address in row["addresses"]
-        }
-        if (use.key, use.range) not in held and not answer["unanswered"]:
-            return False
-    return True
 
 
 def _range(conflict: Mapping[str, Any]) -> str:

@@ -145,7 +145,7 @@ def _remember_format(context: click.Context, option: click.Parameter, value: str
     if value is not None and value not in FORMATS:
         if not value.startswith(JSONPATH):
             raise click.BadParameter(f"{value!r} is none of {', '.join(FORMATS)}, {JSONPATH}TEMPLATE.")
-        from weaveipam.cli.template import parse_template  # noqa: PLC0415 - slow to import, and rarely wanted
+        from weaveipam.cli.jsonpath_template import parse_template  # noqa: PLC0415 - slow to import, and rarely wanted
 
         try:
             parse_template(value.removeprefix(JSONPATH))

@@ -8,7 +8,7 @@ from typing import IO
 
 import click
 
-from weaveipam.cli.cluster import short_names
+from weaveipam.cli.cluster_requests import short_names
 from weaveipam.cli.common import Failure, ask, common
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.blocking import path_of
@@ -129,9 +129,9 @@ def rotate(*, timeout: float) -> None:
     that none is locked out. If one is dead, it says so at once. If it is interrupted, the cluster keeps
     working, and you can run it again.
     """
-    from weaveipam.cli import rotating  # noqa: PLC0415 - slow to import
+    from weaveipam.cli import key_rotation  # noqa: PLC0415 - slow to import
 
-    rotating.rotate(timeout)
+    key_rotation.rotate(timeout)
     _show(ask("GET", "/v1/keyring"))
 
 

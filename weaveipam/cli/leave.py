@@ -16,7 +16,7 @@ import click
 from weaveipam.cli.allocations import allocation_table
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common
 from weaveipam.cli.output import Table, emit, print_progress
-from weaveipam.cli.show import show_status
+from weaveipam.cli.status import show_status
 from weaveipam.core.forming.waiting_reasons import same_reason
 
 PATH = "/v1/leave"

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from weaveipam.cli.common import Failure, Unreachable, common, configured, socket_flag
-from weaveipam.cli.conflicts import EXIT_PROBLEMS
+from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, socket_flag
 from weaveipam.cli.output import Table, emit, printable
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.common import ask, ask_members, common, until_agreed
-from weaveipam.cli.completing import complete_network
+from weaveipam.cli.completion import complete_network
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.blocking import path_of
 

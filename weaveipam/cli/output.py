@@ -86,7 +86,7 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
         case "name":
             _print_names(tables, facts)
         case shown if shown.startswith(JSONPATH):
-            from weaveipam.cli.template import fill_template, parse_template  # noqa: PLC0415 - as above
+            from weaveipam.cli.jsonpath_template import fill_template, parse_template  # noqa: PLC0415 - as above
 
             print(fill_template(parse_template(shown.removeprefix(JSONPATH)), document), end="")
         case shown:

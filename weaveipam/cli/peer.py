@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.common import Failure, ask, common
-from weaveipam.cli.completing import complete_member
+from weaveipam.cli.completion import complete_member
 from weaveipam.cli.output import Table, emit, print_progress
 from weaveipam.client.blocking import path_of
 

@@ -7,10 +7,10 @@ from typing import Any
 import click
 
 from weaveipam.cli.common import Failure, ask, ask_members, common, until_agreed
-from weaveipam.cli.completing import complete_network, complete_pool
+from weaveipam.cli.completion import complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.pooltable import CLEARABLE, pool_options, table_of_options
-from weaveipam.cli.show import POOL_COLUMNS
+from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
+from weaveipam.cli.status import POOL_COLUMNS
 from weaveipam.client.blocking import path_of
 
 COLUMNS = "name network ranges gateways excluded+ disabled kind+"

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.cli.claiming import ImportOptions, Outcome, claim_all, show
 from weaveipam.cli.common import Refused, ask, ask_entries
-from weaveipam.cli.sourcepools import PoolAdopter
+from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
+from weaveipam.cli.imports.pod_pools import PoolAdopter
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK

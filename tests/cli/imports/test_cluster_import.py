@@ -25,10 +25,10 @@ from support.cluster_objects import (
     range_pool,
     reservation,
 )
-from weaveipam.cli.claiming import Outcome
-from weaveipam.cli.sourcepools import CREATED, EXISTS
+from weaveipam.cli.imports.addresses import Outcome
+from weaveipam.cli.imports.pod_pools import CREATED, EXISTS
 
-HOME = Path(__file__).parents[2]
+HOME = Path(__file__).parents[3]
 
 pytestmark = pytest.mark.slow
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ring.address import Family, Range, meeting, parse_range, subtract, union
-from weaveipam.cli.claiming import ImportOptions, Outcome
 from weaveipam.cli.common import Refused, ask, ask_members
+from weaveipam.cli.imports.addresses import ImportOptions, Outcome
 from weaveipam.client.blocking import path_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.cluster import SourcePool, texts

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
-from weaveipam.cli.cluster import short_names
+from weaveipam.cli.cluster_requests import short_names
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.output import print_progress
 from weaveipam.client.unanswered import advice_for

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 
-from weaveipam.cli.audit import Problem
+from weaveipam.cli.check.cluster_problems import Problem
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import ApiError, Client

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.cli.audit import full_pools, member_problems, twice_problem, used_twice
+from weaveipam.cli.check.cluster_problems import full_pools, member_problems, twice_problem, used_twice
 
 
 def allocation(node: str, key: str, *ranges: str, network: str = "default") -> dict[str, Any]:

@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.cluster import ask_cluster, short_names
+from weaveipam.cli.cluster_requests import ask_cluster, short_names
 from weaveipam.cli.common import Failure, Refused, ask, common, output_format
-from weaveipam.cli.completing import complete_network
+from weaveipam.cli.completion import complete_network
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.repeating import repeat_until, waiting, watchable
+from weaveipam.cli.watch_and_wait import repeat_until, waiting, watchable
 from weaveipam.client.blocking import query_of
 from weaveipam.core.protocol.name_pools import are_names
 

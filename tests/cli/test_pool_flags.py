@@ -9,7 +9,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from weaveipam.cli.pooltable import CLEARABLE, pool_options, table_of_options
+from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
 from weaveipam.config.pools import parse_pool
 
 

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from weaveipam.cli.claiming import Outcome
+from weaveipam.cli.imports.addresses import Outcome
 
-HOME = Path(__file__).parents[2]
+HOME = Path(__file__).parents[3]
 TAKEN = "10.32.0.200"
 STORE = HOME / "tests" / "integrations" / "migration" / "weave-netdata.db.gz"
 

@@ -7,10 +7,10 @@ from contextlib import suppress
 from typing import Any
 
 from ring.address import Family, Range, union
-from weaveipam.cli.claiming import POOL_COLUMNS, Outcome
 from weaveipam.cli.common import Failure, Refused, ask, ask_members
+from weaveipam.cli.imports.addresses import POOL_COLUMNS, Outcome
+from weaveipam.cli.imports.pod_pools import AGREED_S, CREATED, EXISTS
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.sourcepools import AGREED_S, CREATED, EXISTS
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.values import Pool

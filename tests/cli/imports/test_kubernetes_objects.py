@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from weaveipam.cli.common import Failure
-from weaveipam.cli.objects import from_files, from_server
+from weaveipam.cli.imports.kubernetes_objects import from_files, from_server
 
 
 def test_files_are_read_one_after_the_other(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Any, NamedTuple, TypeAlias
 
 from ring.address import parse_range
-from weaveipam.cli.cluster import short_names, state_of
+from weaveipam.cli.cluster_requests import short_names, state_of
 from weaveipam.client.unanswered import advice_for, name_of
 
 Problem: TypeAlias = dict[str, Any]

@@ -155,7 +155,7 @@ def calico(*, files: tuple[Any, ...], **options: Any) -> None:
     for standard input, has IPPool, IPReservation and IPAMBlock objects, as kubectl prints them. Without a
     file, the command reads them from the API server that $KUBECONFIG names, or from that of the pod.
     """
-    from weaveipam.cli.objects import from_files, from_server  # noqa: PLC0415 - help is quick
+    from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - help is quick
     from weaveipam.integrations.migration.calico import KINDS, PLACES, read_calico  # noqa: PLC0415 - as above
 
     found = from_files(files, _whole) if files else from_server(dict.fromkeys(KINDS, PLACES))
@@ -187,7 +187,7 @@ def whereabouts(*, files: tuple[Any, ...], node: str | None, cni_network: str | 
     objects, as kubectl prints them. Without a file, the command reads them from the API server that
     $KUBECONFIG names, or from that of the pod.
     """
-    from weaveipam.cli.objects import from_files, from_server  # noqa: PLC0415 - help is quick
+    from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - help is quick
     from weaveipam.integrations.migration.whereabouts import PLACES, read_whereabouts, shortened  # noqa: PLC0415 - as above
 
     node = node or ask("GET", "/v1/status")["name"]
@@ -213,8 +213,8 @@ def metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
     that $KUBECONFIG names, or from that of the pod. It lists all objects and settings that have no
     equivalent here, and changes no pool that exists.
     """
-    from weaveipam.cli.objects import from_files, from_server  # noqa: PLC0415 - help is quick
-    from weaveipam.cli.servicepools import create_pools  # noqa: PLC0415 - as above
+    from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - help is quick
+    from weaveipam.cli.imports.service_pools import create_pools  # noqa: PLC0415 - as above
     from weaveipam.integrations.migration.metallb import KINDS, VERSIONS, read_metallb  # noqa: PLC0415 - as above
 
     found = from_files(files, _whole) if files else from_server(dict.fromkeys(KINDS, VERSIONS))
@@ -223,8 +223,8 @@ def metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
 
 def _adopt(what: str, read: Callable[[], Any], *, node: str | None, **options: Any) -> None:
     """Takes over the pools, and the addresses of a node."""
-    from weaveipam.cli.adopting import adopt  # noqa: PLC0415 - help is quick
-    from weaveipam.cli.claiming import ImportOptions  # noqa: PLC0415 - as above
+    from weaveipam.cli.imports.addresses import ImportOptions  # noqa: PLC0415 - as above
+    from weaveipam.cli.imports.cluster_import import adopt  # noqa: PLC0415 - help is quick
 
     adopt(_read(what, read), ImportOptions(**options), node, what)
 
@@ -242,7 +242,7 @@ def _read(what: str, read: Callable[[], Any]) -> Any:
 
 
 def _take(found: Any, cni_network: str, ifname: str, **options: Any) -> None:
-    from weaveipam.cli.claiming import ImportOptions, take  # noqa: PLC0415 - help is quick
+    from weaveipam.cli.imports.addresses import ImportOptions, take  # noqa: PLC0415 - help is quick
 
     take(found, ImportOptions(cni_network=cni_network, ifname=ifname, **options))
 

@@ -10,9 +10,9 @@ from typing import Any
 import click
 
 from weaveipam.cli.allocations import allocation_table, user_of
-from weaveipam.cli.cluster import ask_cluster, names_of
+from weaveipam.cli.cluster_requests import ask_cluster, names_of
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common, duration, filled
-from weaveipam.cli.completing import complete_key, complete_member, complete_network, complete_pool
+from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import emit
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.client.unanswered import advice_for

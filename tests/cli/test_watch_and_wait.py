@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from weaveipam.cli.common import Failure
-from weaveipam.cli.repeating import repeat_until
+from weaveipam.cli.watch_and_wait import repeat_until
 
 HOME = Path(__file__).parents[2]
 

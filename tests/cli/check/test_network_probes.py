@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaveipam.cli.probes import network_document, probe_problems, probe_tables
+from weaveipam.cli.check.network_probes import network_document, probe_problems, probe_tables
 
 
 def probe(to: str, small_ms: float | None, full_ms: float | None, skipped: str = "") -> dict[str, Any]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from weaveipam.cli.audit import Problem
-from weaveipam.cli.cluster import short_names, state_of
+from weaveipam.cli.check.cluster_problems import Problem
+from weaveipam.cli.cluster_requests import short_names, state_of
 from weaveipam.cli.output import Table
 
 MATRIX_NODES_MAX = 7

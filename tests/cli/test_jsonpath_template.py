@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaveipam.cli.template import fill_template, parse_template
+from weaveipam.cli.jsonpath_template import fill_template, parse_template
 
 DOCUMENT = {
     "ready": True,

@@ -1,0 +1,1 @@
+"""`weaveipam import`: its commands, and the modules that carry them out."""

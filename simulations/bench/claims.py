@@ -19,8 +19,8 @@ from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.installation import apply
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.controller import MachineClaims
 from weaveipam.kube.access import from_kubeconfig
@@ -87,9 +87,9 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
             about = {"apiVersion": POOLS.api_version, "kind": POOLS.name, "metadata": {"name": f"p{pool}"}}
             await client.create(POOLS, {**about, "spec": spec}, SPACE)
             await for_each(range(count), partial(_hold, client, pool))
-        diary = Diary(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
-        announcer = Announcer(client, SPACE, "bench", diary)
-        running = asyncio.ensure_future(MachineClaims(client, HttpClient(socket), announcer, diary).run())
+        log = Log(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
+        recorder = EventRecorder(client, SPACE, "bench", log)
+        running = asyncio.ensure_future(MachineClaims(client, HttpClient(socket), recorder, log).run())
         stack.callback(running.cancel)
         await _round(client, 64, 1)  # the controller is ready
         bench.tell("claiming")

@@ -17,8 +17,8 @@ from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.installation import NAMESPACE, apply
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.shared import always
 from weaveipam.controller.services.access import Access
 from weaveipam.controller.services.controller import serve_services
@@ -88,9 +88,9 @@ async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
     daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": ["198.18.0.0/16"], "services": "remote"})
     client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
     await apply(client, MANIFEST)
-    diary = Diary(lambda _: None)
-    announcer = Announcer(client, NAMESPACE, "bench", diary)
-    access = Access(client, HttpClient(str(daemon.socket)), NAMESPACE, announcer, diary, always)
+    log = Log(lambda _: None)
+    recorder = EventRecorder(client, NAMESPACE, "bench", log)
+    access = Access(client, HttpClient(str(daemon.socket)), NAMESPACE, recorder, log, always)
     running = asyncio.ensure_future(serve_services(access))
     stack.push_async_callback(asyncio.wait, [running])
     stack.callback(running.cancel)

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, DAEMON_SETS, EVENTS, Client, Kind
+from weaveipam.kube.events import Event
 
 MAP = Kind("configmaps", name="ConfigMap")
-FINDING = Finding("RemovalWaits", "for n2")
+FINDING = Event("RemovalWaits", "for n2")
 
 
 @pytest.mark.slow
@@ -24,19 +24,19 @@ async def test_a_finding_is_one_event(api_server: ApiServer) -> None:
     Without the DaemonSet there is no event.
     """
     reports: list[Report] = []
-    diary = Diary(reports.append)
+    log = Log(reports.append)
     labels = {"app": "weaveipam"}
     pod = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "weaveipam", "image": "none"}]}}
     spec = {"selector": {"matchLabels": labels}, "template": pod}
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        await Announcer(client, "default", "first", diary).tell(FINDING)
+        await EventRecorder(client, "default", "first", log).record_for_nodes(FINDING)
         assert ["nodes", "api-server-failed"] == [report.event for report in reports]
 
         await client.create(DAEMON_SETS, {"metadata": {"name": "weaveipam"}, "spec": spec}, "default")
         for name in ("first", "second"):
-            announcer = Announcer(client, "default", name, diary)
-            await announcer.tell(FINDING)
-            await announcer.tell(FINDING)
+            recorder = EventRecorder(client, "default", name, log)
+            await recorder.record_for_nodes(FINDING)
+            await recorder.record_for_nodes(FINDING)
         events = [
             event
             for event in (await client.listing(EVENTS, "default")).items
@@ -54,13 +54,13 @@ async def test_objects_of_all_kinds_have_events(api_server: ApiServer) -> None:
     reports: list[Report] = []
     space = Kind("namespaces", name="Namespace")
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        announcer = Announcer(client, "default", "first", Diary(reports.append))
+        recorder = EventRecorder(client, "default", "first", Log(reports.append))
         subjects = [
             (space, await client.get(space, "default")),
             (MAP, await client.create(CONFIG_MAPS, {"metadata": {"name": "told"}}, "kube-system")),
         ]
         for kind, subject in subjects:
-            await announcer.tell_about(kind, subject, FINDING)
+            await recorder.record(kind, subject, FINDING)
         found = [
             event["involvedObject"]["name"]
             for namespace in ("default", "kube-system")

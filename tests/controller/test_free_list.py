@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range
-from weaveipam.controller.free_list import Book, Place, Span
+from weaveipam.controller.free_list import AddressRange, Book, Span
 
 
 def span(*texts: str, length: int = 24) -> Span:
@@ -19,9 +19,9 @@ def span(*texts: str, length: int = 24) -> Span:
     return Span(Family.V4, tuple(Range(int(first), int(last) + 1) for first, last in pairs), length)
 
 
-def one(number: int) -> Place:
+def one(number: int) -> AddressRange:
     """The address with this number."""
-    return Place(Family.V4, Range(number, number + 1))
+    return AddressRange(Family.V4, Range(number, number + 1))
 
 
 def take(book: Book, count: int) -> list[int]:
@@ -124,8 +124,8 @@ def test_the_cost_does_not_grow(steps: Callable[[Callable[[], object]], int]) ->
 def test_places_are_strict(text: str, length: int | None) -> None:
     """A place is one address, or the first one of a block."""
     with pytest.raises(ValueError, match=r"fd00|10"):
-        Place.of(text, length)
-    assert "fd00::/64" == str(Place.of("fd00::", 64))
+        AddressRange.of(text, length)
+    assert "fd00::/64" == str(AddressRange.of("fd00::", 64))
 
 
 def test_avoided_addresses() -> None:
@@ -133,5 +133,5 @@ def test_avoided_addresses() -> None:
     spans = [Span(Family.V4, (Range(0, 8),), 24)]
     for chance in (None, random.Random(1)):
         book = Book(spans, chance=chance)
-        assert Place(Family.V4, Range(6, 7)) == book.next({Family.V4: (Range(0, 6), Range(7, 9))})
+        assert AddressRange(Family.V4, Range(6, 7)) == book.next({Family.V4: (Range(0, 6), Range(7, 9))})
         assert book.next({Family.V4: (Range(0, 8),)}) is None

@@ -9,7 +9,7 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.controller.installed import Found, Installed
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.objects import DEFINITIONS
@@ -42,7 +42,7 @@ async def test_a_part_follows_the_installed_versions(api_server: ApiServer) -> N
             events.put_nowait(None)
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(PATIENCE_S):
-        installed = Installed(client, Diary(lambda _: None), {APPLES: ("v2", "v1")}, {PEARS: ("v1",)})
+        installed = Installed(client, Log(lambda _: None), {APPLES: ("v2", "v1")}, {PEARS: ("v1",)})
         running = asyncio.ensure_future(installed.run(part, look_s=0.1))
         await client.create(DEFINITIONS, definition(PEARS, v1=True))
         assert await installed.find() == {}
@@ -60,7 +60,7 @@ async def test_a_part_follows_the_installed_versions(api_server: ApiServer) -> N
             raise KeyError("a mistake")
 
         with pytest.raises(KeyError):
-            await Installed(client, Diary(lambda _: None), {PEARS: ("v1",)}).run(failing)
+            await Installed(client, Log(lambda _: None), {PEARS: ("v1",)}).run(failing)
         assert events.empty()
         running.cancel()
         await asyncio.wait([running])

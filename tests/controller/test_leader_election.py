@@ -12,7 +12,7 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from weaveipam.controller.leader_election import LEASE_S, Claim, Election
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import LEASES, Client
 
@@ -81,7 +81,7 @@ async def test_candidates_take_turns(api_server: ApiServer) -> None:
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(90):
         candidates = {}
         for name in "abc":
-            election = Election(client, "default", "turns", name, Diary(lambda _report: None))
+            election = Election(client, "default", "turns", name, Log(lambda _report: None))
             candidates[name] = asyncio.ensure_future(election.run(lambda name=name: lead(name)))  # type: ignore[misc] # bound now
         for turn in range(3):
             async with changed:
@@ -105,7 +105,7 @@ async def test_a_leader_may_resign(api_server: ApiServer) -> None:
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(60):
         elections = [
-            Election(client, "default", "resigned", name, Diary(lambda _report: None)) for name in "ab"
+            Election(client, "default", "resigned", name, Log(lambda _report: None)) for name in "ab"
         ]
         running = [
             asyncio.ensure_future(election.run(partial(resign, election.claim.identity)))
@@ -131,7 +131,7 @@ async def test_a_leader_without_the_api_server_stops(own_api_server: ApiServer) 
 
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, asyncio.timeout(90):
         running = asyncio.ensure_future(
-            Election(client, "default", "cut-off", "a", Diary(lambda _report: None)).run(lead)
+            Election(client, "default", "cut-off", "a", Log(lambda _report: None)).run(lead)
         )
         await leading.wait()
         leading.clear()
@@ -157,7 +157,7 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer) -
         await asyncio.Event().wait()
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        election = Election(client, "default", "terms", "first", Diary(lambda _report: None))
+        election = Election(client, "default", "terms", "first", Log(lambda _report: None))
         running = asyncio.ensure_future(election.run(lead))
         try:
             await began.get()

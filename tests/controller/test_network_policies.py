@@ -12,8 +12,8 @@ from simulations.testbeds.installation import NAMESPACE, install, install_contro
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
 from weaveipam.cli.check.network_policies import policy_problems
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.network_policies import warn_of_policies
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import DAEMON_SETS, EVENTS, Client
@@ -42,9 +42,9 @@ async def test_policies_are_reported_until_a_program_enforces_them(
             return {event["involvedObject"]["name"] for event in events}
 
         async with Client(from_kubeconfig([tmp_path / "controller"])) as client, asyncio.TaskGroup() as group:
-            diary = Diary(print)
-            announcer = Announcer(client, NAMESPACE, "test", diary)
-            running = group.create_task(warn_of_policies(client, NAMESPACE, announcer, diary))
+            log = Log(print)
+            recorder = EventRecorder(client, NAMESPACE, "test", log)
+            running = group.create_task(warn_of_policies(client, NAMESPACE, recorder, log))
             for name in NAMES:
                 await admin.create(
                     POLICIES, {"metadata": {"name": name}, "spec": {"podSelector": {}}}, "default"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from weaveipam.controller import parts
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.core.protocol.effects import Report
 
 
@@ -27,7 +27,7 @@ async def test_a_failure_stops_only_its_part() -> None:
     async def main() -> None:
         await failed.wait()
 
-    await parts.run_beside(main, {"pools": broken, "claims": steady}, Diary(said.append))
+    await parts.run_beside(main, {"pools": broken, "claims": steady}, Log(said.append))
 
     assert cancelled.is_set()
     assert [("controller-failed", "pools")] == [
@@ -47,7 +47,7 @@ async def test_parts_run_while_a_context_is_open() -> None:
             cancelled.set()
 
     said: list[Report] = []
-    async with parts.running({"webhook": steady}, Diary(said.append)):
+    async with parts.running({"webhook": steady}, Log(said.append)):
         await started.wait()
         assert not cancelled.is_set()
     assert cancelled.is_set()

@@ -11,7 +11,7 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import Access, from_kubeconfig
@@ -76,7 +76,7 @@ async def test_objects_are_handled_until_it_works(api_server: ApiServer) -> None
             client,
             CONFIG_MAPS,
             work,
-            Diary(said.append),
+            Log(said.append),
             deleted=lambda item: deleted.append(item["metadata"]["name"]),
         )
         await client.create(CONFIG_MAPS, new("one", **{"is": "good"}), SPACE)
@@ -97,7 +97,7 @@ async def nothing(_key: Key) -> None:
 
 def offline(work: Callable[[Key], Awaitable[float | None]] = nothing) -> Reconciler:
     """An engine whose changes come from the test. It never connects."""
-    return Reconciler(Client(Access("")), CONFIG_MAPS, work, Diary(lambda _: None))
+    return Reconciler(Client(Access("")), CONFIG_MAPS, work, Log(lambda _: None))
 
 
 def item(name: str, version: int) -> Object:

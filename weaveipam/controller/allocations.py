@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 from weaveipam.client.blocking import Client as Daemon
 from weaveipam.client.blocking import RefusedError, path_of, query_of
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.pool_cache import ClusterPools
-from weaveipam.controller.pools.spec import Places, Table, places_of, texts_of, without
+from weaveipam.controller.pools.spec import AddressSet, Table, places_of, texts_of, without
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
@@ -47,7 +47,7 @@ class AwayError(RefusedError):
 class Away(NamedTuple):
     """Addresses whose owners cannot be reached."""
 
-    places: Places
+    places: AddressSet
     why: str = ""
     """Names an owner, and says what to do."""
     until: float = 0.0
@@ -57,12 +57,12 @@ class Away(NamedTuple):
 class Held(NamedTuple):
     """The allocation of a key."""
 
-    place: Place
+    place: AddressRange
     node: str
     """The daemon that has it; empty for the one on this host."""
     network: str = DEFAULT_NETWORK
 
-    def is_at(self, place: Place, network: str) -> bool:
+    def is_at(self, place: AddressRange, network: str) -> bool:
         """Whether it has this address in this network."""
         return (self.place, self.network) == (place, network)
 
@@ -84,9 +84,9 @@ class Allocations:
         self,
         daemon: Daemon,
         part: str,
-        wanted: Callable[[], Places],
+        wanted: Callable[[], AddressSet],
         *,
-        apart: Callable[[], Mapping[str, Places]] = dict,
+        apart: Callable[[], Mapping[str, AddressSet]] = dict,
         keys_name_addresses: bool = False,
     ) -> None:
         self._keys_name_addresses = keys_name_addresses
@@ -141,7 +141,7 @@ class Allocations:
             if refusals:
                 raise refusals[0]
 
-    async def _cover(self, network: str, tables: Mapping[str, Table], left: Places) -> None:
+    async def _cover(self, network: str, tables: Mapping[str, Table], left: AddressSet) -> None:
         """As `cover`, for one network with these pools."""
         is_default = network == DEFAULT_NETWORK
         own = next((name for name, table in tables.items() if _manager(table) == self._part), None)
@@ -168,7 +168,7 @@ class Allocations:
         names = itertools.chain([wanted], (f"{wanted}-{number}" for number in itertools.count(2)))
         return next(name for name in names if name not in self._pools.tables)
 
-    def uncovered(self) -> Places:
+    def uncovered(self) -> AddressSet:
         """The wanted addresses of the default network that were in no pool at the last `look` or `cover`."""
         left = self._wanted()
         for table in self._pools.tables.values():
@@ -181,7 +181,7 @@ class Allocations:
         if not self._pools.cluster:
             raise RefusedError({"type": Reason.NOT_READY, "detail": "the daemon is starting"})
 
-    async def _set(self, name: str, network: str, places: Places) -> None:
+    async def _set(self, name: str, network: str, places: AddressSet) -> None:
         """Gives this part's pool these addresses. It keeps others that are in use."""
         before = self._pools.tables.get(name)
         old = _places(before) if before else {}
@@ -216,11 +216,11 @@ class Allocations:
             self._note(key, allocations)
         return not silent
 
-    def has_only(self, key: str, place: Place, network: str = DEFAULT_NETWORK) -> bool:
+    def has_only(self, key: str, place: AddressRange, network: str = DEFAULT_NETWORK) -> bool:
         """Whether a key has this address, and no other one."""
         return [held.is_at(place, network) for held in self._all(key)] == [True]
 
-    async def keep(self, key: str, place: Place, network: str = DEFAULT_NETWORK) -> None:
+    async def keep(self, key: str, place: AddressRange, network: str = DEFAULT_NETWORK) -> None:
         """Makes this the only address of a key. Raises as `allocate` and `release`."""
         others = [held for held in self._all(key) if not held.is_at(place, network)]
         if len(others) < len(self._all(key)):
@@ -233,7 +233,11 @@ class Allocations:
             await self.allocate(key, place, network=network)
 
     async def allocate(
-        self, key: str, place: Place, labels: Mapping[str, str] | None = None, network: str = DEFAULT_NETWORK
+        self,
+        key: str,
+        place: AddressRange,
+        labels: Mapping[str, str] | None = None,
+        network: str = DEFAULT_NETWORK,
     ) -> None:
         """
         Allocates exactly this address, with some more labels. If the key has it already, nothing changes.
@@ -285,7 +289,7 @@ class Allocations:
                 raise
         return await self._ask("POST", "/v1/allocations", body)  # the daemon that may have the key is away
 
-    async def _avoid(self, place: Place, network: str, why: str) -> None:
+    async def _avoid(self, place: AddressRange, network: str, why: str) -> None:
         """Adds all addresses of the member that owns this one to `away`."""
         query = query_of(network=network)
         owner = (await self._ask("GET", path_of("v1", "lookup", place.address) + query))["owner"]
@@ -342,10 +346,10 @@ _TAKEN = (Reason.IN_USE, Reason.EXHAUSTED)
 def _held(allocation: Mapping[str, Any]) -> Held:
     address = allocation["addresses"][0]
     ((family, ranges),) = places_of([address["range"]]).items()
-    return Held(Place(family, ranges[0]), allocation.get("node") or "", allocation["network"])
+    return Held(AddressRange(family, ranges[0]), allocation.get("node") or "", allocation["network"])
 
 
-def _places(table: Table) -> Places:
+def _places(table: Table) -> AddressSet:
     return places_of(entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"])
 
 
@@ -358,7 +362,7 @@ def _manager(table: Table) -> str:
     return str((table.get("labels") or {}).get(MANAGED_BY, ""))
 
 
-def _table(name: str, network: str, places: Places, part: str) -> Table:
+def _table(name: str, network: str, places: AddressSet, part: str) -> Table:
     """The pool of a part: only requests for exactly one address get it, and none is set aside."""
     return {
         "name": name,

@@ -26,14 +26,14 @@ from ring.address import (
 from ring.space import Space
 
 
-class Place(NamedTuple):
+class AddressRange(NamedTuple):
     """One address, or one block of addresses."""
 
     family: Family
     addresses: Range
 
     @classmethod
-    def of(cls, text: str, prefix_length: int | None = None) -> Place:
+    def of(cls, text: str, prefix_length: int | None = None) -> AddressRange:
         """
         Reads an address.
 
@@ -90,7 +90,7 @@ class Book:
         spans: Iterable[Span] = (),
         *,
         block: int = 1,
-        kept: Iterable[Place] = (),
+        kept: Iterable[AddressRange] = (),
         chance: random.Random | None = None,
     ) -> None:
         """
@@ -105,7 +105,7 @@ class Book:
         self._block = block
         self._chance = chance
         self._kept = {family: union(self._blocks_of(family, kept)) for family in Family}
-        self._holders: Counter[Place] = Counter()
+        self._holders: Counter[AddressRange] = Counter()
         self._odd = 0
         """How many held places are not exactly one block."""
         self._spans: list[tuple[Span, Space]] = []
@@ -126,7 +126,7 @@ class Book:
         """How many holders can get an address from `next`."""
         return sum(space.free_count for _, space in self._spans) // self._block
 
-    def next(self, avoid: Mapping[Family, Sequence[Range]] | None = None) -> Place | None:
+    def next(self, avoid: Mapping[Family, Sequence[Range]] | None = None) -> AddressRange | None:
         """
         The next free address in the order of the pool; None if there is none. It stays free.
 
@@ -140,10 +140,10 @@ class Book:
                 found = self._any(ranges, space) if self._chance else None
                 found = found or space.lowest(self._block, ranges if avoided else ())
                 if found:
-                    return Place(span.family, found)
+                    return AddressRange(span.family, found)
         return None
 
-    def span_of(self, place: Place) -> Span | None:
+    def span_of(self, place: AddressRange) -> Span | None:
         """The span that an address belongs to. None: `next` would never return it, even if all were free."""
         for span, _ in self._spans:
             if span.family is place.family and place.addresses.size == self._block:
@@ -156,15 +156,15 @@ class Book:
         """Whether the pool has any of some addresses."""
         return any(span.family is family and meeting(span.ranges, addresses) for span, _ in self._spans)
 
-    def is_held(self, place: Place) -> bool:
+    def is_held(self, place: AddressRange) -> bool:
         """Whether somebody holds exactly this address."""
         return self._holders[place] > 0
 
-    def is_kept(self, place: Place) -> bool:
+    def is_kept(self, place: AddressRange) -> bool:
         """Whether `next` never returns this address."""
         return bool(meeting(self._kept[place.family], place.addresses))
 
-    def hold(self, place: Place) -> None:
+    def hold(self, place: AddressRange) -> None:
         """Notes one more holder. The address can be outside of the pool."""
         self._holders[place] += 1
         if self._holders[place] == 1:
@@ -173,7 +173,7 @@ class Book:
                 if span.family is place.family:
                     space.remove(self._outer(place.addresses))
 
-    def release(self, place: Place) -> None:
+    def release(self, place: AddressRange) -> None:
         """Notes one holder less."""
         self._holders[place] -= 1
         if self._holders[place] > 0:
@@ -201,7 +201,7 @@ class Book:
             number -= addresses.size
         return None
 
-    def _is_block(self, place: Place) -> bool:
+    def _is_block(self, place: AddressRange) -> bool:
         return place.addresses.size == self._block and place.addresses.start % self._block == 0
 
     def _outer(self, addresses: Range) -> Range:
@@ -218,5 +218,5 @@ class Book:
             if start < stop:
                 yield Range(start, stop)
 
-    def _blocks_of(self, family: Family, places: Iterable[Place]) -> list[Range]:
+    def _blocks_of(self, family: Family, places: Iterable[AddressRange]) -> list[Range]:
         return [self._outer(place.addresses) for place in places if place.family is family]

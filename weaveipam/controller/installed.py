@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeAlias, TypeVar
 
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind
 from weaveipam.kube.objects import definition_of
@@ -41,14 +41,14 @@ class Installed:
 
     Args:
         client: Connected to the API server.
-        diary: Gets failures.
+        log: Gets failures.
         any_of: The part runs if at least one of these kinds is installed.
         also: More kinds that the part uses. They are looked for only if the part can run.
     """
 
-    def __init__(self, client: Client, diary: Diary, any_of: Wanted, also: Wanted | None = None) -> None:
+    def __init__(self, client: Client, log: Log, any_of: Wanted, also: Wanted | None = None) -> None:
         self._client = client
-        self._diary = diary
+        self._log = log
         self._any_of = any_of
         self._also = also or {}
 
@@ -62,7 +62,7 @@ class Installed:
             part: Gets the installed kinds. It goes on while the API server is away.
             look_s: Most seconds between two looks at the definitions.
         """
-        await run_while(self.find, part, self._diary, look_s)
+        await run_while(self.find, part, self._log, look_s)
 
     async def find(self) -> Found:
         """The kinds that are installed now. It is empty if none of `any_of` is. Raises as `Client`."""
@@ -90,7 +90,7 @@ class Installed:
 async def run_while(
     find: Callable[[], Awaitable[T | None]],
     part: Callable[[T], Coroutine[Any, Any, None]],
-    diary: Diary,
+    log: Log,
     look_s: float,
 ) -> None:
     """As `Installed.run`, with what a function finds. If that is empty, the part does not run."""
@@ -99,7 +99,7 @@ async def run_while(
         try:
             return await find()
         except (ApiError, ConfigError) as error:
-            diary.api_failed(error)
+            log.api_failed(error)
             return before
 
     waits = Backoff(min(FIRST_S, look_s), look_s)

@@ -13,14 +13,14 @@ from typing import Any
 from ring.address import Family, format_address, format_range
 from weaveipam.client.blocking import Client as Daemon
 from weaveipam.client.blocking import RefusedError, UnreachableError, path_of, query_of
-from weaveipam.controller.log import Diary
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
 from weaveipam.core.protocol.values import NAMES
 from weaveipam.core.state.sticky_names import name_address
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import IPAM_CLAIMS, ApiError, Client, NotFoundError, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import definition_of
 
 LOOK_S = 300.0
@@ -34,13 +34,13 @@ ANSWER_S = 8.0
 class IpamClaims:
     """The claims of all namespaces."""
 
-    def __init__(self, client: Client, daemon: Daemon, diary: Diary) -> None:
+    def __init__(self, client: Client, daemon: Daemon, log: Log) -> None:
         self._client = client
         self._daemon = daemon
-        self._diary = diary
+        self._log = log
         self._definition = ""
         """The UID of the claims' definition."""
-        self._claims = Reconciler(client, IPAM_CLAIMS, self._handle, diary, keep=_reduced)
+        self._claims = Reconciler(client, IPAM_CLAIMS, self._handle, log, keep=_reduced)
 
     async def run(self) -> None:
         """Works until cancelled. A cluster without claims costs one small request in `LOOK_S`."""
@@ -48,14 +48,14 @@ class IpamClaims:
             try:
                 self._definition = await self._read_definition()
             except (ApiError, ConfigError) as error:
-                self._diary.api_failed(error)
+                self._log.api_failed(error)
             if self._definition:
                 await self._keep()
             await asyncio.sleep(LOOK_S)
 
     async def _keep(self) -> None:
         """Follows the claims until their definition is deleted."""
-        self._claims = Reconciler(self._client, IPAM_CLAIMS, self._handle, self._diary, keep=_reduced)
+        self._claims = Reconciler(self._client, IPAM_CLAIMS, self._handle, self._log, keep=_reduced)
         following = asyncio.ensure_future(self._claims.run())
         try:
             await self._claims.listed.wait()
@@ -83,7 +83,7 @@ class IpamClaims:
         try:
             allocations = await self._allocations(format_range(Family.V6, NAMES))
         except (RefusedError, UnreachableError) as error:
-            self._diary.daemon_failed(error)
+            self._log.daemon_failed(error)
             return
         for allocation in allocations:
             claim = claim_of_name(allocation["name"] or "")
@@ -112,8 +112,8 @@ class IpamClaims:
             await self._ask("DELETE", allocation["key"], node=allocation["node"])
             addresses = ", ".join(address["range"] for address in allocation["addresses"])
             message = f"the claim was deleted, and other pods can get {addresses}"
-            finding = Finding("Released", message, is_warning=False)
-            self._diary.found(finding, f"IPAMClaim {namespace}/{name}")
+            event = Event("Released", message, is_warning=False)
+            self._log.found(event, f"IPAMClaim {namespace}/{name}")
         return None
 
     async def _allocations(self, addresses: str) -> list[dict[str, Any]]:

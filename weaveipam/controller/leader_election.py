@@ -15,7 +15,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import LEASES, ApiError, Client, ConflictError, ExistsError, NotFoundError, Object
 
@@ -88,7 +88,7 @@ class Election:
         namespace: Of the Lease.
         name: Of the Lease.
         identity: Unique among the candidates.
-        diary: Gets each change of the leader, and failures.
+        log: Gets each change of the leader, and failures.
     """
 
     def __init__(
@@ -97,7 +97,7 @@ class Election:
         namespace: str,
         name: str,
         identity: str,
-        diary: Diary,
+        log: Log,
     ) -> None:
         self.claim = Claim(identity)
         self.leads = False
@@ -110,7 +110,7 @@ class Election:
         self._client = client
         self._namespace = namespace
         self._name = name
-        self._diary = diary
+        self._log = log
 
     async def run(self, lead: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """
@@ -127,11 +127,11 @@ class Election:
             if not await self._try():
                 if self.claim.holder != followed:
                     followed = self.claim.holder
-                    self._diary.leads(leads=False, holder=followed)
+                    self._log.leads(leads=False, holder=followed)
                 await asyncio.sleep(RETRY_S * random.uniform(1, 2))
                 continue
             self.leads, followed, self._term = True, "", self._written
-            self._diary.leads(leads=True, holder=self.claim.identity)
+            self._log.leads(leads=True, holder=self.claim.identity)
             has_resigned = False
             try:
                 async with asyncio.timeout_at(tried_at + RENEW_S) as limit, asyncio.TaskGroup() as group:
@@ -185,7 +185,7 @@ class Election:
         except (ConflictError, ExistsError):
             return False  # another candidate was faster
         except (ApiError, ConfigError) as error:
-            self._diary.api_failed(error)
+            self._log.api_failed(error)
             return False
         finally:
             self.tried_at = time.monotonic()

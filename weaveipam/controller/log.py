@@ -1,4 +1,4 @@
-"""The controller's log: findings and failures. A lasting failure is repeated only now and then."""
+"""The controller's log: events and failures. A lasting failure is repeated only now and then."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ import traceback
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
 
-from weaveipam.controller.nodes.removal import Finding
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
+from weaveipam.kube.events import Event
 
 REPEAT_S = 600.0
 """Seconds after which a lasting failure is repeated."""
 
 
-class Diary:
+class Log:
     """Writes log lines with a reporter."""
 
     def __init__(self, report: Callable[[Report], None], clock: Callable[[], float] = time.monotonic) -> None:
@@ -24,16 +24,16 @@ class Diary:
         self._clock = clock
         self._written_at = Recent(REPEAT_S)
 
-    def found(self, finding: Finding, subject: str = "") -> None:
+    def found(self, event: Event, subject: str = "") -> None:
         """
         Writes a message for operators.
 
         Args:
-            finding: The message.
+            event: The message.
             subject: Kind and name of the object that it is about; empty for nodes.
         """
-        level = Level.WARNING if finding.is_warning else Level.INFO
-        fields = (("reason", finding.reason), ("detail", finding.message))
+        level = Level.WARNING if event.is_warning else Level.INFO
+        fields = (("reason", event.reason), ("detail", event.message))
         if subject:
             self._report(Report(level, "object", (("object", subject), *fields)))
         else:

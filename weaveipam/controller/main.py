@@ -13,7 +13,7 @@ Its rights at the API server:
 | ConfigMap `weaveipam-nodes` | get, update | stores on which Node each daemon runs |
 | ConfigMap `weaveipam-cluster` | get, update | allows another cluster once all nodes were deleted |
 | DaemonSet `weaveipam` | get | its UID, so that `kubectl describe` shows the events |
-| Events | create, patch | messages for operators; a repeated one is counted up |
+| Events | create, patch | messages for operators; a repeated one gets a new time |
 | NetworkPolicies | list, watch | each gets a warning that it has no effect |
 | WeavePools | list, watch, create, patch, delete; patch of their status | kept equal to the cluster's pools |
 | WeaveReservations | list, watch; patch of their status | their addresses are reserved in pools |
@@ -40,11 +40,11 @@ from dataclasses import dataclass
 from functools import partial
 
 from weaveipam.client.blocking import Client as Daemon
-from weaveipam.controller.events import Announcer
+from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serving
 from weaveipam.controller.ipam_claims import IpamClaims
 from weaveipam.controller.leader_election import Election
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.controller import MachineClaims
 from weaveipam.controller.machine_claims.reviews import Reviews
 from weaveipam.controller.machine_claims.spaces import Separation
@@ -96,57 +96,57 @@ async def run(settings: Settings, report: Callable[[Report], None]) -> None:
     assert task is not None, "this is a coroutine"
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    diary = Diary(report)
+    log = Log(report)
     identity = f"{socket.gethostname()}_{secrets.token_hex(4)}"
     with suppress(asyncio.CancelledError):
         async with AsyncExitStack() as stack:
             client = await stack.enter_async_context(Client(settings.access))
-            election = Election(client, settings.namespace, LEASE, identity, diary)
-            announcer = Announcer(client, settings.namespace, identity, diary)
+            election = Election(client, settings.namespace, LEASE, identity, log)
+            recorder = EventRecorder(client, settings.namespace, identity, log)
             if settings.http is not None:
                 await stack.enter_async_context(serving(election, *settings.http))
 
             async def keep() -> None:
                 deletions = Deletions(grace_s=settings.grace_s, outside=settings.outside)
-                keeper = Keeper(client, settings.daemon, settings.namespace, deletions, announcer, diary)
+                keeper = Keeper(client, settings.daemon, settings.namespace, deletions, recorder, log)
                 await keeper.run()
 
             async def watch_daemon() -> None:
-                await until_useless(settings.daemon, diary)
+                await until_useless(settings.daemon, log)
 
             async def keep_pools() -> None:
-                await WeavePools(client, ClusterPools(settings.daemon), announcer, diary).run()
+                await WeavePools(client, ClusterPools(settings.daemon), recorder, log).run()
 
             async def keep_claims() -> None:
-                await IpamClaims(client, settings.daemon, diary).run()
+                await IpamClaims(client, settings.daemon, log).run()
 
             async def serve_machines() -> None:
                 await MachineClaims(
-                    client, settings.daemon, announcer, diary, election.still_leads, settings.address_spaces
+                    client, settings.daemon, recorder, log, election.still_leads, settings.address_spaces
                 ).run()
 
             async def serve_webhook() -> None:
                 certificate = SharedCertificate(client, settings.namespace)
-                await Webhook(certificate, Reviews(client).decide, diary, settings.webhook_port).run()
+                await Webhook(certificate, Reviews(client).decide, log, settings.webhook_port).run()
 
-            await stack.enter_async_context(running({"webhook": serve_webhook}, diary))
+            await stack.enter_async_context(running({"webhook": serve_webhook}, log))
             others: dict[str, Part] = {"pools": keep_pools, "claims": keep_claims, "machines": serve_machines}
             access = ServicesAccess(
-                client, settings.daemon, settings.namespace, announcer, diary, election.still_leads
+                client, settings.daemon, settings.namespace, recorder, log, election.still_leads
             )
             others["services"] = partial(serve_services, access)
-            others["policies"] = partial(warn_of_policies, client, settings.namespace, announcer, diary)
-            others["network"] = partial(clear_network_unavailable, client, settings.namespace, diary)
+            others["policies"] = partial(warn_of_policies, client, settings.namespace, recorder, log)
+            others["network"] = partial(clear_network_unavailable, client, settings.namespace, log)
             if settings.only_claims:
                 others = {"machines": serve_machines}
             others["plans"] = partial(
                 serve_plans,
                 client,
                 settings.daemon.path,
-                announcer,
-                diary,
+                recorder,
+                log,
                 election.still_leads,
                 is_private=settings.only_claims,
             )
             main = watch_daemon if settings.only_claims else keep
-            await election.run(lambda: run_beside(main, others, diary))
+            await election.run(lambda: run_beside(main, others, log))

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.events import Announcer
+from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.installed import LOOK_S, run_while
-from weaveipam.controller.log import Diary
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.kube.client import Client
-from weaveipam.kube.events import REPEAT_S
+from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.policies import POLICIES, advice, are_ignored, named
 
 
-async def warn_of_policies(client: Client, namespace: str, announcer: Announcer, diary: Diary) -> None:
+async def warn_of_policies(client: Client, namespace: str, recorder: EventRecorder, log: Log) -> None:
     """Works until cancelled. `namespace` is that of the DaemonSet."""
     message = f"this policy has no effect, because weaveipam does not enforce policies. {advice(namespace)}"
 
@@ -20,10 +19,10 @@ async def warn_of_policies(client: Client, namespace: str, announcer: Announcer,
         async def warn(key: Key) -> float | None:
             if (policy := policies.objects.get(key)) is None:
                 return None
-            await announcer.tell_about(POLICIES, policy, Finding("NotEnforced", message))
-            return REPEAT_S / 2  # the announcer repeats it before the API server deletes the event
+            await recorder.record(POLICIES, policy, Event("NotEnforced", message))
+            return REPEAT_S / 2  # the recorder repeats it before the API server deletes the event
 
-        policies = Reconciler(client, POLICIES, warn, diary, keep=named)
+        policies = Reconciler(client, POLICIES, warn, log, keep=named)
         await policies.run()
 
-    await run_while(lambda: are_ignored(client, namespace), warn_of_all, diary, LOOK_S)
+    await run_while(lambda: are_ignored(client, namespace), warn_of_all, log, LOOK_S)

@@ -9,11 +9,11 @@ from typing import Any
 
 from weaveipam.client.blocking import Client as Daemon
 from weaveipam.client.blocking import RefusedError, path_of, query_of
-from weaveipam.controller.nodes.removal import Finding
-from weaveipam.controller.pools.spec import Places, Table, camel, texts_of, usable_in, without
+from weaveipam.controller.pools.spec import AddressSet, Table, camel, texts_of, usable_in, without
 from weaveipam.core.protocol.keys import KEPT
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
 
 AGREE_S = 8.0
@@ -136,7 +136,7 @@ class ClusterPools:
         self._event = None  # a look may have seen a later change, which this answer has replaced
         self.changed.set()
 
-    async def users(self, network: str, places: Places) -> list[str]:
+    async def users(self, network: str, places: AddressSet) -> list[str]:
         """The addresses in use among some, each with its user and node, of all members that answer."""
         found: list[str] = []
         for text in texts_of(places):
@@ -180,10 +180,10 @@ def change_waits(why: str) -> Condition:
     return Condition("Ready", is_true=True, reason="ChangeWaits", message=message)
 
 
-def refusal_of(error: RefusedError) -> Finding:
+def refusal_of(error: RefusedError) -> Event:
     """Why the daemon has refused a change, with the keys of pools as the Kubernetes API writes them."""
     kind, _, detail = str(error).partition(": ")
     reason = "".join(part.capitalize() for part in kind.split("-"))
-    return Finding(
+    return Event(
         reason, re.sub(r"(?:^|(?<=; ))[a-z]+(_[a-z]+)+(?=[:.\[])", lambda key: camel(key[0]), detail)
     )

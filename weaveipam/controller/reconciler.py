@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
 from weaveipam.client.blocking import RefusedError, UnreachableError
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ConflictError, Keep, Kind, Object
 from weaveipam.kube.watch import Backoff, Changes, follow
@@ -54,7 +54,7 @@ class Reconciler:
         kind: Of the objects.
         work: Is called for each object at the start, and after each change; never twice at the same time
             for the same object.
-        diary: Gets failures.
+        log: Gets failures.
         at_once: How many objects are handled at the same time.
         keep: Removes parts of objects to save memory.
         deleted: Gets the last state of an object when its deletion is seen, before `work` is called. It
@@ -66,7 +66,7 @@ class Reconciler:
         client: Client,
         kind: Kind,
         work: Work,
-        diary: Diary,
+        log: Log,
         *,
         at_once: int = 1,
         keep: Keep = without_managers,
@@ -81,7 +81,7 @@ class Reconciler:
         self._client = client
         self._kind = kind
         self._call = work
-        self._diary = diary
+        self._log = log
         self._at_once = at_once
         self._keep = keep
         self._deleted = deleted
@@ -131,7 +131,7 @@ class Reconciler:
         return item
 
     async def _follow(self) -> None:
-        async for changes in follow(self._client, self._kind, keep=self._keep, failed=self._diary.api_failed):
+        async for changes in follow(self._client, self._kind, keep=self._keep, failed=self._log.api_failed):
             self._take(changes)
 
     def _take(self, changes: Changes) -> None:
@@ -190,11 +190,11 @@ class Reconciler:
         except (ConflictError, RepeatError):
             pass  # in the first case, another program has changed the object
         except (ApiError, ConfigError) as error:
-            self._diary.api_failed(error)
+            self._log.api_failed(error)
         except (RefusedError, UnreachableError) as error:
-            self._diary.daemon_failed(error)
+            self._log.daemon_failed(error)
         except Exception as error:  # noqa: BLE001 - a mistake in the handling of one object must not stop the others
-            self._diary.crashed(f"{self._kind.plural} {'/'.join(filter(None, key))}", error)
+            self._log.crashed(f"{self._kind.plural} {'/'.join(filter(None, key))}", error)
         else:
             self._waits.pop(key, None)
             return again_s

@@ -19,19 +19,21 @@ CLUSTER_NAMESPACE = "default"
 
 
 class Event(NamedTuple):
-    """An occurrence, and the program that reports it."""
+    """A message for operators."""
 
     reason: str
     """One word in CamelCase."""
     message: str
-    is_warning: bool
-    component: str
-    host: str
+    is_warning: bool = True
 
 
-async def write_event(client: Client, kind: Kind, about: Object, event: Event) -> None:
+async def write_event(
+    client: Client, kind: Kind, about: Object, event: Event, *, component: str, host: str
+) -> None:
     """
     Writes an event of the object with the metadata `about`. A repeated one only gets a new time.
+
+    `component` and `host` name the program that reports it.
 
     Raises:
         ApiError, ConfigError: as `Client`.
@@ -50,7 +52,7 @@ async def write_event(client: Client, kind: Kind, about: Object, event: Event) -
         "type": "Warning" if event.is_warning else "Normal",
         "reason": event.reason,
         "message": message,
-        "source": {"component": event.component, "host": event.host},
+        "source": {"component": component, "host": host},
         "firstTimestamp": timestamp,
         "lastTimestamp": timestamp,
         "count": 1,

@@ -10,8 +10,8 @@ import pytest
 from simulations.testbeds.hosts.processes import Daemon
 from support.machine_claims import serving_claims
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.controller import Contracts, Serving
 from weaveipam.controller.machine_claims.metal3 import ADDRESSES, CLAIMS, POOLS, Metal3Claims, Metal3Pool
 from weaveipam.controller.machine_claims.shared import always
@@ -57,10 +57,10 @@ async def test_an_object_that_is_deleted_during_a_patch_returns(
         await cluster.stop()
         before = await cluster.change(ADDRESSES, ADDRESS, metadata={"finalizers": None})
 
-        diary = Diary(cluster.reports.append)
-        announcer = Announcer(client, "kube-system", "test", diary)
+        log = Log(cluster.reports.append)
+        recorder = EventRecorder(client, "kube-system", "test", log)
         found = Contracts([Metal3Claims()], [Metal3Pool()], None)
-        serving = Serving(client, HttpClient(str(daemon.socket)), announcer, diary, found, always, "shared")
+        serving = Serving(client, HttpClient(str(daemon.socket)), recorder, log, found, always, "shared")
         client.watched = serving._addresses["metal3"].objects
         cluster.run(serving.run())
 

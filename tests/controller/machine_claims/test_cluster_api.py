@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.controller.free_list import Book, Place
+from weaveipam.controller.free_list import AddressRange, Book
 from weaveipam.controller.machine_claims.cluster_api import (
     COUNT_MAX,
     AddressPool,
@@ -131,7 +131,7 @@ def test_claims(version: str) -> None:
     }
     claim: Object = {"metadata": about, "spec": {"poolRef": reference}}
     offer = ADDRESSES.read(pool(addresses=["10.0.0.0/24"], prefix=24, gateway="10.0.0.1"))
-    place = Place.of("10.0.0.2")
+    place = AddressRange.of("10.0.0.2")
     spec = form.spec(claim, form.pool_of(claim), place, offer.spans[0])
     address = {"metadata": {"namespace": "n", "name": "a"}, "spec": spec}
 

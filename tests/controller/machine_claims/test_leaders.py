@@ -19,8 +19,8 @@ from simulations.testbeds.installation import apply, define
 from support.loopback import own_place
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.controller import CLUSTERS, MachineClaims
 from weaveipam.core.protocol.effects import Report
@@ -82,9 +82,9 @@ class Scene:
             return self.leader == name
 
         self.leader = name
-        diary = Diary(self.reports.append)
-        announcer = Announcer(client, "kube-system", name, diary)
-        machines = MachineClaims(client, HttpClient(str(daemon.socket)), announcer, diary, still_leads)
+        log = Log(self.reports.append)
+        recorder = EventRecorder(client, "kube-system", name, log)
+        machines = MachineClaims(client, HttpClient(str(daemon.socket)), recorder, log, still_leads)
         self._running[name] = asyncio.ensure_future(machines.run())
 
     async def stop(self) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.controller.free_list import Book, Place
+from weaveipam.controller.free_list import AddressRange, Book
 from weaveipam.controller.machine_claims.contract import Counts, Failure, Problem
 from weaveipam.controller.machine_claims.metal3 import CLAIMS, Metal3Claims, Metal3Pool
 from weaveipam.kube.client import Object
@@ -40,13 +40,13 @@ def book_of(item: Object, *held: str) -> Book:
     offer = Metal3Pool().read(item)
     book = Book(offer.spans, kept=offer.kept.values())
     for text in held:
-        book.hold(Place.of(text))
+        book.hold(AddressRange.of(text))
     return book
 
 
 def texts(item: Object) -> str:
     """The ranges of a pool, in order."""
-    return " ".join(str(Place(span.family, span.ranges[0])) for span in Metal3Pool().read(item).spans)
+    return " ".join(str(AddressRange(span.family, span.ranges[0])) for span in Metal3Pool().read(item).spans)
 
 
 @pytest.mark.parametrize(
@@ -198,7 +198,7 @@ def test_pre_allocations_are_checked() -> None:
 )
 def test_address_objects_have_the_names_of_metal3(address: str, expected: str) -> None:
     """The prefix of the pool and the address, with hyphens."""
-    assert expected == Metal3Pool().address_name(pool(), claim(), Place.of(address))
+    assert expected == Metal3Pool().address_name(pool(), claim(), AddressRange.of(address))
 
 
 def test_address_objects_belong_to_pool_and_claim() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, ClusterApiClaims
 from weaveipam.controller.machine_claims.contract import PoolKey
 from weaveipam.controller.machine_claims.metal3 import Metal3Claims
@@ -96,7 +96,7 @@ def test_no_claim_overtakes_an_older_one() -> None:
     books.join(pool, *"dcba")
 
     assert ["a", "b"] == books.turns(pool, *"abcd")
-    books.pools.take(pool, claim("a"), Place.of("10.0.0.5"))
+    books.pools.take(pool, claim("a"), AddressRange.of("10.0.0.5"))
     assert ["b"] == books.turns(pool, *"bcd")
     books.pools.leave(claim("b"))
     assert ["c"] == books.turns(pool, *"cd")
@@ -125,14 +125,14 @@ def test_pools_of_other_address_spaces_share_nothing() -> None:
     assert (0, 1) == (two.counts().used, two.counts().shared)
     books.pools.move(one, "site")
     assert ["b"] == books.take_called()
-    assert Place.of("10.0.0.5") == books.pools.next(two)
+    assert AddressRange.of("10.0.0.5") == books.pools.next(two)
     assert {"default", "site"} == books.pools.places().keys()
     books.use(two, "b")
     books.pools.move(one, "default")
     books.free(two, "b")
     assert books.pools.next(two) is None
     books.free(one, "a")
-    assert Place.of("10.0.0.5") == books.pools.next(two)
+    assert AddressRange.of("10.0.0.5") == books.pools.next(two)
     assert not one.shared + two.shared
 
 
@@ -147,7 +147,7 @@ def test_overlapping_pools_share_addresses() -> None:
     books.wait(two, "c")
     books.free(one, "a")
     assert ["c"] == books.take_called()
-    assert Place.of("10.0.0.5") == books.pools.next(two) == books.pools.next(one)
+    assert AddressRange.of("10.0.0.5") == books.pools.next(two) == books.pools.next(one)
 
 
 def test_blocked_addresses_are_tried_again() -> None:
@@ -155,8 +155,8 @@ def test_blocked_addresses_are_tried_again() -> None:
     books = Books()
     pool, other = books.pool("p", "10.0.0.5-10.0.0.6"), books.pool("other", "10.0.0.6")
     books.use(other, "a")
-    books.pools.take(pool, claim("c"), Place.of("10.0.0.5"))
-    books.pools.block(pool, Place.of("10.0.0.5"))
+    books.pools.take(pool, claim("c"), AddressRange.of("10.0.0.5"))
+    books.pools.block(pool, AddressRange.of("10.0.0.5"))
     books.pools.settle(pool, claim("c"))
 
     assert books.pools.next(pool) is None
@@ -172,14 +172,14 @@ def test_a_changed_pool_keeps_what_is_in_use() -> None:
     books = Books()
     pool = books.pool("p", "10.0.0.5-10.0.0.9")
     books.use(pool, "a")
-    books.pools.take(pool, claim("b"), Place.of("10.0.0.6"))
+    books.pools.take(pool, claim("b"), AddressRange.of("10.0.0.6"))
     books.pool("p", "10.0.0.6-10.0.0.9", generation=2)
 
     assert (4, 1, 1) == pool.counts()[:3]
     assert {"a": "10.0.0.5"} == pool.counts().holders()
-    assert Place.of("10.0.0.7") == books.pools.next(pool)
+    assert AddressRange.of("10.0.0.7") == books.pools.next(pool)
     books.pools.settle(pool, claim("b"))
-    assert Place.of("10.0.0.6") == books.pools.next(pool)
+    assert AddressRange.of("10.0.0.6") == books.pools.next(pool)
 
 
 def test_claims_wait_for_a_pool() -> None:

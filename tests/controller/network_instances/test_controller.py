@@ -20,8 +20,8 @@ from support.machine_claims import DEPLOY, ClaimCluster
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.client import asynchronous
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.network_instances.controller import serve_plans
 from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
 from weaveipam.controller.pool_cache import ClusterPools
@@ -52,9 +52,9 @@ class Plans(ClaimCluster):
     def start(self, *, beside: Daemon | None = None, **options: Any) -> None:
         """Starts a controller that leads."""
         socket = str((beside or self.daemon).socket)
-        diary = Diary(self.reports.append)
-        announcer = Announcer(self._own, "kube-system", "test", diary)
-        part = serve_plans(self._own, socket, announcer, diary, leads, **options)
+        log = Log(self.reports.append)
+        recorder = EventRecorder(self._own, "kube-system", "test", log)
+        part = serve_plans(self._own, socket, recorder, log, leads, **options)
         self._running = asyncio.ensure_future(part)
 
     async def add(self, *documents: dict[str, Any]) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from weaveipam.controller.nodes.bindings import Stored, status_of
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.kube.events import Event
 
 
 def test_what_is_stored_is_read_again() -> None:
     """The cluster, bindings, other members and status are the same after writing and reading."""
-    status = status_of([Finding("NodesMissing", "a and b run")])
+    status = status_of([Event("NodesMissing", "a and b run")])
     stored = Stored("c0ffee", {"n1#0001": "uid-1", "n2#0002": "uid-2"}, status, ("db#0003",))
 
     assert stored.data() == Stored.of({"data": stored.data()}).data()

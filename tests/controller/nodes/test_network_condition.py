@@ -10,7 +10,7 @@ import pytest
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.nodes.network_condition import CONDITION, REASON, clear_network_unavailable
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NODES, PODS, Client, StrategicPatch
@@ -59,7 +59,7 @@ async def test_it_is_cleared_while_routes_are_ready(any_kubeconfig: Path, tmp_pa
             assert condition_of(await admin.get(NODES, name), CONDITION)["status"] == "False"
 
         async with Client(from_kubeconfig([tmp_path / "controller"])) as client, asyncio.TaskGroup() as group:
-            running = group.create_task(clear_network_unavailable(client, NAMESPACE, Diary(print)))
+            running = group.create_task(clear_network_unavailable(client, NAMESPACE, Log(print)))
             await until_cleared("switched")
             again = StrategicPatch(status={"conditions": [CALICO]})
             await admin.patch(NODES, "switched", again, part="status")

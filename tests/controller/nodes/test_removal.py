@@ -196,12 +196,12 @@ def test_a_server_that_lacks_live_nodes_is_not_believed(missing: str) -> None:
     cluster.dies("d")
     for name in (*missing, "d"):
         del cluster.nodes[name]
-    assert () == cluster.look().findings  # the daemons may have been switched off just now
+    assert () == cluster.look().events  # the daemons may have been switched off just now
     plan = cluster.look(10 * GRACE_S)
 
     assert () == plan.remove
-    assert ["NodesMissing"] == [finding.reason for finding in plan.findings]
-    assert ", ".join(missing) in plan.findings[0].message
+    assert ["NodesMissing"] == [finding.reason for finding in plan.events]
+    assert ", ".join(missing) in plan.events[0].message
 
     cluster.nodes.update((name, node(name)) for name in missing)
 
@@ -227,7 +227,7 @@ def test_daemons_outside_of_kubernetes_are_let_be() -> None:
     del cluster.nodes["d"]
 
     assert ["d"] == cluster.removed()
-    assert () == cluster.look().findings
+    assert () == cluster.look().events
 
 
 def test_without_bindings_nobody_is_removed() -> None:
@@ -257,7 +257,7 @@ def test_who_is_removed_or_has_left_is_forgotten(change: dict[str, object]) -> N
 
     assert [] == cluster.removed()
     assert cluster.members["d"].identity not in cluster.bindings
-    assert () == cluster.look().findings
+    assert () == cluster.look().events
 
 
 def test_cordoned_nodes_are_named() -> None:

@@ -18,8 +18,8 @@ from simulations.testbeds.installation import install_controller
 from support.loopback import own_place
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.controller import WeavePools
 from weaveipam.controller.pools.deletion import POOLS, WHEN_UNUSED
@@ -114,15 +114,15 @@ class Cluster:
 async def controlled(kubeconfig: Path, daemon: Daemon, own: Path) -> AsyncIterator[Cluster]:
     """Runs the controller with the rights of its own account."""
     reports: list[Report] = []
-    diary = Diary(reports.append)
+    log = Log(reports.append)
     # A kubeconfig in another directory needs the whole path.
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, MANIFESTS, text))  # noqa: ASYNC240 - short
         async with Client(from_kubeconfig([own])) as client:
             pools = ClusterPools(HttpClient(str(daemon.socket)))
-            announcer = Announcer(client, "kube-system", "test", diary)
-            running = asyncio.ensure_future(WeavePools(client, pools, announcer, diary, look_s=0.2).run())
+            recorder = EventRecorder(client, "kube-system", "test", log)
+            running = asyncio.ensure_future(WeavePools(client, pools, recorder, log, look_s=0.2).run())
             try:
                 yield Cluster(admin, daemon, reports)
             finally:

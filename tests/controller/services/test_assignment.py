@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import patches
 from weaveipam.controller.services.address_table import key_for
 from weaveipam.controller.services.assignment import Plan, World, decide
@@ -40,7 +40,9 @@ class Cluster:
     """Carries out decisions, without a daemon and an API server."""
 
     def __init__(self, pools: Sequence[Object] = (), **groups: Object) -> None:
-        self.world = World(nodes=[Place.of("10.1.0.200"), Place.of("10.3.0.200")], namespaces={"shop": {}})
+        self.world = World(
+            nodes=[AddressRange.of("10.1.0.200"), AddressRange.of("10.3.0.200")], namespaces={"shop": {}}
+        )
         self.use(pools, **groups)
 
     def use(self, pools: Sequence[Object] = (), **groups: Object) -> None:
@@ -288,14 +290,17 @@ def test_aggregation(kind: str, aggregation: str, length: int | None) -> None:
     """By default, a routed address has the length of its subnet."""
     entry = {"pool": "10.1.0.0/30", "subnet": "10.1.0.0/24", "aggregation": aggregation}
 
-    assert of_group(group("a", {kind: {"v4pool": entry}})).announced(Place.of("10.1.0.1")).length == length
+    assert (
+        of_group(group("a", {kind: {"v4pool": entry}})).announced(AddressRange.of("10.1.0.1")).length
+        == length
+    )
 
 
 def test_a_key_fits_the_daemon() -> None:
     """Any text can be a sharing key."""
     about = {"namespace": "a", "name": "b", "annotations": {"purelb.io/allow-shared-ip": "ü/\n" * 500}}
 
-    assert len(key_for(Service(reduced({"metadata": about})), Place.of("10.1.0.1"))) < 100
+    assert len(key_for(Service(reduced({"metadata": about})), AddressRange.of("10.1.0.1"))) < 100
 
 
 def test_a_free_address_calls_few_services() -> None:
@@ -326,7 +331,7 @@ def test_the_address_of_a_gateway() -> None:
     """A Service that has it keeps it. Others get it only when it is no longer in use."""
     cluster = Cluster(default=ranges("10.1.0.1-10.1.0.3"))
     cluster.apply("old", {})
-    cluster.world.ledger.note_in_use({Place.of(f"10.1.0.{last}"): "a gateway" for last in (1, 2)})
+    cluster.world.ledger.note_in_use({AddressRange.of(f"10.1.0.{last}"): "a gateway" for last in (1, 2)})
 
     assert ["10.1.0.1", "10.1.0.3", "Exhausted"] == [cluster.apply(name, {}) for name in ("old", "a", "b")]
     assert "AddressInUse" == cluster.apply("c", {"addresses": "10.1.0.2"})

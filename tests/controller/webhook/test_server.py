@@ -16,7 +16,7 @@ import pytest
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.installation import NAMESPACE, apply, define, install_controller
 from support.patience import PATIENCE_S
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, GROUP
 from weaveipam.controller.machine_claims.metal3 import ADDRESSES as METAL3_ADDRESSES
 from weaveipam.controller.machine_claims.metal3 import CLAIMS as METAL3_CLAIMS
@@ -112,12 +112,12 @@ async def controlled(kubeconfig: Path, own: Path, count: int = 2) -> AsyncIterat
             webhook["clientConfig"] = {"url": f"https://127.0.0.1:{port}/validate"}
         await admin.update(CONFIGURATIONS, configuration)
         cluster = Cluster(admin, port)
-        diary = Diary(cluster.reports.append)
+        log = Log(cluster.reports.append)
         running = []
         for _ in range(count):
             client = await stack.enter_async_context(Client(from_kubeconfig([own])))
             certificate = SharedCertificate(client, NAMESPACE)
-            webhook = Webhook(certificate, Reviews(client).decide, diary, port, "127.0.0.1", LOOK_S)
+            webhook = Webhook(certificate, Reviews(client).decide, log, port, "127.0.0.1", LOOK_S)
             running.append(asyncio.ensure_future(webhook.run()))
         try:
             yield cluster
@@ -250,8 +250,8 @@ async def test_the_webhook_outlasts_an_outage(any_kubeconfig: Path, tmp_path: Pa
         Client(from_kubeconfig([any_kubeconfig])) as client,
     ):
         reports: asyncio.Queue[Report] = asyncio.Queue()
-        certificate, diary = SharedCertificate(client, NAMESPACE), Diary(reports.put_nowait)
-        webhook = Webhook(certificate, Reviews(client).decide, diary, cluster.port, "127.0.0.1", LOOK_S)
+        certificate, log = SharedCertificate(client, NAMESPACE), Log(reports.put_nowait)
+        webhook = Webhook(certificate, Reviews(client).decide, log, cluster.port, "127.0.0.1", LOOK_S)
         running = asyncio.ensure_future(webhook.run())
         reported = asyncio.ensure_future(reports.get())
         try:

@@ -14,8 +14,8 @@ from simulations.testbeds.installation import apply, install_controller
 from support.machine_claims import DEPLOY, ClaimCluster
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.shared import always
 from weaveipam.controller.services.access import Access
 from weaveipam.controller.services.controller import serve_services
@@ -53,10 +53,10 @@ class ServiceCluster(ClaimCluster):
 
     def access(self, daemon: Daemon | None = None) -> Access:
         """What a controller needs that always believes that it leads."""
-        diary = Diary(self.reports.append)
-        announcer = Announcer(self._own, "kube-system", "test", diary)
+        log = Log(self.reports.append)
+        recorder = EventRecorder(self._own, "kube-system", "test", log)
         http = HttpClient(str((daemon or self.daemon).socket))
-        return Access(self._own, http, "kube-system", announcer, diary, always)
+        return Access(self._own, http, "kube-system", recorder, log, always)
 
     def start(self) -> None:
         """Starts a controller."""

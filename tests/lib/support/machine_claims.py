@@ -14,8 +14,8 @@ from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply, define, install_controller
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.controller import MachineClaims
 from weaveipam.controller.machine_claims.spaces import Separation
 from weaveipam.core.protocol.effects import Level, Report
@@ -40,10 +40,10 @@ class ClaimCluster:
 
     def start(self) -> None:
         """Starts a controller that leads."""
-        diary = Diary(self.reports.append)
-        announcer = Announcer(self._own, "kube-system", "test", diary)
+        log = Log(self.reports.append)
+        recorder = EventRecorder(self._own, "kube-system", "test", log)
         daemon = HttpClient(str(self.daemon.socket))
-        claims = MachineClaims(self._own, daemon, announcer, diary, separation=self.separation)
+        claims = MachineClaims(self._own, daemon, recorder, log, separation=self.separation)
         self.run(claims.run())
 
     def run(self, controller: Awaitable[None]) -> None:

@@ -8,14 +8,14 @@ from typing import Any, NamedTuple
 
 from weaveipam.client.blocking import RefusedError
 from weaveipam.controller.allocations import TakenError
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for
 from weaveipam.controller.machine_claims.pools import Pool, Use
 from weaveipam.controller.machine_claims.queue import Claimant
 from weaveipam.controller.machine_claims.shared import Shared
-from weaveipam.controller.nodes.removal import Finding
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError, key_of
 from weaveipam.kube.client import ExistsError, NotFoundError, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import difference, write_finalizer
 
 AT_ONCE = 8
@@ -47,7 +47,7 @@ class Addresses:
             shared.client,
             form.addresses,
             self._handle,
-            shared.diary,
+            shared.log,
             at_once=4,
             deleted=self._forget,
         )
@@ -145,7 +145,7 @@ class Addresses:
             return None
         address, length = self.form.address_of(item)
         try:
-            place = Place.of(address, length if pool.form.gives_blocks else None)
+            place = AddressRange.of(address, length if pool.form.gives_blocks else None)
         except ValueError:
             return None
         claim = self.form.claim_of(item)
@@ -176,8 +176,8 @@ class Addresses:
         try:
             await self._secure(noted)
         except TakenError as error:
-            finding = Finding("AddressInUse", f"somebody else has {noted.use.place}, too: {error}")
-            await self._shared.announcer.tell_about(self.form.addresses, item, finding)
+            event = Event("AddressInUse", f"somebody else has {noted.use.place}, too: {error}")
+            await self._shared.recorder.record(self.form.addresses, item, event)
             return TAKEN_S
         return None
 
@@ -210,13 +210,13 @@ class Addresses:
             if is_new or noted.pool.places().count(noted.use.place) > 1:
                 raise
 
-    def place_of(self, item: Object) -> Place:
+    def place_of(self, item: Object) -> AddressRange:
         """The address in an object. Raises RepeatError if the object is gone."""
         if (noted := self._noted.get(key_of(item))) is None:
             raise RepeatError
         return noted.use.place
 
-    async def create(self, claim: Object, pool: Pool, place: Place) -> Object | None:
+    async def create(self, claim: Object, pool: Pool, place: AddressRange) -> Object | None:
         """
         Creates the object for an address of a claim, and returns it. If the claim has one, returns that.
 

@@ -19,7 +19,7 @@ from ring.address import (
     subtract,
     union,
 )
-from weaveipam.controller.free_list import Place, Span
+from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.controller.machine_claims.contract import (
     ClaimFormat,
     Counts,
@@ -69,7 +69,7 @@ class ClusterApiClaims(ClaimFormat):
     def cluster_of(self, claim: Object) -> str:  # noqa: D102 - as in the base class
         return claim["spec"].get("clusterName") or super().cluster_of(claim)
 
-    def spec(self, claim: Object, pool: PoolKey, place: Place, span: Span) -> dict[str, Any]:  # noqa: D102 - as in the base class
+    def spec(self, claim: Object, pool: PoolKey, place: AddressRange, span: Span) -> dict[str, Any]:  # noqa: D102 - as in the base class
         return {
             "claimRef": {"name": claim["metadata"]["name"]},
             "poolRef": {"apiGroup": pool.group, "kind": pool.kind, "name": pool.name},

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
-from weaveipam.controller.free_list import Place, Span
+from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Kind, Object
 
@@ -82,7 +82,7 @@ class Offer:
     """How many addresses each claim gets, a power of two."""
     is_random: bool = False
     """Whether claims get a random address of the first span that has one. Otherwise the lowest one."""
-    kept: Mapping[str, Place] = field(default_factory=dict)
+    kept: Mapping[str, AddressRange] = field(default_factory=dict)
     """Addresses that only the claim with this name gets."""
     flaws: tuple[str, ...] = ()
     """What is wrong with some of the settings. The pool works without them."""
@@ -138,7 +138,7 @@ class ClaimFormat(ABC):
         return label_of(claim, CLUSTER_LABEL)
 
     @abstractmethod
-    def spec(self, claim: Object, pool: PoolKey, place: Place, span: Span) -> dict[str, Any]:
+    def spec(self, claim: Object, pool: PoolKey, place: AddressRange, span: Span) -> dict[str, Any]:
         """The `spec` of the address object for a claim."""
 
     @abstractmethod
@@ -202,7 +202,7 @@ class PoolFormat(ABC):
         """
         return {}
 
-    def address_name(self, item: Object, claim: Object, place: Place) -> str:  # noqa: ARG002 - for other contracts
+    def address_name(self, item: Object, claim: Object, place: AddressRange) -> str:  # noqa: ARG002 - for other contracts
         """The name of the object for an address of a pool."""
         return str(claim["metadata"]["name"])
 

@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 from weaveipam.client.blocking import Client as Daemon
 from weaveipam.client.blocking import RefusedError, UnreachableError
 from weaveipam.controller.allocations import Allocations
-from weaveipam.controller.events import Announcer
+from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.installed import Found, Installed
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims import cluster_api, metal3, spaces
 from weaveipam.controller.machine_claims.addresses import Addresses
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, claim_for, owner
@@ -26,7 +26,7 @@ from weaveipam.controller.machine_claims.pools import Pool, Pools
 from weaveipam.controller.machine_claims.queue import Claimant
 from weaveipam.controller.machine_claims.reconciler import Engine, topic_of
 from weaveipam.controller.machine_claims.shared import Shared, always
-from weaveipam.controller.pools.spec import Places
+from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import NAMESPACES, Client, ForbiddenError, Kind, Object
@@ -56,8 +56,8 @@ class MachineClaims:
     Args:
         client: Connected to the API server.
         daemon: On this host.
-        announcer: Writes events.
-        diary: Writes the log.
+        recorder: Writes events.
+        log: Writes the log.
         still_leads: As in `Shared`.
         separation: The address spaces of pools without an annotation.
     """
@@ -66,8 +66,8 @@ class MachineClaims:
         self,
         client: Client,
         daemon: Daemon,
-        announcer: Announcer,
-        diary: Diary,
+        recorder: EventRecorder,
+        log: Log,
         still_leads: Callable[[], Awaitable[bool]] = always,
         separation: spaces.Separation = "shared",
     ) -> None:
@@ -75,14 +75,14 @@ class MachineClaims:
         self._still_leads = still_leads
         self._client = client
         self._daemon = daemon
-        self._announcer = announcer
-        self._diary = diary
+        self._recorder = recorder
+        self._log = log
 
     async def run(self) -> None:
         """Works until cancelled. A cluster without claims costs some small requests in a minute."""
         claims = {cluster_api.CLAIMS: cluster_api.VERSIONS, metal3.CLAIMS: (metal3.VERSION,)}
         others = {CLUSTERS: CLUSTER_VERSIONS, **{form.kind: (form.kind.version,) for form in POOLS}}
-        await Installed(self._client, self._diary, claims, others).run(self._serve)
+        await Installed(self._client, self._log, claims, others).run(self._serve)
 
     async def _serve(self, found: Found) -> None:
         contracts = _contracts(found)
@@ -90,8 +90,8 @@ class MachineClaims:
             await Serving(
                 self._client,
                 self._daemon,
-                self._announcer,
-                self._diary,
+                self._recorder,
+                self._log,
                 contracts,
                 self._still_leads,
                 self._separation,
@@ -115,8 +115,8 @@ class Serving:
     Args:
         client: Connected to the API server.
         daemon: On this host.
-        announcer: Writes events.
-        diary: Writes the log.
+        recorder: Writes events.
+        log: Writes the log.
         found: What is installed.
         still_leads: As in `Shared`.
         separation: The address spaces of pools without an annotation.
@@ -126,23 +126,23 @@ class Serving:
         self,
         client: Client,
         daemon: Daemon,
-        announcer: Announcer,
-        diary: Diary,
+        recorder: EventRecorder,
+        log: Log,
         found: Contracts,
         still_leads: Callable[[], Awaitable[bool]],
         separation: spaces.Separation,
     ) -> None:
         claims, pools, clusters = found
-        self._diary = diary
+        self._log = log
         self._separation = separation
-        self._namespaces = Reconciler(client, NAMESPACES, self._note_namespace, diary, keep=_reduced)
-        self._clusters = Reconciler(client, clusters or CLUSTERS, self._note_cluster, diary, keep=_reduced)
+        self._namespaces = Reconciler(client, NAMESPACES, self._note_namespace, log, keep=_reduced)
+        self._clusters = Reconciler(client, clusters or CLUSTERS, self._note_cluster, log, keep=_reduced)
         self._cluster_kind = clusters
         books = Pools(pools, self._again, self._count)
         allocations = Allocations(
             daemon, "claims", lambda: books.places().get(DEFAULT_NETWORK, {}), apart=self._apart
         )
-        self._shared = Shared(client, announcer, diary, allocations, books, self._again, still_leads)
+        self._shared = Shared(client, recorder, log, allocations, books, self._again, still_leads)
         self._pools = {
             form.kind.name: PoolObjects(self._shared, form, self._owner, self._locate) for form in pools
         }
@@ -218,7 +218,7 @@ class Serving:
         try:
             await work()
         except (RefusedError, UnreachableError) as error:
-            self._diary.daemon_failed(error)
+            self._log.daemon_failed(error)
             return False
         return True
 
@@ -254,7 +254,7 @@ class Serving:
             for contract, key in pool.addresses:
                 self._addresses[contract].objects.again(key)
 
-    def _apart(self) -> dict[str, Places]:
+    def _apart(self) -> dict[str, AddressSet]:
         places = self._shared.pools.places()
         return {network: places[network] for network in places if network != DEFAULT_NETWORK}
 

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.controller.free_list import Place, Span
+from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.controller.machine_claims.contract import (
     CLUSTER_LABEL,
     ClaimFormat,
@@ -72,7 +72,7 @@ class Metal3Claims(ClaimFormat):
         """Namespace and name of the claim."""
         return address["metadata"]["namespace"], _name(address, "claim")
 
-    def spec(self, claim: Object, pool: PoolKey, place: Place, span: Span) -> dict[str, Any]:
+    def spec(self, claim: Object, pool: PoolKey, place: AddressRange, span: Span) -> dict[str, Any]:
         """The address with the settings of its range."""
         space = claim["metadata"]["namespace"]
         settings = {"prefix": span.prefix_length, "gateway": span.gateway, "dnsServers": list(span.dns)}
@@ -154,7 +154,7 @@ class Metal3Pool(PoolFormat):
         ]
         return {"labels": labels, "ownerReferences": [*owners, cluster]}
 
-    def address_name(self, item: Object, claim: Object, place: Place) -> str:  # noqa: ARG002 - as in the base
+    def address_name(self, item: Object, claim: Object, place: AddressRange) -> str:  # noqa: ARG002 - as in the base
         """The prefix and the address, such as `prefix-192-168-0-10`."""
         address = place.address.replace(".", "-").replace(":", "-")
         return f"{item['spec']['namePrefix']}-{address}".rstrip("-")
@@ -173,10 +173,10 @@ class _EmptyRangeError(ValueError):
 
 
 def _misplaced(
-    spec: Mapping[str, Any], spans: Sequence[Span], kept: Mapping[str, Place]
+    spec: Mapping[str, Any], spans: Sequence[Span], kept: Mapping[str, AddressRange]
 ) -> Iterator[tuple[str, bool]]:
     """What is wrong with pre-allocated addresses, and whether Metal3 accepts it."""
-    claims: dict[Place, str] = {}
+    claims: dict[AddressRange, str] = {}
     for claim, place in kept.items():
         text = f"preAllocations.{claim}: {place.address}"
         if place in claims:
@@ -188,7 +188,7 @@ def _misplaced(
             yield f"{text} is in no range of the pool. Add a range with it", is_accepted
 
 
-def _accepts(entry: Mapping[str, Any], place: Place) -> bool:
+def _accepts(entry: Mapping[str, Any], place: AddressRange) -> bool:
     """Whether Metal3 accepts a pre-allocated address because of this range, even if no claim can get it."""
     if not any(entry.get(key) for key in ("start", "end", "subnet")):
         return False
@@ -209,11 +209,11 @@ def _name(item: Object, key: str) -> str:
     return str(((item.get("spec") or {}).get(key) or {}).get("name") or "")
 
 
-def _kept(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, Place]]:
+def _kept(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, AddressRange]]:
     """The pre-allocated addresses. Adds those that cannot be read to the problems."""
     for claim, text in sorted((spec.get("preAllocations") or {}).items()):
         try:
-            yield claim, Place.of(text)
+            yield claim, AddressRange.of(text)
         except ValueError as error:
             problems.append(f"preAllocations.{claim}: {error}")
 

@@ -51,7 +51,7 @@ class PoolObjects:
         locate: Callable[[Pool, Object], None],
     ) -> None:
         self.form = form
-        self.objects = Reconciler(shared.client, form.kind, self._handle, shared.diary, at_once=4)
+        self.objects = Reconciler(shared.client, form.kind, self._handle, shared.log, at_once=4)
         self._shared = shared
         self._cluster = cluster
         self._locate = locate

@@ -13,10 +13,10 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Family, Range, union
-from weaveipam.controller.free_list import Book, Place
+from weaveipam.controller.free_list import AddressRange, Book
 from weaveipam.controller.machine_claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
 from weaveipam.controller.machine_claims.queue import Age, Claimant, Line
-from weaveipam.controller.pools.spec import Places
+from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.controller.reconciler import Key
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
@@ -28,7 +28,7 @@ Holder: TypeAlias = tuple[str, Key]
 class Use(NamedTuple):
     """An address that an object has."""
 
-    place: Place
+    place: AddressRange
     claim: str
     """The name of the claim."""
 
@@ -52,9 +52,9 @@ class Pool:
         self.addresses: dict[Holder, Use] = {}
         self.outside = 0
         """How many of them are not in the pool."""
-        self.taking: dict[Claimant, Place] = {}
+        self.taking: dict[Claimant, AddressRange] = {}
         """Addresses that claims are about to get."""
-        self.blocked: dict[Place, None] = {}
+        self.blocked: dict[AddressRange, None] = {}
         """Addresses that nobody can get from this pool now, although no object of the pool has them."""
         self.neighbours: dict[Pool, None] = {}
         """The other pools of its address space that have some of its addresses."""
@@ -80,11 +80,11 @@ class Pool:
         shared = sum(self.book.span_of(place) is not None for place in elsewhere)
         return Counts(self.book.total, len(self.addresses), self.outside, holders, shared)
 
-    def places(self) -> list[Place]:
+    def places(self) -> list[AddressRange]:
         """The addresses that its objects have, and those that its claims are about to get."""
         return [*(use.place for use in self.addresses.values()), *self.taking.values()]
 
-    def offers(self, place: Place) -> bool:
+    def offers(self, place: AddressRange) -> bool:
         """Whether any claim of this pool could get an address now."""
         return (
             bool(self.book.span_of(place)) and not self.book.is_held(place) and not self.book.is_kept(place)
@@ -116,7 +116,7 @@ class Pools:
         self._again = again
         self._counted = counted
         self._chance = chance or random.Random()
-        self._used: Counter[tuple[str, Place]] = Counter()
+        self._used: Counter[tuple[str, AddressRange]] = Counter()
         """The addresses of all objects, each with its network."""
         self._waiting: dict[Hashable, dict[Claimant, None]] = {}
         self._lines: dict[Claimant, Pool] = {}
@@ -192,7 +192,7 @@ class Pools:
         for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
             self._again(claimant)  # it needs no free address
 
-    def places(self) -> dict[str, Places]:
+    def places(self) -> dict[str, AddressSet]:
         """By network: all addresses of pools, and those of objects that are in no pool."""
         found: dict[str, dict[Family, list[Range]]] = {}
         for pool in self.all.values():
@@ -225,18 +225,18 @@ class Pools:
         self._release(pool, use.place)
         self._counted(pool)
 
-    def _unuse(self, network: str, place: Place) -> None:
+    def _unuse(self, network: str, place: AddressRange) -> None:
         self._used[network, place] -= 1
         if not self._used[network, place]:
             del self._used[network, place]
 
-    def next(self, pool: Pool, avoid: Places | None = None) -> Place | None:
+    def next(self, pool: Pool, avoid: AddressSet | None = None) -> AddressRange | None:
         """The next free address of a pool, which no object of another pool has, and not one of `avoid`."""
         while (place := pool.book.next(avoid)) is not None and (pool.network, place) in self._used:
             self.block(pool, place)  # the other pool no longer contains it
         return place
 
-    def take(self, pool: Pool, claimant: Claimant, place: Place) -> None:
+    def take(self, pool: Pool, claimant: Claimant, place: AddressRange) -> None:
         """Keeps an address for a claim until `settle`."""
         pool.taking[claimant] = place
         self._hold(pool, place)
@@ -247,7 +247,7 @@ class Pools:
         if place is not None:
             self._release(pool, place)
 
-    def block(self, pool: Pool, place: Place) -> None:
+    def block(self, pool: Pool, place: AddressRange) -> None:
         """Marks an address as in use elsewhere. `next` skips it until `unblock`."""
         if place not in pool.blocked:
             pool.book.hold(place)
@@ -262,13 +262,13 @@ class Pools:
                 self.wake((pool.key, place))
                 self.call(pool)
 
-    def _hold(self, pool: Pool, place: Place) -> None:
+    def _hold(self, pool: Pool, place: AddressRange) -> None:
         """Holds an address in the book of a pool, and in those of its neighbours."""
         pool.book.hold(place)
         for other in pool.neighbours:
             self._share(other, pool, place)
 
-    def _release(self, pool: Pool, place: Place) -> None:
+    def _release(self, pool: Pool, place: AddressRange) -> None:
         """Ends `_hold`, and calls claims that can get the address."""
         pool.book.release(place)
         for other in pool.neighbours:
@@ -277,14 +277,14 @@ class Pools:
         for changed in (pool, *pool.neighbours):
             self.call(changed)
 
-    def _share(self, pool: Pool, user: Pool, place: Place) -> None:
+    def _share(self, pool: Pool, user: Pool, place: AddressRange) -> None:
         """Notes in a pool that a neighbour uses an address."""
         if pool.book.meets(*place):
             pool.book.hold(place)
             pool.shared[user] += 1
             self._counted(pool)
 
-    def _unshare(self, pool: Pool, user: Pool, place: Place) -> None:
+    def _unshare(self, pool: Pool, user: Pool, place: AddressRange) -> None:
         if pool.book.meets(*place):
             pool.book.release(place)
             pool.shared[user] -= 1
@@ -306,7 +306,7 @@ class Pools:
             pool.line.leave(claimant)
             self.call(pool)
 
-    def has_turn(self, pool: Pool, claimant: Claimant, place: Place) -> bool:
+    def has_turn(self, pool: Pool, claimant: Claimant, place: AddressRange) -> bool:
         """Whether older claims leave a free address to this one. Those of neighbours can need it, too."""
         age = pool.line.ages.get(claimant)
         if age is None:

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 
 from weaveipam.client.blocking import RefusedError
 from weaveipam.controller.allocations import AwayError, TakenError
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.addresses import Addresses
 from weaveipam.controller.machine_claims.contract import (
@@ -29,9 +29,9 @@ from weaveipam.controller.machine_claims.contract import (
 from weaveipam.controller.machine_claims.pools import Pool
 from weaveipam.controller.machine_claims.queue import Age, Claimant
 from weaveipam.controller.machine_claims.shared import Shared
-from weaveipam.controller.nodes.removal import Finding
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError, key_of
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import write_finalizer, write_status
 
 AT_ONCE = 8
@@ -74,7 +74,7 @@ class Engine:
         self._moved: set[Key] = set()
         """Claims that `clusterctl move` has deleted, until their address objects are marked."""
         self.claims = Reconciler(
-            shared.client, self._form.claims, self._handle, shared.diary, at_once=AT_ONCE, deleted=self._gone
+            shared.client, self._form.claims, self._handle, shared.log, at_once=AT_ONCE, deleted=self._gone
         )
         self.claims.seen = self.again
 
@@ -141,8 +141,8 @@ class Engine:
             if is_missing or (cluster is not None and is_cluster_paused(cluster)):
                 pools.wait(claimant, topic_of(namespace, name))
                 if is_missing:  # only an event: the contract forbids changes of the claim
-                    finding = Finding("ClusterMissing", f"the claim waits until Cluster {name} exists")
-                    await self._shared.announcer.tell_about(self._form.claims, claim, finding)
+                    event = Event("ClusterMissing", f"the claim waits until Cluster {name} exists")
+                    await self._shared.recorder.record(self._form.claims, claim, event)
                 return True
         if pool.item is not None and is_paused(pool.item):
             pools.wait(claimant, pool.key)
@@ -207,7 +207,7 @@ class Engine:
         client, kind = self._shared.client, self._form.claims
         claim = self.claims.wrote(await write_status(client, kind, claim, self._form.failed(claim, failure)))
         reason = "".join(part.capitalize() for part in failure.problem.name.split("_"))
-        await self._shared.announcer.tell_about(kind, claim, Finding(reason, failure.message))
+        await self._shared.recorder.record(kind, claim, Event(reason, failure.message))
 
     async def _allocate(self, claimant: Claimant, claim: Object, pool: Pool) -> Object | Failure | None:
         """
@@ -244,7 +244,9 @@ class Engine:
                 return address
         raise RepeatError
 
-    async def _left_over(self, claimant: Claimant, pool: Pool, wanted: Place | None) -> Place | None:
+    async def _left_over(
+        self, claimant: Claimant, pool: Pool, wanted: AddressRange | None
+    ) -> AddressRange | None:
         """The address of an earlier try that did not create the object. It is released if it does not fit."""
         key = key_for(*claimant)
         if held := self._shared.allocations.held.get(key):
@@ -255,7 +257,7 @@ class Engine:
         return None
 
     async def _take(
-        self, claimant: Claimant, claim: Object, pool: Pool, place: Place, *, is_choice: bool
+        self, claimant: Claimant, claim: Object, pool: Pool, place: AddressRange, *, is_choice: bool
     ) -> Object | Failure | None:
         """Tries to get one address. Returns None if another one is worth trying."""
         pools = self._shared.pools
@@ -313,7 +315,7 @@ class Engine:
                 return False
             await self._shared.allocations.release(key_for(*claimant))
         except RefusedError as error:  # a daemon does not answer. The next comparison releases the address
-            self._shared.diary.daemon_failed(error)
+            self._shared.log.daemon_failed(error)
         finally:
             self._shared.pools.settle(pool, claimant)
         return True

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaveipam.controller.free_list import Book, Place
+from weaveipam.controller.free_list import AddressRange, Book
 from weaveipam.controller.machine_claims.contract import ClaimFormat, Failure, Offer, PoolFormat, Problem
 from weaveipam.controller.machine_claims.pools import Pool
 from weaveipam.controller.machine_claims.spaces import ANNOTATION
@@ -28,16 +28,16 @@ def invalid(form: PoolFormat, item: Object, *problems: object) -> str:
     return f"{_name_of(form, item)} is invalid. {'; '.join(map(str, problems))}"
 
 
-def requested(form: ClaimFormat, claim: Object) -> Place | None:
+def requested(form: ClaimFormat, claim: Object) -> AddressRange | None:
     """The address that a claim asks for; None for any. Raises ValueError if it is not an address."""
     text = form.requested(claim)
     try:
-        return Place.of(text) if text else None
+        return AddressRange.of(text) if text else None
     except ValueError as error:
         raise ValueError(f"the claim asks for an invalid address: {error}") from None
 
 
-def wanted(form: ClaimFormat, claim: Object, pool: Pool) -> Place | Failure | None:
+def wanted(form: ClaimFormat, claim: Object, pool: Pool) -> AddressRange | Failure | None:
     """The address that a claim must get. None: any."""
     name = f"{pool.key.kind} {pool.key.name}"
     if pool.item is None:
@@ -75,7 +75,7 @@ def exhausted(pool: Pool) -> Failure:
     return Failure(Problem.EXHAUSTED, ". ".join(sentences))
 
 
-def in_use(pool: Pool, place: Place) -> Failure:
+def in_use(pool: Pool, place: AddressRange) -> Failure:
     """Why a claim does not get the one address that it must get."""
     users = [other for other in pool.shared if place in other.places()]
     through = f" through {_pools(users)}" if users else ""
@@ -97,19 +97,19 @@ def _pools(pools: Iterable[Pool]) -> str:
     return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}" if others else name
 
 
-def outside(offer: Offer, places: Iterable[Place]) -> tuple[Place, ...]:
+def outside(offer: Offer, places: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
     """Those of some addresses that are not in a pool, sorted."""
     book = Book(offer.spans, block=offer.block)
     return tuple(sorted({place for place in places if book.span_of(place) is None}))
 
 
-def missing(form: PoolFormat, item: Object, places: Iterable[Place]) -> str:
+def missing(form: PoolFormat, item: Object, places: Iterable[AddressRange]) -> str:
     """The sentence for addresses that are in use, but not in the pool. At least one."""
     name = _name_of(form, item)
     return f"{_some(places)} in use, but not in {name}. Extend the pool, or delete the claims first"
 
 
-def needed(form: PoolFormat, item: Object, places: Iterable[Place]) -> str:
+def needed(form: PoolFormat, item: Object, places: Iterable[AddressRange]) -> str:
     """The sentence for a deleted pool with addresses in use. At least one."""
     return f"{_name_of(form, item)} cannot be deleted yet. {_some(places)} in use. Delete the claims first"
 
@@ -118,7 +118,7 @@ def _name_of(form: PoolFormat, item: Object) -> str:
     return f"{form.kind.name} {item['metadata']['name']}"
 
 
-def _some(places: Iterable[Place]) -> str:
+def _some(places: Iterable[AddressRange]) -> str:
     """The first address, how many others there are, and the verb."""
     first, *others = sorted(set(places))
     if not others:

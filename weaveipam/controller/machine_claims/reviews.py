@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.cluster_api import POOLS, VERSIONS, ClusterApiClaims
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, is_moved
@@ -76,7 +76,7 @@ class Reviews:
         used = await self._used(form, item)
         return Decision(refusals.needed(form, item, used)) if used else ALLOWED
 
-    async def _used(self, form: PoolFormat, item: Object) -> list[Place]:
+    async def _used(self, form: PoolFormat, item: Object) -> list[AddressRange]:
         """The addresses of all objects that refer to a pool."""
         namespace = item["metadata"].get("namespace", "")
         wanted = form.key_of((namespace, item["metadata"]["name"]))
@@ -106,11 +106,11 @@ def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decisio
     return ALLOWED
 
 
-def _place_of(form: PoolFormat, claims: ClaimFormat, address: Object) -> list[Place]:
+def _place_of(form: PoolFormat, claims: ClaimFormat, address: Object) -> list[AddressRange]:
     """The address of an object, if it has a valid one."""
     text, length = claims.address_of(address)
     try:
-        return [Place.of(text, length if form.gives_blocks else None)]
+        return [AddressRange.of(text, length if form.gives_blocks else None)]
     except ValueError:
         return []
 

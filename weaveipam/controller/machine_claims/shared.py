@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from weaveipam.controller.allocations import Allocations
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.pools import Pools
 from weaveipam.controller.machine_claims.queue import Claimant
 from weaveipam.kube.client import Client
@@ -24,8 +24,8 @@ class Shared:
     """What the handlers of claims, addresses and pools share."""
 
     client: Client
-    announcer: Announcer
-    diary: Diary
+    recorder: EventRecorder
+    log: Log
     allocations: Allocations
     pools: Pools
     again: Callable[[Claimant], None]

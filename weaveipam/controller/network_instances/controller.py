@@ -15,9 +15,9 @@ from contextlib import aclosing
 from functools import partial
 
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.controller.events import Announcer
+from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.installed import Found, Installed
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.network_instances import objects
 from weaveipam.controller.network_instances.agenda import (
     NEED_ROOM,
@@ -58,8 +58,8 @@ Full = dict[Hashable, str]
 async def serve_plans(
     client: Client,
     socket: str,
-    announcer: Announcer,
-    diary: Diary,
+    recorder: EventRecorder,
+    log: Log,
     leads: Leads,
     *,
     is_private: bool = False,
@@ -71,8 +71,8 @@ async def serve_plans(
     Args:
         client: Connected to the API server.
         socket: Of the daemon on this host.
-        announcer: Writes events.
-        diary: Writes the log.
+        recorder: Writes events.
+        log: Writes the log.
         leads: Asks whether no other controller has led meanwhile.
         is_private: Whether only this controller uses the daemon. Then the daemon has missed what other
             leaders did, so its instances are deleted first, and built again from the objects.
@@ -85,20 +85,20 @@ async def serve_plans(
             async with aclosing(Daemon(socket)) as daemon:
                 planner = Planner(daemon)
                 if is_private:
-                    await _delete_all(planner, diary)
-                await Engine(client, planner, announcer, diary, leads, quiet_s=quiet_s).run()
+                    await _delete_all(planner, log)
+                await Engine(client, planner, recorder, log, leads, quiet_s=quiet_s).run()
 
-    await Installed(client, diary, kinds).run(serve)
+    await Installed(client, log, kinds).run(serve)
 
 
-async def _delete_all(planner: Planner, diary: Diary) -> None:
+async def _delete_all(planner: Planner, log: Log) -> None:
     while True:
         try:
             # A daemon with peers has missed nothing, and has other clients.
             for name in () if await planner.has_peers() else await planner.instances():
                 await planner.delete_instance(name)
         except PlanError as error:
-            diary.daemon_failed(error)
+            log.daemon_failed(error)
             await asyncio.sleep(LOOK_S)
         else:
             return
@@ -118,28 +118,27 @@ class Engine:
         self,
         client: Client,
         planner: Planner,
-        announcer: Announcer,
-        diary: Diary,
+        recorder: EventRecorder,
+        log: Log,
         leads: Leads,
         *,
         quiet_s: float,
     ) -> None:
         self._quiet_s = quiet_s
         self._planner = planner
-        self._diary = diary
+        self._log = log
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
         self._places: dict[Member, Place] = {}
         """Where members may have a claim. It is still known if somebody removes the finalizer."""
         self._moving: set[Member] = set()
         """Members that keep their claim in one instance, because the instance that they name refuses them."""
-        self._instances = Reconciler(client, INSTANCES, self._work, diary, at_once=AT_ONCE)
+        self._instances = Reconciler(client, INSTANCES, self._work, log, at_once=AT_ONCE)
         self._followed = {INSTANCES: self._instances}
         for kind in (PREFIXES, CLAIMS):
-            self._followed[kind] = Reconciler(client, kind, partial(self._note_deletion, kind), diary)
+            self._followed[kind] = Reconciler(client, kind, partial(self._note_deletion, kind), log)
             self._followed[kind].seen = partial(self._enter, kind)
         self._writers = {
-            kind: Writer(client, kind, followed, announcer, leads)
-            for kind, followed in self._followed.items()
+            kind: Writer(client, kind, followed, recorder, leads) for kind, followed in self._followed.items()
         }
 
     async def run(self) -> None:
@@ -156,7 +155,7 @@ class Engine:
             try:
                 revision = await self._planner.revision()
             except PlanError as error:
-                self._diary.daemon_failed(error)
+                self._log.daemon_failed(error)
                 continue
             if time.monotonic() >= compare_at:
                 seen, compare_at = "", time.monotonic() + COMPARE_S
@@ -202,7 +201,7 @@ class Engine:
                 await self._serve_due(name, agenda)
                 await self._catch_up(name, agenda)
         except PlanError as error:
-            self._diary.daemon_failed(error)
+            self._log.daemon_failed(error)
             raise RepeatError from error
         if agenda.is_empty and key not in self._instances.objects:
             del self._agendas[name]
@@ -224,7 +223,7 @@ class Engine:
         try:
             stale = set(await self._planner.stale(agenda.held.values()))
         except PlanError as error:  # a daemon that is away must not stop all claims
-            self._diary.daemon_failed(error)
+            self._log.daemon_failed(error)
             stale = set(agenda.held.values()) if agenda.revision else set()
         agenda.due.update(member for member, holding in agenda.held.items() if holding in stale)
         agenda.wake()
@@ -285,7 +284,7 @@ class Engine:
             agenda.due.add(member)  # it keeps its turn until its new state arrives
             raise
         except ApiError as error:
-            self._diary.api_failed(error)
+            self._log.api_failed(error)
             agenda.note(member, agenda.held.get(member), Reason.UNAVAILABLE)
         except BaseException:
             agenda.due.add(member)

@@ -7,16 +7,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from weaveipam.controller.events import Announcer
+from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.network_instances import objects
 from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, LAST_PREFIX, Place
-from weaveipam.controller.nodes.removal import Finding
 from weaveipam.controller.reconciler import Reconciler, RepeatError
 from weaveipam.integrations.nephio.documents import read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import Claim, Holding
 from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import write_finalizer, write_metadata, write_status
 
 
@@ -40,7 +40,7 @@ class Writer:
     client: Client
     kind: Kind
     followed: Reconciler
-    announcer: Announcer
+    recorder: EventRecorder
     still_leads: Callable[[], Awaitable[bool]]
 
     async def metadata(self, item: Object, metadata: Mapping[str, Any]) -> Object:
@@ -62,7 +62,7 @@ class Writer:
         """Writes why an object is not ready, into its status and as an event."""
         status = objects.refused(item, fields, error)
         self.followed.wrote(await write_status(self.client, self.kind, item, status))
-        await self.announcer.tell_about(self.kind, item, Finding(error.reason.value, str(error)))
+        await self.recorder.record(self.kind, item, Event(error.reason.value, str(error)))
 
     async def holds(self, item: Object, holding: Holding) -> None:
         """Writes what an IPPrefix or IPClaim has."""
@@ -73,8 +73,8 @@ class Writer:
         if objects.annotation(item, LAST_PREFIX):
             await self.metadata(item, objects.annotated(item, LAST_PREFIX, ""))
         if is_new:
-            finding = Finding("Claimed", f"It has {holding.prefix} in {holding.instance}.", is_warning=False)
-            await self.announcer.tell_about(self.kind, item, finding)
+            event = Event("Claimed", f"It has {holding.prefix} in {holding.instance}.", is_warning=False)
+            await self.recorder.record(self.kind, item, event)
 
     async def waits(self, item: Object, holding: Holding | None, error: PlanError) -> None:
         """Writes why an IPPrefix or IPClaim is not ready, and what it still has."""

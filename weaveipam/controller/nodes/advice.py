@@ -12,10 +12,10 @@ from typing import Any
 
 from ring.ring import Peer
 from weaveipam.controller.nodes import bindings
-from weaveipam.controller.nodes.removal import Finding, Member, Plan, name_of, removed_finding
+from weaveipam.controller.nodes.removal import Member, Plan, name_of, removed_finding
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
-from weaveipam.kube.events import MESSAGE_MAX
+from weaveipam.kube.events import MESSAGE_MAX, Event
 
 OFF = "node.kubernetes.io/out-of-service"
 """The taint with which an operator says that a host is off."""
@@ -40,10 +40,10 @@ class Advice:
     namespace: str
     """Of the DaemonSet."""
 
-    def away(self) -> dict[str, Finding]:
+    def away(self) -> dict[str, Event]:
         """By the name of each Node whose daemon has long been silent: what to do."""
         return {
-            name_of(identity): Finding(
+            name_of(identity): Event(
                 "NodeAway",
                 f"the daemon of {name_of(identity)} does not answer, so no other node can use its addresses. "
                 + self._ways_out([identity]),
@@ -52,7 +52,7 @@ class Advice:
             if identity not in self._fenced
         }
 
-    def unknown(self) -> list[Finding]:
+    def unknown(self) -> list[Event]:
         """Advice about silent daemons that were never seen with a Node object."""
         lost = [identity for identity in self.plan.unknown if identity not in self._fenced]
         if not lost:
@@ -62,13 +62,13 @@ class Advice:
             f"{listed(lost)} do not answer, and were never seen with a Node object. They may be nodes of an "
             f"earlier Kubernetes cluster on the same disks.{blocks} {self._by_hand(lost)}"
         )
-        return [Finding("UnknownNode", message)]
+        return [Event("UnknownNode", message)]
 
-    def pods_in_the_way(self, identity: str, pods: Sequence[str]) -> Finding:
+    def pods_in_the_way(self, identity: str, pods: Sequence[str]) -> Event:
         """That an earlier identity stays while some pods, named with their namespaces, have its addresses."""
         namespace = pods[0].partition("/")[0]
         first = [pod.partition("/")[2] for pod in pods if pod.startswith(f"{namespace}/")][:NAMED_MAX]
-        return Finding(
+        return Event(
             "PodsHaveOldAddresses",
             f"the daemon of {name_of(identity)} has a new identity, as after the loss of its disk. The "
             f"earlier one, {identity}, is removed when no pod has its addresses any more: {listed(pods)}. "
@@ -76,7 +76,7 @@ class Advice:
             f"`kubectl -n {namespace} delete pod {' '.join(first)}`",
         )
 
-    def progress(self, asked: Collection[str]) -> list[Finding]:
+    def progress(self, asked: Collection[str]) -> list[Event]:
         """The progress of the removal of some identities: what it waits for, and what an operator can do."""
         removed = set(identities(self.view["removed"]))
         done = removed_finding(sorted(removed.intersection(asked)))
@@ -88,7 +88,7 @@ class Advice:
                 "half of the electors or more were deleted at once, so you must name the remaining daemons. "
                 f"If these are all, run `{self._command(left, needs_survivors=True)}`"
             )
-            return [*done, Finding("RemovalNeedsOperator", message)]
+            return [*done, Event("RemovalNeedsOperator", message)]
         silent = self._silent(self.view["awaited"])
         if not silent:
             return [*done]
@@ -96,16 +96,16 @@ class Advice:
             f"the addresses of {listed(left)} are freed when all other daemons have answered. That waits for "
             f"{listed([self._shown(identity) for identity in silent])}. {self._ways_out(silent)}"
         )
-        return [*done, Finding("RemovalWaits", message)]
+        return [*done, Event("RemovalWaits", message)]
 
-    def shortened(self, finding: Finding) -> Finding:
-        """A finding for an event. If its command is too long for that, it says where the command is."""
-        if len(finding.message) <= MESSAGE_MAX:
-            return finding
+    def shortened(self, event: Event) -> Event:
+        """A event for an event. If its command is too long for that, it says where the command is."""
+        if len(event.message) <= MESSAGE_MAX:
+            return event
         where = f"kubectl -n {self.namespace} get configmap {bindings.NAME} -o jsonpath='{{.data.status}}'"
         rest = f"... To see the whole command, run `{where}`"
-        start = finding.message.partition(" `kubectl ")[0]
-        return finding._replace(message=start[: MESSAGE_MAX - len(rest)] + rest)
+        start = event.message.partition(" `kubectl ")[0]
+        return event._replace(message=start[: MESSAGE_MAX - len(rest)] + rest)
 
     @property
     def _fenced(self) -> list[str]:

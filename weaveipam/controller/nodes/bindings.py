@@ -2,7 +2,7 @@
 Stores on which Node object each daemon runs, in a ConfigMap.
 
 It is in the same API server as the Node objects. So if the server is restored from a backup, or created
-again, both match.  The ConfigMap also shows the findings to operators.
+again, both match.  The ConfigMap also shows the events to operators.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from weaveipam.controller.nodes.removal import Bindings, Finding
+from weaveipam.controller.nodes.removal import Bindings
 from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError, Object
+from weaveipam.kube.events import Event
 
 NAME = "weaveipam-nodes"
 
@@ -24,7 +25,7 @@ class Stored:
     """Id of the daemons' cluster; empty if unknown."""
     bindings: Bindings = field(default_factory=dict)
     status: str = ""
-    """One line for each finding."""
+    """One line for each event."""
     unbound: tuple[str, ...] = ()
     """Identities of members that may run on hosts outside Kubernetes, sorted."""
     source: Object | None = None
@@ -54,9 +55,9 @@ async def read(client: Client, namespace: str) -> Stored:
         return Stored()
 
 
-def status_of(findings: Iterable[Finding]) -> str:
-    """The text about the findings in the ConfigMap."""
-    return "".join(f"{finding.reason}: {finding.message}\n" for finding in findings)
+def status_of(events: Iterable[Event]) -> str:
+    """The text about the events in the ConfigMap."""
+    return "".join(f"{event.reason}: {event.message}\n" for event in events)
 
 
 async def write(client: Client, namespace: str, before: Stored, after: Stored) -> Stored:

@@ -23,7 +23,8 @@ import math
 from collections.abc import Collection
 
 from weaveipam.controller.nodes.bindings import Stored
-from weaveipam.controller.nodes.removal import GRACE_S, Bindings, Finding, Member, Node
+from weaveipam.controller.nodes.removal import GRACE_S, Bindings, Member, Node
+from weaveipam.kube.events import Event
 
 
 def unbound(members: Collection[Member], bindings: Bindings, before: Collection[str] = ()) -> tuple[str, ...]:
@@ -79,9 +80,9 @@ class Ending:
         return now >= self._since + self._grace_s
 
 
-def over(cluster: str) -> Finding:
+def over(cluster: str) -> Event:
     """The message for operators."""
-    return Finding(
+    return Event(
         "ClusterOver",
         f"all nodes of the cluster {cluster} were deleted, so the daemons of new nodes begin a new one",
         is_warning=False,

@@ -20,16 +20,17 @@ from typing import Any
 
 from weaveipam.client.blocking import Client as Daemon
 from weaveipam.client.blocking import RefusedError, UnreachableError, path_of
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.nodes import bindings
 from weaveipam.controller.nodes.advice import NAMED_MAX, OFF, Advice, identities
 from weaveipam.controller.nodes.cluster_end import Ending, over, unbound
 from weaveipam.controller.nodes.old_pods import pods_of
-from weaveipam.controller.nodes.removal import Deletions, Finding, Member, Node, Plan, name_of
+from weaveipam.controller.nodes.removal import Deletions, Member, Node, Plan, name_of
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, PODS, ApiError, Client, ConflictError, Object
 from weaveipam.kube.discovery import Discovery
+from weaveipam.kube.events import Event
 from weaveipam.kube.formation import Entry
 from weaveipam.kube.node import is_cordoned, taints_of
 from weaveipam.kube.watch import watch
@@ -54,8 +55,8 @@ class Keeper:
         namespace: Where bindings are stored.
         deletions: Plans the removals. Must be new, because grace times begin when this controller starts
             to lead.
-        announcer: Shows findings to operators.
-        diary: Writes the log.
+        recorder: Shows events to operators.
+        log: Writes the log.
     """
 
     def __init__(
@@ -64,8 +65,8 @@ class Keeper:
         daemon: Daemon,
         namespace: str,
         deletions: Deletions,
-        announcer: Announcer,
-        diary: Diary,
+        recorder: EventRecorder,
+        log: Log,
     ) -> None:
         self._client = client
         self._daemon = daemon
@@ -73,8 +74,8 @@ class Keeper:
         self._deletions = deletions
         self._ending = Ending(deletions.grace_s)
         self._discovery = Discovery(client, namespace)
-        self._announcer = announcer
-        self._diary = diary
+        self._recorder = recorder
+        self._log = log
         self._nodes: tuple[Node, ...] | None = None
         self._cordoned = asyncio.Event()
         self._heard_at = time.monotonic()
@@ -93,9 +94,9 @@ class Keeper:
                 except ConflictError:
                     continue  # another controller has just taken over, or an operator has edited the bindings
                 except (ApiError, ConfigError) as error:
-                    self._diary.api_failed(error)
+                    self._log.api_failed(error)
                 except (RefusedError, UnreachableError) as error:
-                    self._diary.daemon_failed(error)
+                    self._log.daemon_failed(error)
             following.cancel()
 
     async def _rest(self) -> None:
@@ -107,7 +108,7 @@ class Keeper:
 
     async def _follow_nodes(self) -> None:
         cordoned: set[str] = set()
-        async for nodes in watch(self._client, NODES, keep=_trimmed, failed=self._diary.api_failed):
+        async for nodes in watch(self._client, NODES, keep=_trimmed, failed=self._log.api_failed):
             self._nodes = tuple(map(node_of, nodes.values()))
             before, cordoned = cordoned, {node.name for node in self._nodes if node.is_leaving}
             if cordoned - before:
@@ -152,16 +153,16 @@ class Keeper:
         advice = Advice(plan, members, view, self._namespace)
         of_nodes = advice.away()
         of_nodes |= {name_of(old): advice.pods_in_the_way(old, its) for old, its in pods.items() if its}
-        findings = [*plan.findings, *advice.progress(names), *advice.unknown()]
-        findings += islice(of_nodes.values(), NAMED_MAX)
+        events = [*plan.events, *advice.progress(names), *advice.unknown()]
+        events += islice(of_nodes.values(), NAMED_MAX)
         removed = identities(view["removed"])
         left = {identity: uid for identity, uid in plan.bindings.items() if identity not in removed}
-        await self._tell([advice.shortened(finding) for finding in findings])
+        await self._tell([advice.shortened(event) for event in events])
         for node in self._nodes or ():
-            if finding := of_nodes.get(node.name):
+            if event := of_nodes.get(node.name):
                 subject = {"metadata": {"name": node.name, "uid": node.uid}}
-                await self._announcer.tell_about(NODES, subject, advice.shortened(finding))
-        noted = bindings.Stored(cluster, left, bindings.status_of(findings), others)
+                await self._recorder.record(NODES, subject, advice.shortened(event))
+        noted = bindings.Stored(cluster, left, bindings.status_of(events), others)
         await bindings.write(self._client, self._namespace, stored, noted)
 
     async def _look_for_end(self) -> None:
@@ -200,7 +201,7 @@ class Keeper:
             try:
                 listing = await self._client.listing(PODS, fields=f"spec.nodeName={name_of(identity)}")
             except ApiError as error:  # other removals go on
-                self._diary.api_failed(error)
+                self._log.api_failed(error)
                 found[identity] = []
                 continue
             if pods := pods_of(identity, listing.items, runs):
@@ -215,16 +216,16 @@ class Keeper:
             self._unknown.update(identity for identity in names if f"no member {identity}." in str(error))
             raise
 
-    async def _tell(self, findings: Collection[Finding]) -> None:
-        for finding in findings:
-            await self._announcer.tell(finding)
+    async def _tell(self, events: Collection[Event]) -> None:
+        for event in events:
+            await self._recorder.record_for_nodes(event)
 
     async def _ask(self, method: str, target: str, body: object = None) -> Any:
         return await asyncio.to_thread(self._daemon.ask, method, target, body)
 
 
-def _foreign(stored: str, cluster: str) -> Finding:
-    return Finding(
+def _foreign(stored: str, cluster: str) -> Event:
+    return Event(
         "AnotherCluster",
         f"no daemon is removed, as the ConfigMap {bindings.NAME} describes cluster {stored}, and the "
         f"daemon on this host belongs to {cluster}. If this cluster is new, delete the ConfigMap's data",

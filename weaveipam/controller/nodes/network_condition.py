@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from datetime import UTC, datetime
 
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.kube.client import NODES, PODS, Client, Object, StrategicPatch
 from weaveipam.kube.objects import condition_of
@@ -26,7 +26,7 @@ _CONTAINER = "routes"
 """Its readiness probe shows whether all routes are set. An installation for addresses only has none."""
 
 
-async def clear_network_unavailable(client: Client, namespace: str, diary: Diary) -> None:
+async def clear_network_unavailable(client: Client, namespace: str, log: Log) -> None:
     """Works until cancelled. `namespace` is that of the DaemonSet."""
     routed: set[str] = set()
 
@@ -36,10 +36,10 @@ async def clear_network_unavailable(client: Client, namespace: str, diary: Diary
             change = StrategicPatch(status={"conditions": [_cleared()]})
             nodes.wrote(await client.patch(NODES, name, change, part="status"))
 
-    nodes = Reconciler(client, NODES, clear, diary, keep=_reduced_node)
+    nodes = Reconciler(client, NODES, clear, log, keep=_reduced_node)
     async with asyncio.TaskGroup() as group:
         group.create_task(nodes.run())
-        changes = watch(client, PODS, namespace, labels=_PODS, keep=_reduced_pod, failed=diary.api_failed)
+        changes = watch(client, PODS, namespace, labels=_PODS, keep=_reduced_pod, failed=log.api_failed)
         async for pods in changes:
             before, routed = routed, {pod["node"] for pod in pods.values() if pod["has_routes"]}
             for name in routed - before:

@@ -24,6 +24,7 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from weaveipam.core.protocol.wording import listed
+from weaveipam.kube.events import Event
 
 GRACE_S = 60.0
 """Seconds for the pods of a deleted node to end, or for its kubelet to register it again."""
@@ -89,15 +90,6 @@ Bindings = Mapping[str, str]
 """The UID of the Node object on which each daemon runs, by identity."""
 
 
-class Finding(NamedTuple):
-    """A message for operators."""
-
-    reason: str
-    """One word in CamelCase, as in events."""
-    message: str
-    is_warning: bool = True
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
     """What to do now, in the order of the fields."""
@@ -110,7 +102,7 @@ class Plan:
     """Identities on whose Nodes new ones run; sorted. Remove each when no pod has its addresses."""
     leaving: tuple[str, ...] = ()
     """Names of daemons on cordoned nodes, which should not be electors; sorted."""
-    findings: tuple[Finding, ...] = ()
+    events: tuple[Event, ...] = ()
     silent: tuple[str, ...] = ()
     """All identities that do not answer. Those in the next fields have done so for the grace time."""
     away: tuple[str, ...] = ()
@@ -179,7 +171,7 @@ class Deletions:
             if not _are_too_many(lasting, there):
                 return Plan(bindings=bound)
             self._gone_since.clear()
-            return Plan(bindings=bound, findings=(_doubt(sorted(member.name for member in lasting)),))
+            return Plan(bindings=bound, events=(_doubt(sorted(member.name for member in lasting)),))
         going = [identity for identity in gone if not _may_be_back(identity, by_uid, bound)]
         done = [member.identity for member in members if member.is_removed and member.identity in bindings]
         staying = [name for name in self._lasting(self._silent_since, now) if name not in {*going, *earlier}]
@@ -190,7 +182,7 @@ class Deletions:
             remove=self._due(going, now, is_blocked=len(silent) > len(going)),
             earlier=self._lasting(self._earlier_since, now),
             leaving=tuple(sorted(node.name for node in nodes if node.is_leaving)),
-            findings=removed_finding(done),
+            events=removed_finding(done),
             silent=tuple(silent),
             away=tuple(identity for identity in left if name_of(identity) in idle),
             unknown=tuple(name for name in left if name_of(name) not in idle and name not in bound),
@@ -287,8 +279,8 @@ def _bind(
     return bound
 
 
-def _doubt(strays: Sequence[str]) -> Finding:
-    return Finding(
+def _doubt(strays: Sequence[str]) -> Event:
+    return Event(
         "NodesMissing",
         f"no daemon is removed, as {listed(strays)} run and have no Node objects. If the API server was "
         "restored from a backup, restart the kubelets there: they register their nodes again. If these hosts "
@@ -296,7 +288,7 @@ def _doubt(strays: Sequence[str]) -> Finding:
     )
 
 
-def removed_finding(identities: Sequence[str]) -> tuple[Finding, ...]:
+def removed_finding(identities: Sequence[str]) -> tuple[Event, ...]:
     """That some daemons were removed; nothing if there are none."""
     if not identities:
         return ()
@@ -304,4 +296,4 @@ def removed_finding(identities: Sequence[str]) -> tuple[Finding, ...]:
         f"{listed(identities)} was removed, as its Node is deleted, is out of service, or runs a new daemon. "
         "Other daemons took over its addresses"
     )
-    return (Finding("NodeRemoved", message, is_warning=False),)
+    return (Event("NodeRemoved", message, is_warning=False),)

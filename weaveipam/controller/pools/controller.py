@@ -10,9 +10,8 @@ from collections.abc import Collection
 
 from weaveipam.client.blocking import RefusedError, UnreachableError
 from weaveipam.config.pools import KEYS
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.deletion import POOLS, PoolDeletions, again, is_unwanted
 from weaveipam.controller.pools.index import Claims
@@ -24,6 +23,7 @@ from weaveipam.core.protocol.name_pools import are_names
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import DEFINITIONS, Condition, is_uninstall
 
 LOOK_S = 5.0
@@ -45,8 +45,8 @@ class WeavePools:
     Args:
         client: Connected to the API server.
         cluster: The pools.
-        announcer: Writes events.
-        diary: Writes the log.
+        recorder: Writes events.
+        log: Writes the log.
         look_s: Seconds between two looks at the cluster's pools.
     """
 
@@ -54,20 +54,18 @@ class WeavePools:
         self,
         client: Client,
         cluster: ClusterPools,
-        announcer: Announcer,
-        diary: Diary,
+        recorder: EventRecorder,
+        log: Log,
         look_s: float = LOOK_S,
     ) -> None:
         self._look_s = look_s
         self._client = client
         self._cluster = cluster
-        self._announcer = announcer
-        self._diary = diary
+        self._recorder = recorder
+        self._log = log
         self._deletions = PoolDeletions(client, cluster)
-        self._objects = Reconciler(
-            client, POOLS, self._handle, diary, at_once=4, deleted=self._deletions.note
-        )
-        self._reservations = Reservations(client, cluster, diary, self._again)
+        self._objects = Reconciler(client, POOLS, self._handle, log, at_once=4, deleted=self._deletions.note)
+        self._reservations = Reservations(client, cluster, log, self._again)
         self._claims = Claims()
         self._cluster_seen = ""
         """The id of the cluster at the last look."""
@@ -75,7 +73,7 @@ class WeavePools:
         """Pools without an object, by the name that the object will have."""
         self._vanished: set[Key] = set()
         """Objects whose pool was missing when it was last looked for."""
-        self._equality = Equality(client, cluster, announcer, self._objects, self._reservations)
+        self._equality = Equality(client, cluster, recorder, self._objects, self._reservations)
 
     async def run(self) -> None:
         """Works until cancelled."""
@@ -90,7 +88,7 @@ class WeavePools:
         await self._reservations.listed()
         while missing := await self._unknown_keys():
             detail = f"the definition of WeavePools lacks {missing}. Apply the manifest of this version"
-            self._diary.api_failed(ConfigError(detail))
+            self._log.api_failed(ConfigError(detail))
             await asyncio.sleep(OUTDATED_S)
         for key, item in self._objects.objects.items():
             self._claims.note(key, item)
@@ -109,7 +107,7 @@ class WeavePools:
                     recount_at = _pause(began)
                     count_at = max(began + COUNT_LOOKS * self._look_s, recount_at)
             except (RefusedError, UnreachableError) as error:
-                self._diary.daemon_failed(error)
+                self._log.daemon_failed(error)
             await self._rest()
 
     async def _rest(self) -> None:
@@ -228,7 +226,7 @@ class WeavePools:
         condition = deleting(item, obstacle) if obstacle else in_force(self._equality.table(pool))
         item = await self._equality.write(item, pool, condition)
         if obstacle:
-            await self._announcer.tell_about(POOLS, item, Finding("DeletionWaits", condition.message))
+            await self._recorder.record(POOLS, item, Event("DeletionWaits", condition.message))
         self._objects.again(key)
 
     def _is_gone(self, item: Object, pool: str) -> bool:

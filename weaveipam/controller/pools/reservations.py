@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.pool_cache import ClusterPools
-from weaveipam.controller.pools.spec import Places, Table, places_of, texts_of, without
+from weaveipam.controller.pools.spec import AddressSet, Table, places_of, texts_of, without
 from weaveipam.controller.pools.status import short_ranges
 from weaveipam.controller.reconciler import Key, Reconciler, key_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -28,7 +28,7 @@ class Wish(NamedTuple):
     """The addresses of some object."""
 
     network: str
-    places: Places
+    places: AddressSet
 
 
 class Reservations:
@@ -38,19 +38,19 @@ class Reservations:
     Args:
         client: Connected to the API server.
         cluster: The pools.
-        diary: Writes the log.
+        log: Writes the log.
         changed: Gets the names of pools that must reserve other addresses than before.
     """
 
     def __init__(
-        self, client: Client, cluster: ClusterPools, diary: Diary, changed: Callable[[Collection[str]], None]
+        self, client: Client, cluster: ClusterPools, log: Log, changed: Callable[[Collection[str]], None]
     ) -> None:
         self.shares: dict[str, tuple[str, ...]] = {}
         """The addresses that each pool must reserve, by its name."""
         self.applied: dict[str, tuple[str, ...]] = {}
         """What each pool does reserve."""
         self._objects = Reconciler(
-            client, RESERVATIONS, self._handle, diary, at_once=4, deleted=self._note_deleted
+            client, RESERVATIONS, self._handle, log, at_once=4, deleted=self._note_deleted
         )
         self._deleted: dict[Key, Object] = {}
         self._client = client

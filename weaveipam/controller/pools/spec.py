@@ -22,7 +22,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, is_identical
 Table: TypeAlias = dict[str, Any]
 """The table of a pool, as `weaveipam.config.pools` reads it."""
 
-Places: TypeAlias = dict[Family, tuple[Range, ...]]
+AddressSet: TypeAlias = dict[Family, tuple[Range, ...]]
 """Addresses of both families."""
 
 INTEGER_MAX = 2**63 - 1
@@ -110,7 +110,7 @@ def is_same(table: Table, current: Pool, *, exactly: bool = False) -> bool:
     return is_identical([wanted], [current]) if exactly else wanted == current
 
 
-def spec_of(definition: Mapping[str, Any], shared: Places | None = None) -> Table:
+def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> Table:
     """
     The `spec` for a pool, as short as possible.
 
@@ -172,26 +172,26 @@ def _value(key: str, value: Any) -> Any:
     return str(value) if key in _COUNTS and value > INTEGER_MAX else value
 
 
-def reserved_in(definition: Mapping[str, Any]) -> Places:
+def reserved_in(definition: Mapping[str, Any]) -> AddressSet:
     """The addresses that a pool reserves. Its definition from the HTTP API has them at the ranges."""
     ranges = [entry for entry in definition["ranges"] if isinstance(entry, dict)]
     return places_of(text for entry in ranges for text in entry.get("reserve", ()))
 
 
-def usable_in(table: Table) -> Places:
+def usable_in(table: Table) -> AddressSet:
     """The addresses of a pool that it does not exclude."""
     ranges = [{"range": entry} if isinstance(entry, str) else entry for entry in table["ranges"]]
     excluded = [text for entry in (table, *ranges) for text in entry.get("exclude", ())]
     return without(places_of(entry["range"] for entry in ranges), places_of(excluded))
 
 
-def without(places: Places, others: Places) -> Places:
+def without(places: AddressSet, others: AddressSet) -> AddressSet:
     """The addresses that are not among others."""
     left = {family: subtract(ranges, others.get(family, ())) for family, ranges in places.items()}
     return {family: ranges for family, ranges in left.items() if ranges}
 
 
-def places_of(texts: Iterable[str]) -> Places:
+def places_of(texts: Iterable[str]) -> AddressSet:
     """
     The addresses of some ranges.
 
@@ -204,6 +204,6 @@ def places_of(texts: Iterable[str]) -> Places:
     return {family: union(ranges) for family, ranges in found.items()}
 
 
-def texts_of(places: Places) -> list[str]:
+def texts_of(places: AddressSet) -> list[str]:
     """The reverse of `places_of`, sorted."""
     return [format_range(family, addresses) for family in sorted(places) for addresses in places[family]]

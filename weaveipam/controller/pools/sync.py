@@ -12,8 +12,7 @@ from typing import NamedTuple
 
 from weaveipam.client.blocking import RefusedError
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.pool_cache import WAITS, ClusterPools, change_waits, refusal_of
 from weaveipam.controller.pools.deletion import POOLS, advice
 from weaveipam.controller.pools.reservations import Reservations
@@ -32,6 +31,7 @@ from weaveipam.controller.pools.status import counts_of, short_ranges
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
 from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.client import Client, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition, condition_of, with_conditions, write_spec, write_status
 
 _DELETING = "Deleting"
@@ -54,7 +54,7 @@ class Equality:
     Args:
         client: Connected to the API server.
         cluster: The pools.
-        announcer: Writes events.
+        recorder: Writes events.
         objects: Gets each object that is written.
         reservations: Know which addresses other objects reserve.
     """
@@ -63,13 +63,13 @@ class Equality:
         self,
         client: Client,
         cluster: ClusterPools,
-        announcer: Announcer,
+        recorder: EventRecorder,
         objects: Reconciler,
         reservations: Reservations,
     ) -> None:
         self._client = client
         self._cluster = cluster
-        self._announcer = announcer
+        self._recorder = recorder
         self._objects = objects
         self._reservations = reservations
         self._settled: dict[Key, _Settled] = {}
@@ -122,7 +122,7 @@ class Equality:
             f"pool {pool} was changed by a command or a configuration file, so this object was changed too: "
             f"generation {item['metadata']['generation']}"
         )
-        await self._announcer.tell_about(POOLS, item, Finding("Followed", message, is_warning=False))
+        await self._recorder.record(POOLS, item, Event("Followed", message, is_warning=False))
         return item
 
     async def _apply(self, key: Key, item: Object, pool: str, wanted: Table) -> Object:
@@ -142,19 +142,19 @@ class Equality:
             condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
             if refusal.reason == WAITS and pool in self._cluster.tables:
                 condition = change_waits(refusal.message)
-                refusal = Finding(condition.reason, condition.message)
+                refusal = Event(condition.reason, condition.message)
             item = await self.write(item, pool, condition)
-            await self._announcer.tell_about(POOLS, item, refusal)
+            await self._recorder.record(POOLS, item, refusal)
             raise RepeatError from None
         if not is_edit:
             return item
         self._reservations.assign()  # the pool may have other addresses now
         generation = item["metadata"]["generation"]  # so that each change has an event of its own
         message = f"the members have agreed to generation {generation} of pool {pool}"
-        await self._announcer.tell_about(POOLS, item, Finding("Changed", message, is_warning=False))
+        await self._recorder.record(POOLS, item, Event("Changed", message, is_warning=False))
         return item
 
-    async def _explain(self, pool: str, wanted: Table, refusal: Finding) -> Finding:
+    async def _explain(self, pool: str, wanted: Table, refusal: Event) -> Event:
         """The refusal of a change. If the change removes addresses in use, it names their pods."""
         table = self._cluster.tables.get(pool)
         if refusal.reason != "InUse" or table is None:

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from weaveipam.client.blocking import Client as Daemon
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.log import Diary
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
 from weaveipam.kube.client import Client
 
 
@@ -17,7 +17,7 @@ class Access(NamedTuple):
     client: Client
     daemon: Daemon
     namespace: str
-    announcer: Announcer
-    diary: Diary
+    recorder: EventRecorder
+    log: Log
     still_leads: Callable[[], Awaitable[bool]]
     """Asks whether no other controller has led since this one began."""

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from urllib.parse import quote
 
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.sources import Part, Source
@@ -18,7 +18,7 @@ SHARED = "shared:"
 SHARING_CHARACTERS_MAX = 100
 
 
-def key_for(service: Service, place: Place) -> str:
+def key_for(service: Service, place: AddressRange) -> str:
     """The key of an address at the daemons. Services that share it have the same key."""
     if not service.sharing_key:
         return f"{PREFIX}{service.name}/{place.address}"
@@ -41,22 +41,22 @@ class Ledger:
     def __init__(self) -> None:
         self.services: dict[Key, Service] = {}
         """Those with addresses or offers, also of other controllers."""
-        self.allocated: dict[Place, str] = {}
+        self.allocated: dict[AddressRange, str] = {}
         """The keys at the daemons."""
-        self.blocked: dict[Place, str] = {}
+        self.blocked: dict[AddressRange, str] = {}
         """Addresses that the daemons have refused, with the reason."""
-        self.in_use: Mapping[Place, str] = {}
+        self.in_use: Mapping[AddressRange, str] = {}
         """The addresses of gateways and of the API server, each with its role."""
         self.changed: Callable[[Hashable], None] = lambda _: None
         """Gets each topic of `Waiting` for which there is news."""
-        self.unused: Callable[[Place], None] = lambda _: None
+        self.unused: Callable[[AddressRange], None] = lambda _: None
         """Gets each allocated address that has lost its last Service."""
-        self._offers: dict[Key, tuple[Place, ...]] = {}
-        self._users: dict[Place, dict[Key, Service]] = {}
-        self._shared: dict[str, dict[Place, int]] = {}
+        self._offers: dict[Key, tuple[AddressRange, ...]] = {}
+        self._users: dict[AddressRange, dict[Key, Service]] = {}
+        self._shared: dict[str, dict[AddressRange, int]] = {}
         """For each sharing key its addresses, each with its number of Services."""
         self._parts: list[tuple[Source, Part]] = []
-        self._held: dict[Place, bool] = {}
+        self._held: dict[AddressRange, bool] = {}
         """The addresses that are not free, and whether a Service has them."""
 
     def use(self, sources: Iterable[Source]) -> None:
@@ -69,19 +69,19 @@ class Ledger:
                     part.book.hold(place)
                     part.used += is_used
 
-    def users(self, place: Place) -> Mapping[Key, Service]:
+    def users(self, place: AddressRange) -> Mapping[Key, Service]:
         """The Services that have an address, or are about to get it."""
         return self._users.get(place, {})
 
-    def shared(self, sharing_key: str) -> Iterable[Place]:
+    def shared(self, sharing_key: str) -> Iterable[AddressRange]:
         """The addresses of the Services with a sharing key."""
         return self._shared.get(sharing_key, ())
 
-    def offers(self, key: Key) -> tuple[Place, ...]:
+    def offers(self, key: Key) -> tuple[AddressRange, ...]:
         """The addresses that a Service is about to get."""
         return self._offers.get(key, ())
 
-    def note(self, key: Key, service: Service | None, offers: Sequence[Place] | None = None) -> None:
+    def note(self, key: Key, service: Service | None, offers: Sequence[AddressRange] | None = None) -> None:
         """
         Notes the present state of a Service.
 
@@ -109,7 +109,7 @@ class Ledger:
                 for state in filter(None, (before, service)):
                     self.changed(("sharing", state.sharing_key))
 
-    def note_allocation(self, place: Place, key: str | None) -> None:
+    def note_allocation(self, place: AddressRange, key: str | None) -> None:
         """Notes the key that has an address at the daemons. None: it was released."""
         if key is None:
             self.allocated.pop(place, None)
@@ -117,7 +117,7 @@ class Ledger:
             self.allocated[place] = key
         self._settle(place)
 
-    def block(self, place: Place, why: str) -> None:
+    def block(self, place: AddressRange, why: str) -> None:
         """Keeps Services from an address until `unblock`."""
         self.blocked[place] = why
         self._settle(place)
@@ -129,14 +129,14 @@ class Ledger:
             self._settle(place)
             self.changed(("address", place))
 
-    def note_in_use(self, roles: Mapping[Place, str]) -> None:
+    def note_in_use(self, roles: Mapping[AddressRange, str]) -> None:
         """Replaces `in_use`. A Service that has such an address keeps it."""
         before, self.in_use = self.in_use, roles
         for place in before.keys() ^ roles.keys():
             self._settle(place)
             self.changed(("address", place))
 
-    def _count(self, service: Service, places: Iterable[Place], step: int) -> None:
+    def _count(self, service: Service, places: Iterable[AddressRange], step: int) -> None:
         sharing_key = service.sharing_key
         for place in places:
             if step > 0:
@@ -153,7 +153,7 @@ class Ledger:
                 if not counts:
                     del self._shared[sharing_key]
 
-    def _settle(self, place: Place) -> None:
+    def _settle(self, place: AddressRange) -> None:
         """Makes the books agree with what is known about an address."""
         is_used = place in self._users
         if not is_used and place in self.allocated:
@@ -173,7 +173,7 @@ class Ledger:
                     self.changed(("free", str(source), place.family, part.text))
 
 
-def _places(service: Service) -> tuple[Place, ...]:
+def _places(service: Service) -> tuple[AddressRange, ...]:
     """The addresses of a Service, and those that another controller has written in their place."""
     return (*service.addresses, *service.written) if service.is_replaced else service.addresses
 

@@ -9,8 +9,8 @@ from weakref import WeakValueDictionary
 
 from weaveipam.client.blocking import RefusedError, UnreachableError
 from weaveipam.controller.allocations import Allocations, TakenError
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.log import Diary
+from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.log import Log
 from weaveipam.controller.services.address_table import Ledger, key_for, labels_for
 from weaveipam.controller.services.service import Service
 from weaveipam.errors import ConfigError
@@ -27,7 +27,7 @@ class Holdings:
     Args:
         allocations: Those of Services.
         ledger: Gets the results.
-        diary: Gets failures.
+        log: Gets failures.
         still_leads: Asks whether no other controller has led since this one began.
     """
 
@@ -35,16 +35,16 @@ class Holdings:
         self,
         allocations: Allocations,
         ledger: Ledger,
-        diary: Diary,
+        log: Log,
         still_leads: Callable[[], Awaitable[bool]],
     ) -> None:
         self._allocations = allocations
         self._ledger = ledger
-        self._diary = diary
+        self._log = log
         self._still_leads = still_leads
-        self._locks: WeakValueDictionary[Place, asyncio.Lock] = WeakValueDictionary()
-        self._unused: asyncio.Queue[Place] = asyncio.Queue()
-        self._failed: dict[str, list[Place]] = {}
+        self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
+        self._unused: asyncio.Queue[AddressRange] = asyncio.Queue()
+        self._failed: dict[str, list[AddressRange]] = {}
         """Addresses that could not be released, by their daemon."""
         ledger.unused = self._unused.put_nowait
 
@@ -69,12 +69,12 @@ class Holdings:
             if self._ledger.allocated.get(place) != key:
                 self._ledger.note_allocation(place, key)
 
-    def is_secure(self, place: Place) -> bool:
+    def is_secure(self, place: AddressRange) -> bool:
         """Whether a daemon has allocated an address for one of its Services."""
         key = self._ledger.allocated.get(place)
         return any(key == key_for(user, place) for user in self._ledger.users(place).values())
 
-    async def secure(self, service: Service, place: Place) -> None:
+    async def secure(self, service: Service, place: AddressRange) -> None:
         """Allocates an address that the ledger has for a Service. Raises as `Allocations.allocate`."""
         async with self._locks.setdefault(place, asyncio.Lock()):
             if self.is_secure(place):
@@ -88,13 +88,13 @@ class Holdings:
                     raise
             self._ledger.note_allocation(place, key)
 
-    async def _is_allocated(self, key: str, place: Place) -> bool:
+    async def _is_allocated(self, key: str, place: AddressRange) -> bool:
         """Whether another leader has allocated an address, at its own daemon."""
         with suppress(RefusedError):
             await self._allocations.find(key)
         return self._allocations.has_only(key, place)
 
-    async def _release(self, place: Place) -> None:
+    async def _release(self, place: AddressRange) -> None:
         if key := self._ledger.allocated.get(place):
             await self._allocations.release(key)
             self._ledger.note_allocation(place, None)
@@ -107,7 +107,7 @@ class Holdings:
             if node in self._failed or not await self._release_unused(place):
                 self._failed.setdefault(node, []).append(place)
 
-    async def _release_unused(self, place: Place) -> bool:
+    async def _release_unused(self, place: AddressRange) -> bool:
         """Releases an address unless it has a Service again. Returns False if this must be repeated."""
         try:
             if self._ledger.users(place) or place not in self._ledger.allocated:
@@ -118,9 +118,9 @@ class Holdings:
                 if not self._ledger.users(place):
                     await self._release(place)
         except (RefusedError, UnreachableError) as error:
-            self._diary.daemon_failed(error)
+            self._log.daemon_failed(error)
             return False
         except (ApiError, ConfigError) as error:
-            self._diary.api_failed(error)
+            self._log.api_failed(error)
             return False
         return True

@@ -7,8 +7,7 @@ from dataclasses import dataclass, field
 
 from ring.address import Family, meeting, parse_cidr
 from weaveipam.controller.allocations import Away
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses
 from weaveipam.controller.services.address_table import Ledger
 from weaveipam.controller.services.catalog import Catalog, WaitError
@@ -16,6 +15,7 @@ from weaveipam.controller.services.service import ADDRESSES, ALLOCATED_FROM, MUL
 from weaveipam.controller.services.sources import Part, Source
 from weaveipam.controller.services.waiting_list import NODES, RETRY
 from weaveipam.integrations.address_manager import Wanted
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
 
 
@@ -27,12 +27,12 @@ class World:
     ledger: Ledger = field(default_factory=Ledger)
     namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
     """The labels of each."""
-    nodes: Collection[Place] | None = None
+    nodes: Collection[AddressRange] | None = None
     """The addresses of the nodes that are ready. None: not known."""
     away: Away = field(default=Away({}))
     """Addresses that the daemons cannot allocate now."""
 
-    def is_away(self, place: Place) -> bool:
+    def is_away(self, place: AddressRange) -> bool:
         """Whether the daemons cannot allocate an address now."""
         return bool(meeting(self.away.places.get(place.family, ()), place.addresses))
 
@@ -41,45 +41,45 @@ class World:
 class Plan:
     """What a Service should have now."""
 
-    addresses: dict[Place, Source | None]
+    addresses: dict[AddressRange, Source | None]
     """In their order. Without a source, an address is in no group or pool any more."""
     ask: tuple[Source, Wanted] | None = None
     """What a manager must add. If it fails, the Service keeps what it has."""
     is_optional: bool = False
     """Whether the Service can do without `ask`."""
-    wait: Finding | None = None
+    wait: Event | None = None
     """Why it does not get all that it asks for."""
     topics: list[Hashable] = field(default_factory=list)
     """As in `Waiting`: what can change the decision."""
-    notes: list[Finding] = field(default_factory=list)
+    notes: list[Event] = field(default_factory=list)
     """For events."""
     conditions: list[Condition] = field(default_factory=list)
     """For the status, beside those about the addresses."""
 
-    def has(self, place: Place, group: str) -> bool:
+    def has(self, place: AddressRange, group: str) -> bool:
         """Whether the Service keeps an address, and no other manager than that of this group has given it."""
         source = self.addresses.get(place)
         return place in self.addresses and not (source and source.manager and source.name != group)
 
-    def fail(self, error: WaitError, has: dict[Place, Source | None]) -> None:
+    def fail(self, error: WaitError, has: dict[AddressRange, Source | None]) -> None:
         """Notes that the new addresses cannot be had, so that the Service keeps those that it has."""
         self.addresses = has
         if self.is_optional:
             self.ask = None
         else:
-            self.wait = error.finding
+            self.wait = error.event
         # A manager without the second family is not asked again every few seconds.
-        if not self.is_optional or error.finding.reason == "ManagerFailed":
+        if not self.is_optional or error.event.reason == "ManagerFailed":
             self.topics += error.topics
 
 
-def homes(service: Service, catalog: Catalog) -> dict[Place, Source | None]:
+def homes(service: Service, catalog: Catalog) -> dict[AddressRange, Source | None]:
     """The addresses in the status of a Service, each with its source."""
     managed = {place: catalog.groups.get(name) for place, name in service.managers.items()}
     earlier = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))  # PureLB has asked a manager
     if earlier and service.has_home_record:
         earlier = None  # users can write the annotation
-    found: dict[Place, Source | None] = {}
+    found: dict[AddressRange, Source | None] = {}
     for place in service.addresses:
         group = managed.get(place)
         home = group if group and group.manager else catalog.home_of(place, service)
@@ -120,7 +120,7 @@ class _Decision:
         plan.addresses = in_order(plan.addresses, service)
         return plan
 
-    def _exactly(self, has: Mapping[Place, Source | None]) -> None:
+    def _exactly(self, has: Mapping[AddressRange, Source | None]) -> None:
         """For a Service that names its addresses."""
         service, plan = self._service, self._plan
         keeps = bool(has) and not service.asks_anew
@@ -140,15 +140,15 @@ class _Decision:
             self._ask(self._manager_for(homeless[0]), addresses=homeless)
         if missing and service.asks_in_spec:
             message = f"spec.loadBalancerIP is deprecated. Use the annotation {ADDRESSES[0]}"
-            plan.notes.append(Finding("DeprecationWarning", message, is_warning=False))
+            plan.notes.append(Event("DeprecationWarning", message, is_warning=False))
         if service.names and any(it and it.name not in service.names for it in missing.values()):
             message = f"the Service names addresses, so {', '.join(service.names)} is not used"
-            plan.notes.append(Finding("ConfigurationWarning", message, is_warning=False))
+            plan.notes.append(Event("ConfigurationWarning", message, is_warning=False))
 
-    def _asked(self) -> list[Place]:
+    def _asked(self) -> list[AddressRange]:
         """The addresses that it names, of its families."""
         try:
-            places = [*dict.fromkeys(map(Place.of, self._service.asked))]
+            places = [*dict.fromkeys(map(AddressRange.of, self._service.asked))]
         except ValueError as error:
             message = f"{error}. Write addresses, separated by commas: 192.0.2.9,2001:db8::9"
             raise WaitError("InvalidAddress", message) from None
@@ -157,7 +157,7 @@ class _Decision:
         message = f"the Service has no family IPv{places[0].family:d} for {places[0]}. Change spec.ipFamilies"
         raise WaitError("WrongFamily", message)
 
-    def _manager_for(self, place: Place) -> Source:
+    def _manager_for(self, place: AddressRange) -> Source:
         """The group to ask for an address that is in no range."""
         try:
             first = self._candidates()[0]
@@ -172,7 +172,7 @@ class _Decision:
         )
         raise WaitError("AddressNotInPool", message)
 
-    def _check(self, place: Place, source: Source) -> None:
+    def _check(self, place: AddressRange, source: Source) -> None:
         """Raises WaitError unless the Service can have an address."""
         self._world.catalog.check_address(place, self._service)
         if source.is_disabled:
@@ -192,7 +192,7 @@ class _Decision:
             )
             raise WaitError("SharingConflict", message, ("sharing", key))
 
-    def _any(self, has: Mapping[Place, Source | None]) -> None:
+    def _any(self, has: Mapping[AddressRange, Source | None]) -> None:
         """For a Service that names no address."""
         service, plan = self._service, self._plan
         home = next(iter(has.values()), None)
@@ -235,10 +235,10 @@ class _Decision:
         return [family for family in self._families if family not in present]
 
     def _still_right(
-        self, has: Mapping[Place, Source | None], sources: Sequence[Source], *, is_multi: bool
-    ) -> dict[Place, Source | None]:
+        self, has: Mapping[AddressRange, Source | None], sources: Sequence[Source], *, is_multi: bool
+    ) -> dict[AddressRange, Source | None]:
         """The addresses that the Service could also get with its present annotations."""
-        kept: dict[Place, Source | None] = {}
+        kept: dict[AddressRange, Source | None] = {}
         for place, source in has.items():
             is_first = is_multi or all(other.family is not place.family for other in kept)
             bound = shared_addresses.bound(self._service, place.family, sources, self._ledger)
@@ -246,7 +246,9 @@ class _Decision:
                 kept[place] = source
         return kept
 
-    def _ask(self, source: Source, addresses: Sequence[Place] = (), families: Sequence[Family] = ()) -> None:
+    def _ask(
+        self, source: Source, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()
+    ) -> None:
         service = self._service
         if shared := shared_addresses.bound_by_manager(service, families, source, self._ledger):
             addresses, families = shared, ()  # the next plan asks for the other family
@@ -358,9 +360,11 @@ class _Decision:
         return WaitError("DaemonsNotReady", message, *topics, is_warning=bool(why))
 
 
-def in_order(addresses: Mapping[Place, Source | None], service: Service) -> dict[Place, Source | None]:
+def in_order(
+    addresses: Mapping[AddressRange, Source | None], service: Service
+) -> dict[AddressRange, Source | None]:
     """Sorted by the families of a Service. If it has these addresses already, their order stays."""
-    places: Iterable[Place] = service.addresses
+    places: Iterable[AddressRange] = service.addresses
     if addresses.keys() != set(places):
         families = (*service.families, *Family)
         places = sorted(addresses, key=lambda place: families.index(place.family))

@@ -6,9 +6,8 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from ring.address import meeting, union
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.nodes.removal import Finding
-from weaveipam.controller.pools.spec import Places
+from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.controller.reconciler import Key, key_of
 from weaveipam.controller.services.service import POOLS, Service
 from weaveipam.controller.services.sources import Source, of_group
@@ -17,6 +16,7 @@ from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL
 from weaveipam.kube.announced import Announcers
 from weaveipam.kube.client import Object
+from weaveipam.kube.events import Event
 
 DEFAULT_GROUP = "default"
 
@@ -31,13 +31,13 @@ class WaitError(Exception):
         The Service is tried again when it changes, or when groups or pools change.
 
         Args:
-            reason: As in `Finding`.
-            message: As in `Finding`.
+            reason: As in `Event`.
+            message: As in `Event`.
             topics: As in `Waiting`: what else can help.
             is_warning: False if it usually takes only a moment.
         """
         super().__init__(message)
-        self.finding = Finding(reason, message, is_warning)
+        self.event = Event(reason, message, is_warning)
         self.topics = topics
 
 
@@ -92,7 +92,7 @@ class Catalog:
         """All of them, groups first."""
         return [*self.groups.values(), *self.pools.values(), *self.named.values()]
 
-    def places(self) -> Places:
+    def places(self) -> AddressSet:
         """The addresses of all groups."""
         parts = [part for group in self.groups.values() for part in group.parts]
         return {
@@ -100,14 +100,14 @@ class Catalog:
             for family in {part.family for part in parts}
         }
 
-    def home_of(self, place: Place, service: Service) -> Source | None:
+    def home_of(self, place: AddressRange, service: Service) -> Source | None:
         """The source that has an address, among those that a Service names or that serve Services."""
         named = [source for name in service.names if (source := self._find(name, service))]
         sources = (*named, *self.groups.values(), *self.pools.values())
         return next((source for source in sources if source.part_of(place)), None)
 
     def candidates(
-        self, service: Service, namespace: Mapping[str, str] | None, notes: list[Finding]
+        self, service: Service, namespace: Mapping[str, str] | None, notes: list[Event]
     ) -> Sequence[Source]:
         """
         The sources for a Service, in the order in which they are tried: one group, or some pools.
@@ -151,7 +151,7 @@ class Catalog:
             raise WaitError("NamespaceDenied", message)
         return source
 
-    def check_address(self, place: Place, service: Service) -> None:
+    def check_address(self, place: AddressRange, service: Service) -> None:
         """As `permitted`, for the group that has an address, which a pool may have too."""
         for name in self._confined:
             if self.groups[name].part_of(place):
@@ -183,7 +183,7 @@ class Catalog:
         whys = [why for key, why in self.outcomes.items() if key[1] == name and isinstance(why, str)]
         return f" that can be used ({whys[0]})" if whys else ""
 
-    def _of_namespace(self, namespace: str, notes: list[Finding]) -> Source | None:
+    def _of_namespace(self, namespace: str, notes: list[Event]) -> Source | None:
         bound = self._bound.get(namespace, [])
         chosen = bound if len(bound) == 1 else [group for group in bound if group.is_namespace_default]
         if len(chosen) == 1:
@@ -193,7 +193,7 @@ class Catalog:
             message = f"the groups {names} serve namespace {namespace}. Set namespaceDefault in exactly one"
             if namespace in self._fenced:
                 raise WaitError("AmbiguousGroup", message)
-            notes.append(Finding("ConfigurationWarning", message))
+            notes.append(Event("ConfigurationWarning", message))
         return None
 
 

@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 from weaveipam.client.blocking import RefusedError, UnreachableError
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.allocations import MANAGED_BY, Allocations, Away
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.installed import Installed, run_while
 from weaveipam.controller.pool_cache import ClusterPools
-from weaveipam.controller.pools.spec import Places, places_of, texts_of
+from weaveipam.controller.pools.spec import AddressSet, places_of, texts_of
 from weaveipam.controller.services.access import Access
 from weaveipam.controller.services.address_table import PREFIX
 from weaveipam.controller.services.allocations import Holdings
@@ -68,7 +68,7 @@ class Setup(NamedTuple):
 async def serve_services(access: Access, outage_s: float = OUTAGE_S) -> None:
     """Works until cancelled."""
     await run_while(
-        lambda: _setup(access), lambda setup: Serving(access, setup, outage_s).run(), access.diary, LOOK_S
+        lambda: _setup(access), lambda setup: Serving(access, setup, outage_s).run(), access.log, LOOK_S
     )
 
 
@@ -84,7 +84,7 @@ async def _setup(access: Access) -> Setup | None:
         )
     names = data.get(NAMESPACES_KEY, PURELB_NAMESPACES).replace(",", " ").split()
     namespaces = tuple(dict.fromkeys((access.namespace, *names)))
-    found = await Installed(access.client, access.diary, {GROUPS: VERSIONS}, {AGENTS: VERSIONS}).find()
+    found = await Installed(access.client, access.log, {GROUPS: VERSIONS}, {AGENTS: VERSIONS}).find()
     agents: Sequence[Object] = ()
     if AGENTS in found:
         with suppress(ForbiddenError, NotFoundError):  # Services are served without them
@@ -97,7 +97,7 @@ class Serving:
     """Serves the Services with one setup."""
 
     def __init__(self, access: Access, setup: Setup, outage_s: float = OUTAGE_S) -> None:
-        client, daemon, namespace, announcer, diary, still_leads = access
+        client, daemon, namespace, recorder, log, still_leads = access
         self._access = access
         self._has_groups = setup.groups is not None
         self._announcers = setup.announcers
@@ -108,14 +108,14 @@ class Serving:
         self._allocations = Allocations(daemon, "services", self._wanted, keys_name_addresses=True)
         self._uncovered = Away({})
         self._must_cover = asyncio.Event()
-        self._holdings = Holdings(self._allocations, world.ledger, diary, still_leads)
+        self._holdings = Holdings(self._allocations, world.ledger, log, still_leads)
         self._connections = Connections(client, namespace)
         self._links: dict[str, Link] = {}
         self._engine = Engine(
             Parts(
                 client=client,
-                announcer=announcer,
-                diary=diary,
+                recorder=recorder,
+                log=log,
                 world=world,
                 holdings=self._holdings,
                 links=self._links,
@@ -153,11 +153,11 @@ class Serving:
                 for work in (self._holdings.run, self._cover, self._poll, self._repeat, self._compare):
                     self._tasks.create_task(work())
                 access, services = self._access, self._world.ledger.services
-                self._tasks.create_task(self._engine.outages.follow(access.daemon, access.diary, services))
+                self._tasks.create_task(self._engine.outages.follow(access.daemon, access.log, services))
         finally:
             await self._connections.close()
 
-    def _wanted(self) -> Places:
+    def _wanted(self) -> AddressSet:
         return self._world.catalog.places()
 
     async def _begin(self) -> None:
@@ -195,7 +195,7 @@ class Serving:
         """In IPVS mode, kube-proxy would put the address of a gateway on all nodes, and cut them off."""
         answer = await asyncio.to_thread(self._access.daemon.ask, "GET", "/v1/announcements")
         roles = answer.get("in_use", {})  # earlier releases do not have it
-        self._world.ledger.note_in_use({Place.of(text): role for text, role in roles.items()})
+        self._world.ledger.note_in_use({AddressRange.of(text): role for text, role in roles.items()})
 
     def _source_of(self, name: str) -> Source | None:
         table = self._pools.tables.get(name)
@@ -223,7 +223,7 @@ class Serving:
         context = Context(
             self._world.ledger,
             engine.waiting,
-            access.diary,
+            access.log,
             self._connections.connect,
             access.still_leads,
             engine.find,
@@ -256,7 +256,7 @@ class Serving:
         if follow not in self._started:
             self._started.add(follow)
             access = self._access
-            self._tasks.create_task(follow(access.client, self._world, self._engine.waiting, access.diary))
+            self._tasks.create_task(follow(access.client, self._world, self._engine.waiting, access.log))
 
     def _note_uncovered(self, why: str) -> None:
         before, self._uncovered = self._uncovered, Away(self._allocations.uncovered(), why)
@@ -277,7 +277,7 @@ class Serving:
             try:
                 await self._allocations.cover()
             except (RefusedError, UnreachableError) as error:
-                self._access.diary.daemon_failed(error)
+                self._access.log.daemon_failed(error)
                 self._note_uncovered(f"the daemons cannot add the addresses of the group yet: {error}")
                 await asyncio.sleep(RETRY_S)
                 self._must_cover.set()
@@ -326,10 +326,10 @@ class Serving:
         try:
             await work()
         except (RefusedError, UnreachableError) as error:
-            self._access.diary.daemon_failed(error)
+            self._access.log.daemon_failed(error)
             return False
         return True
 
 
-def _both(first: Away, second: Away) -> Places:
+def _both(first: Away, second: Away) -> AddressSet:
     return places_of([*texts_of(first.places), *texts_of(second.places)]) if second.places else first.places

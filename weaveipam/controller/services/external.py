@@ -13,9 +13,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
 
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.log import Diary
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.address_table import Ledger
 from weaveipam.controller.services.catalog import WaitError
@@ -32,6 +31,7 @@ from weaveipam.integrations.address_manager import (
     Wanted,
 )
 from weaveipam.kube.client import ApiError
+from weaveipam.kube.events import Event
 
 RETRY_S = 2.0
 """Seconds until a manager that has failed is asked again."""
@@ -50,7 +50,7 @@ class Context(NamedTuple):
 
     ledger: Ledger
     waiting: Waiting
-    diary: Diary
+    log: Log
     connect: Callable[[NetBox | External], Awaitable[Manager]]
     """Is called before each request, and returns the same manager for the same settings."""
     still_leads: Callable[[], Awaitable[bool]]
@@ -71,7 +71,7 @@ class Link:
         self.complaint = ""
         """Why the last release or comparison has failed, for example because of a wrong token."""
         self.usage: Usage | None = None
-        self.backlog: dict[Key, set[Place]] = {}
+        self.backlog: dict[Key, set[AddressRange]] = {}
         """Services that may have too many addresses at the manager, each with those that are known."""
         self.cleared: set[Key] = set()
         """Services that wait for their part of the backlog, if it is done."""
@@ -94,7 +94,7 @@ class Link:
             self._retry_at = self._compare_at = self._count_at = 0.0
             self._work.set()
 
-    def owe(self, key: Key, places: Iterable[Place] = ()) -> None:
+    def owe(self, key: Key, places: Iterable[AddressRange] = ()) -> None:
         """Releases these addresses of a Service soon. If it has none of this group left, releases all."""
         self.backlog.setdefault(key, set()).update(places)
         self.cleared.discard(key)
@@ -102,7 +102,7 @@ class Link:
 
     async def allocate(
         self, key: Key, wanted: Wanted, prepare: Callable[[], Awaitable[object]]
-    ) -> list[Place]:
+    ) -> list[AddressRange]:
         """
         Asks for addresses. The caller must note them in the ledger before it waits for anything.
 
@@ -169,7 +169,7 @@ class Link:
             try:
                 await self._catch_up()
             except (ManagerError, ApiError, ConfigError) as error:
-                self._around.diary.manager_failed(self.name, error)
+                self._around.log.manager_failed(self.name, error)
                 self.complaint = str(error)
                 await asyncio.sleep(RETRY_S)
             else:
@@ -200,7 +200,7 @@ class Link:
                     self.owe((namespace, service), extra)
         self._compare_at = time.monotonic() + COMPARE_S
 
-    def _has(self, key: Key) -> Collection[Place]:
+    def _has(self, key: Key) -> Collection[AddressRange]:
         service = self._around.find(key)
         return (*service.addresses, *self._around.ledger.offers(key)) if service else ()
 
@@ -216,12 +216,12 @@ class Link:
         self._around.waiting.retry(("full", self.name))
         if places:
             message = f"released {', '.join(sorted(map(str, places)))} in group {self.name}"
-            self._around.diary.found(Finding("AddressReleased", message, False), f"Service {'/'.join(key)}")
+            self._around.log.found(Event("AddressReleased", message, False), f"Service {'/'.join(key)}")
         if key not in self.backlog and (service := self._around.find(key)) and service.has_finalizer:
             self.cleared.add(key)
             self._around.again(key)
 
-    async def _send(self, manager: Manager, key: Key, places: Collection[Place]) -> None:
+    async def _send(self, manager: Manager, key: Key, places: Collection[AddressRange]) -> None:
         if not await self._around.still_leads():
             raise ApiError("another controller leads")
         name, ledger, service = "/".join(key), self._around.ledger, self._around.find(key)
@@ -237,7 +237,7 @@ class Link:
             if place not in self._has(key):
                 await manager.release(name, place.address)
 
-    def given(self, service: Service) -> list[Place]:
+    def given(self, service: Service) -> list[AddressRange]:
         """The addresses in the status of a Service that come from this manager."""
         managed = service.managed
         if not managed and service.annotations.get(ALLOCATED_FROM) == self.name:

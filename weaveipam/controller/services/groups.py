@@ -8,7 +8,6 @@ from contextlib import suppress
 from typing import Any
 
 from ring.address import Family
-from weaveipam.controller.nodes.removal import Finding
 from weaveipam.controller.pools.spec import INTEGER_MAX
 from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.controller.services.access import Access
@@ -16,6 +15,7 @@ from weaveipam.controller.services.assignment import World
 from weaveipam.controller.services.external import Link
 from weaveipam.controller.services.sources import External, Source
 from weaveipam.kube.client import Kind, NotFoundError, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition, with_conditions, write_status
 
 GROUPS = Kind("servicegroups", "purelb.io", "v2", "ServiceGroup")
@@ -48,12 +48,12 @@ class Groups:
         links: Mapping[str, Link],
         changed: Callable[[], None],
     ) -> None:
-        self.objects = Reconciler(access.client, kind, self._handle, access.diary)
+        self.objects = Reconciler(access.client, kind, self._handle, access.log)
         self.ready = asyncio.Event()
         """Must be set when the world is known."""
         self._client = access.client
         self._kind = kind
-        self._announcer = access.announcer
+        self._recorder = access.recorder
         self._namespaces = namespaces
         self._world = world
         self._links = links
@@ -79,7 +79,7 @@ class Groups:
             return
         fields, condition = self._status(key)
         if not condition.is_true:
-            await self._announcer.tell_about(self._kind, item, Finding(condition.reason, condition.message))
+            await self._recorder.record(self._kind, item, Event(condition.reason, condition.message))
         status = {**fields, "conditions": with_conditions(item, condition)}
         with suppress(NotFoundError):  # it is gone, or its definition has no status
             self.objects.wrote(await write_status(self._client, self._kind, item, status))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.log import Diary
+from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.log import Log
 from weaveipam.controller.services.assignment import World
 from weaveipam.controller.services.service import places_in
 from weaveipam.controller.services.waiting_list import NODES as NODES_TOPIC
@@ -16,9 +16,9 @@ MORE_ADDRESSES = "weaveipam.io/more-addresses"
 """An annotation of Nodes: their addresses on other interfaces, separated by commas."""
 
 
-async def follow_namespaces(client: Client, world: World, waiting: Waiting, diary: Diary) -> None:
+async def follow_namespaces(client: Client, world: World, waiting: Waiting, log: Log) -> None:
     """Keeps `world.namespaces` up to date, until cancelled."""
-    async for changes in follow(client, NAMESPACES, keep=_labelled, failed=diary.api_failed):
+    async for changes in follow(client, NAMESPACES, keep=_labelled, failed=log.api_failed):
         if changes.version:
             world.namespaces.clear()
         for item in changes.deleted:
@@ -28,10 +28,10 @@ async def follow_namespaces(client: Client, world: World, waiting: Waiting, diar
             waiting.wake(("namespace", item["metadata"]["name"]))
 
 
-async def follow_nodes(client: Client, world: World, waiting: Waiting, diary: Diary) -> None:
+async def follow_nodes(client: Client, world: World, waiting: Waiting, log: Log) -> None:
     """Keeps `world.nodes` up to date, until cancelled."""
-    nodes: dict[str, tuple[Place, ...]] = {}
-    async for changes in follow(client, NODES, keep=_addressed, failed=diary.api_failed):
+    nodes: dict[str, tuple[AddressRange, ...]] = {}
+    async for changes in follow(client, NODES, keep=_addressed, failed=log.api_failed):
         if changes.version:
             nodes.clear()
         news = {item["metadata"]["name"]: item["addresses"] for item in changes.items}

@@ -10,10 +10,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from weaveipam.controller.nodes.removal import Finding
 from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import CONTESTED, Service
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import condition_of
 
 REASON = "TwoControllers"
@@ -94,14 +94,14 @@ class Contests:
         return Verdict()
 
 
-def overtaken(service: Service) -> Finding:
+def overtaken(service: Service) -> Event:
     """The event for a Service to which another controller has given addresses while it waited for ours."""
     other = f"another controller ({service.writer})" if service.writer else "another controller"
     message = (
         f"{other} has served this Service first, so weaveipam leaves it alone. To change that, {_ADVICE}. "
         "Then remove status.loadBalancer of the Service"
     )
-    return Finding(REASON, message)
+    return Event(REASON, message)
 
 
 def _foreign(service: Service) -> list[str]:

@@ -14,12 +14,12 @@ from typing import Any
 
 from weaveipam.client.blocking import Client as Daemon
 from weaveipam.client.blocking import RefusedError, UnreachableError
-from weaveipam.controller.log import Diary
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.assignment import Plan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.daemon.http.announcements import is_outage
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition, condition_of
 
 OUTAGE_S = 30.0
@@ -45,7 +45,7 @@ class Outages:
         self._marked: set[Key] = set()
         """The Services that have the condition."""
 
-    async def follow(self, daemon: Daemon, diary: Diary, services: Collection[Key]) -> None:
+    async def follow(self, daemon: Daemon, log: Log, services: Collection[Key]) -> None:
         """Asks the daemon while there are Services, until cancelled."""
         while True:
             await asyncio.sleep(self._outage_s / LOOKS)
@@ -53,7 +53,7 @@ class Outages:
                 try:
                     answer = await asyncio.to_thread(daemon.ask, "GET", "/v1/announcements")
                 except (RefusedError, UnreachableError) as error:
-                    diary.daemon_failed(error)
+                    log.daemon_failed(error)
                     answer = {"known": False}
                 self.note(answer["addresses"] if answer["known"] else None, time.monotonic())
 
@@ -78,23 +78,23 @@ class Outages:
     def complete(self, service: Service, plan: Plan) -> None:
         """Adds the condition and the events of a Service to its plan."""
         said = condition_of(service.item, NOT_ANNOUNCED)
-        finding = self._finding(plan, said)
-        if finding:
+        event = self._event(plan, said)
+        if event:
             self._marked.add(service.key)
-            plan.conditions.append(Condition(NOT_ANNOUNCED, True, finding.reason, finding.message))
-            plan.notes.append(Finding("NotAnnounced", finding.message))
+            plan.conditions.append(Condition(NOT_ANNOUNCED, True, event.reason, event.message))
+            plan.notes.append(Event("NotAnnounced", event.message))
         elif said:
             self._marked.discard(service.key)
-            plan.notes.append(Finding("OutageEnded", f"no longer true: {said['message']}", is_warning=False))
+            plan.notes.append(Event("OutageEnded", f"no longer true: {said['message']}", is_warning=False))
 
-    def _finding(self, plan: Plan, said: Mapping[str, Any]) -> Finding | None:
+    def _event(self, plan: Plan, said: Mapping[str, Any]) -> Event | None:
         if self._entries is None:  # an earlier leader may have written the condition
-            return Finding(said["reason"], said["message"]) if said and plan.addresses else None
+            return Event(said["reason"], said["message"]) if said and plan.addresses else None
         entries = list(self._of(plan, self._entries))
         if not entries or not (said or any(entry["address"] in self._lasting for entry in entries)):
             return None
         sentences = (f"no node announces {entry['address']}: {entry['why']}" for entry in entries)
-        return Finding(entries[0]["reason"], "; ".join(sentences))
+        return Event(entries[0]["reason"], "; ".join(sentences))
 
     @staticmethod
     def _of(plan: Plan, entries: Mapping[str, Entry]) -> Iterator[Entry]:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping, Sequence
 
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services.assignment import Plan
 from weaveipam.controller.services.service import (
     ALLOCATED_BY,
@@ -33,6 +32,7 @@ from weaveipam.kube.announced import (
     text_of,
 )
 from weaveipam.kube.client import Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
 
 CONDITION = ASSIGNED
@@ -130,7 +130,7 @@ def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
     if announcers := next((it.announcers for it in plan.addresses.values() if it and it.announcers), None):
         yield Condition(ANNOUNCERS, True, "Assigned", json.dumps(announcers, separators=(",", ":")))
     managers = service.managers
-    managed: dict[str, list[Place]] = {}
+    managed: dict[str, list[AddressRange]] = {}
     for place, source in plan.addresses.items():
         if name := source.name if source and source.manager else managers.get(place):
             managed.setdefault(name, []).append(place)
@@ -139,12 +139,14 @@ def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
     yield from plan.conditions
 
 
-def _managed_text(managed: Mapping[str, Sequence[Place]]) -> str | None:
+def _managed_text(managed: Mapping[str, Sequence[AddressRange]]) -> str | None:
     groups = {name: [place.address for place in sorted(places)] for name, places in sorted(managed.items())}
     return json.dumps(groups, separators=(",", ":")) if groups else None
 
 
-def managed_change(service: Service, managed: Mapping[str, Sequence[Place]], *, finalizer: bool) -> Object:
+def managed_change(
+    service: Service, managed: Mapping[str, Sequence[AddressRange]], *, finalizer: bool
+) -> Object:
     """The merge patch for the metadata that says which managers have addresses for a Service."""
     change: Object = {}
     text = _managed_text(managed)
@@ -167,15 +169,15 @@ def was_assigned(service: Service) -> bool:
     return condition_of(service.item, CONDITION).get("status") == "True"
 
 
-def findings(before: Service, plan: Plan) -> Iterator[Finding]:
+def events(before: Service, plan: Plan) -> Iterator[Event]:
     """The events for a plan that was carried out. Their reasons are those of PureLB."""
     if lost := [str(place) for place in before.addresses if place not in plan.addresses]:
-        yield Finding("AddressReleased", f"released {', '.join(lost)}", is_warning=False)
+        yield Event("AddressReleased", f"released {', '.join(lost)}", is_warning=False)
     new = [
         f"{place} from {source}" for place, source in plan.addresses.items() if place not in before.addresses
     ]
     if new:
-        yield Finding("AddressAssigned", f"assigned {', '.join(new)}", is_warning=False)
+        yield Event("AddressAssigned", f"assigned {', '.join(new)}", is_warning=False)
     if plan.wait and plan.wait.is_warning:
-        yield Finding("AllocationFailed", plan.wait.message)
+        yield Event("AllocationFailed", plan.wait.message)
     yield from plan.notes

@@ -9,10 +9,9 @@ from dataclasses import dataclass
 
 from weaveipam.client.blocking import RefusedError
 from weaveipam.controller.allocations import AwayError, TakenError
-from weaveipam.controller.events import Announcer
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.log import Diary
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError, key_of
 from weaveipam.controller.services import other_controllers, patches, shared_addresses
 from weaveipam.controller.services.allocations import Holdings
@@ -24,6 +23,7 @@ from weaveipam.controller.services.service import CLASSES, CONTESTED, Service, r
 from weaveipam.controller.services.waiting_list import CATALOG, RETRY, Waiting
 from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import Client, NotFoundError, Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
 
 AT_ONCE = 16
@@ -38,8 +38,8 @@ class Parts:
     """What the engine works with."""
 
     client: Client
-    announcer: Announcer
-    diary: Diary
+    recorder: EventRecorder
+    log: Log
     world: World
     holdings: Holdings
     links: Mapping[str, Link]
@@ -60,7 +60,7 @@ class Engine:
             parts.client,
             SERVICES,
             self._handle,
-            parts.diary,
+            parts.log,
             at_once=AT_ONCE,
             keep=reduced,
             deleted=self._forget,
@@ -85,7 +85,7 @@ class Engine:
             return None
         return noted if noted and noted.item is item else Service(item)
 
-    def _see(self, key: Key, offers: Sequence[Place] | None = None) -> None:
+    def _see(self, key: Key, offers: Sequence[AddressRange] | None = None) -> None:
         """Notes a Service at once, so that no other one gets its addresses."""
         before, now = self._ledger.services.get(key), self.find(key)
         if before and (lost := set(before.addresses) - set(now.addresses if now else ())):
@@ -176,9 +176,9 @@ class Engine:
         verdict = self._contests.judge(service, time.monotonic())
         if verdict.message:
             plan.conditions.append(Condition(CONTESTED, True, other_controllers.REASON, verdict.message))
-            plan.notes.append(Finding(other_controllers.REASON, verdict.message))
+            plan.notes.append(Event(other_controllers.REASON, verdict.message))
         if verdict.pauses:
-            plan.wait = Finding(other_controllers.REASON, verdict.message, is_warning=False)
+            plan.wait = Event(other_controllers.REASON, verdict.message, is_warning=False)
         restores = service.is_replaced and not verdict.pauses
         service = await self._finish(service, plan, is_served=True, keeps_ingress=verdict.pauses)
         if restores:
@@ -216,7 +216,7 @@ class Engine:
         now = self.find(service.key)
         return now if now and (now.spec, now.request) == (service.spec, service.request) else service
 
-    async def _secure_new(self, service: Service, places: Sequence[Place]) -> bool:
+    async def _secure_new(self, service: Service, places: Sequence[AddressRange]) -> bool:
         """Allocates addresses. Returns False if others must be chosen."""
         for place in places:
             if any(
@@ -235,7 +235,7 @@ class Engine:
                 raise WaitError("DaemonsNotReady", str(error).partition(": ")[2], RETRY) from None
         return True
 
-    async def _ask(self, service: Service, plan: Plan, offers: Sequence[Place]) -> Service:
+    async def _ask(self, service: Service, plan: Plan, offers: Sequence[AddressRange]) -> Service:
         """Adds the addresses of a manager to the plan. Raises as `Link.allocate`."""
         assert plan.ask is not None, "the caller has checked it"
         source, wanted = plan.ask
@@ -256,7 +256,7 @@ class Engine:
         except WaitError as error:
             link.owe(service.key, places)
             message = f"the manager of {source} has given an address that is in use. {error}"
-            raise WaitError(error.finding.reason, message, *error.topics) from None
+            raise WaitError(error.event.reason, message, *error.topics) from None
         self._see(service.key, [*offers, *places])
         plan.addresses = in_order({**plan.addresses, **dict.fromkeys(places, source)}, service)
         managed = service.managed
@@ -277,13 +277,13 @@ class Engine:
             service = await self._write(service, {"metadata": about})
         self._see(service.key, offers=())
         service = await self._mark(service, self._still_managed(service, plan))
-        for finding in patches.findings(before, plan):
-            await self._parts.announcer.tell_about(SERVICES, service.item, finding)
+        for event in patches.events(before, plan):
+            await self._parts.recorder.record(SERVICES, service.item, event)
         return service
 
-    def _still_managed(self, service: Service, plan: Plan) -> dict[str, Sequence[Place]]:
+    def _still_managed(self, service: Service, plan: Plan) -> dict[str, Sequence[AddressRange]]:
         """The managers that have addresses for a Service. The others get releases."""
-        managed: dict[str, Sequence[Place]] = {}
+        managed: dict[str, Sequence[AddressRange]] = {}
         marks = service.managed
         for place, source in plan.addresses.items():
             if source and source.manager and place not in marks.get(source.name, ()):
@@ -298,17 +298,17 @@ class Engine:
                 continue
             if link is None:
                 message = f"group {name} is gone. Release the addresses of this Service in its manager"
-                plan.notes.append(Finding("ReleaseFailed", message))
+                plan.notes.append(Event("ReleaseFailed", message))
             elif link.can_list:
                 link.owe(service.key)  # only addresses that were in the status are released by name
             elif service.key not in link.cleared:
                 link.owe(service.key, set(marked) - set(used))
                 managed[name] = marked
                 plan.topics.append(("trouble", name))
-                plan.notes += [Finding("ReleaseFailed", link.trouble)] if link.trouble else []
+                plan.notes += [Event("ReleaseFailed", link.trouble)] if link.trouble else []
         return managed
 
-    async def _mark(self, service: Service, managed: Mapping[str, Sequence[Place]]) -> Service:
+    async def _mark(self, service: Service, managed: Mapping[str, Sequence[AddressRange]]) -> Service:
         """Stores which managers may have addresses for a Service."""
         links = self._parts.links
         finalizer = any(
@@ -319,13 +319,13 @@ class Engine:
 
     async def _share(self, service: Service, plan: Plan) -> None:
         """Looks after a Service with a sharing key."""
-        findings = list(shared_addresses.conflicts(service, self._ledger))
+        events = list(shared_addresses.conflicts(service, self._ledger))
         # Few Services must look again when others come and go, so that many can share one address.
-        if findings or shared_addresses.wants_local(service):
+        if events or shared_addresses.wants_local(service):
             plan.topics += [("address", place) for place in service.addresses]
-        findings += shared_addresses.local_rivals(service, self._ledger)
-        for finding in findings:
-            await self._parts.announcer.tell_about(SERVICES, service.item, finding)
+        events += shared_addresses.local_rivals(service, self._ledger)
+        for event in events:
+            await self._parts.recorder.record(SERVICES, service.item, event)
 
     async def _secure_old(self, service: Service, plan: Plan) -> float | None:
         """Allocates addresses that the daemons do not know. Returns when to try again, in seconds."""
@@ -339,8 +339,8 @@ class Engine:
             try:
                 await self._parts.holdings.secure(service, place)
             except TakenError as error:
-                finding = Finding("AddressInUse", f"somebody else has {place}, too: {error}")
-                await self._parts.announcer.tell_about(SERVICES, service.item, finding)
+                event = Event("AddressInUse", f"somebody else has {place}, too: {error}")
+                await self._parts.recorder.record(SERVICES, service.item, event)
                 again_s = SECURE_S
         return again_s
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from ring.address import Family
-from weaveipam.controller.free_list import Place
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.reconciler import Key, key_of
 from weaveipam.kube import announced
 from weaveipam.kube.client import Object
@@ -101,7 +101,7 @@ class Service:
         """Those that this controller has given, or else those in the status."""
 
     @property
-    def written(self) -> tuple[Place, ...]:
+    def written(self) -> tuple[AddressRange, ...]:
         """The addresses in the status."""
         return places_in(entry.get("ip", "") for entry in self.ingress)
 
@@ -200,7 +200,7 @@ class Service:
         return bool(self.switch(RE_EVALUATE)) or (before is not None and before != self.request)
 
     @property
-    def managed(self) -> dict[str, tuple[Place, ...]]:
+    def managed(self) -> dict[str, tuple[AddressRange, ...]]:
         """The managers that may have addresses for it, by `MANAGED` and by its record in the status."""
         groups = _groups_in(self.annotations.get(MANAGED, "{}"))
         for name, places in self._recorded_managers.items():
@@ -213,7 +213,7 @@ class Service:
         return self.managed != _groups_in(self.annotations.get(MANAGED, "{}"))
 
     @property
-    def managers(self) -> dict[Place, str]:
+    def managers(self) -> dict[AddressRange, str]:
         """
         For the addresses in the status that come from a manager, the name of its group.
 
@@ -231,23 +231,23 @@ class Service:
         return any(entry.subnet or entry.mode != "auto" for entry in announced.recorded(self.item))
 
     @property
-    def _recorded_managers(self) -> dict[str, tuple[Place, ...]]:
+    def _recorded_managers(self) -> dict[str, tuple[AddressRange, ...]]:
         return _groups_in(condition_of(self.item, MANAGED_RECORD).get("message", "{}"))
 
     def _first(self, keys: Iterable[str]) -> str:
         return next((text for key in keys if (text := self.annotations.get(key, "").strip())), "")
 
 
-def places_in(texts: Iterable[str]) -> tuple[Place, ...]:
+def places_in(texts: Iterable[str]) -> tuple[AddressRange, ...]:
     """The texts that are addresses, each once."""
-    found: dict[Place, None] = {}
+    found: dict[AddressRange, None] = {}
     for text in texts:
         with suppress(ValueError):
-            found[Place.of(text)] = None
+            found[AddressRange.of(text)] = None
     return tuple(found)
 
 
-def _groups_in(text: str) -> dict[str, tuple[Place, ...]]:
+def _groups_in(text: str) -> dict[str, tuple[AddressRange, ...]]:
     try:
         return {group: places_in(texts) for group, texts in json.loads(text).items()}
     except (ValueError, TypeError, AttributeError, RecursionError):

@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from ring.address import Family
-from weaveipam.controller.free_list import Place
-from weaveipam.controller.nodes.removal import Finding
+from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services.address_table import Ledger, key_for
 from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.service import ALLOW_LOCAL, SHARING, Service
 from weaveipam.controller.services.sources import Source
+from weaveipam.kube.events import Event
 
 
-def others(service: Service, place: Place, ledger: Ledger) -> Iterator[Service]:
+def others(service: Service, place: AddressRange, ledger: Ledger) -> Iterator[Service]:
     """The other Services that have an address."""
     return (other for other in ledger.users(place).values() if other.key != service.key)
 
 
-def bound(service: Service, family: Family, sources: Sequence[Source], ledger: Ledger) -> list[Place]:
+def bound(service: Service, family: Family, sources: Sequence[Source], ledger: Ledger) -> list[AddressRange]:
     """The addresses in some sources that other Services have with the sharing key of this one."""
     key = service.sharing_key
     return [
@@ -32,7 +32,7 @@ def bound(service: Service, family: Family, sources: Sequence[Source], ledger: L
 
 def bound_by_manager(
     service: Service, families: Sequence[Family], group: Source, ledger: Ledger
-) -> list[Place]:
+) -> list[AddressRange]:
     """As `bound`, for a group with a manager: at most one address of each family."""
     found = {
         place.family: place
@@ -42,7 +42,7 @@ def bound_by_manager(
     return list(found.values())
 
 
-def check(service: Service, place: Place, ledger: Ledger) -> None:
+def check(service: Service, place: AddressRange, ledger: Ledger) -> None:
     """Raises WaitError if another Service has an address, and this one cannot have it, too."""
     key = service.sharing_key
     for other in others(service, place, ledger):
@@ -57,7 +57,7 @@ def check(service: Service, place: Place, ledger: Ledger) -> None:
             raise WaitError("PortConflict", message, ("address", place))
 
 
-def must_leave(service: Service, place: Place, ledger: Ledger) -> bool:
+def must_leave(service: Service, place: AddressRange, ledger: Ledger) -> bool:
     """
     Whether a Service loses an address that is in its status, because another one has the better right.
 
@@ -79,13 +79,13 @@ def must_leave(service: Service, place: Place, ledger: Ledger) -> bool:
     return any(right(other) < right(service) for other in rivals)
 
 
-def conflicts(service: Service, ledger: Ledger) -> Iterator[Finding]:
+def conflicts(service: Service, ledger: Ledger) -> Iterator[Event]:
     """What is wrong with sharing the addresses that a Service has and keeps."""
     for place in service.addresses:
         try:
             check(service, place, ledger)
         except WaitError as error:
-            yield error.finding
+            yield error.event
 
 
 def wants_local(service: Service) -> bool:
@@ -93,7 +93,7 @@ def wants_local(service: Service) -> bool:
     return _is_local(service) and bool(service.sharing_key) and ALLOW_LOCAL not in service.annotations
 
 
-def local_rivals(service: Service, ledger: Ledger) -> Iterator[Finding]:
+def local_rivals(service: Service, ledger: Ledger) -> Iterator[Event]:
     """A warning if the node that answers for a shared address may have no pod of a Service that needs one."""
     rivals = (
         other
@@ -107,7 +107,7 @@ def local_rivals(service: Service, ledger: Ledger) -> Iterator[Finding]:
             "Service is reached only while both have pods on one node. Set its policy to Cluster, or add the "
             f"annotation {ALLOW_LOCAL} to end this warning"
         )
-        yield Finding("LocalConflict", message)
+        yield Event("LocalConflict", message)
 
 
 def _is_local(service: Service) -> bool:

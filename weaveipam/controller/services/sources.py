@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, TypeAlias, cast
 
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
-from weaveipam.controller.free_list import Book, Place, Span
+from weaveipam.controller.free_list import AddressRange, Book, Span
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.announced import Announced, Announcers
 from weaveipam.kube.client import Object
@@ -49,11 +49,13 @@ class Part:
         self.text = text
         self.subnet = subnet
         self.length = length
-        self.book = Book([Span(family, ranges, family.bits)], kept=[Place(family, each) for each in kept])
+        self.book = Book(
+            [Span(family, ranges, family.bits)], kept=[AddressRange(family, each) for each in kept]
+        )
         self.used = 0
         """How many addresses Services have."""
 
-    def __contains__(self, place: Place) -> bool:
+    def __contains__(self, place: AddressRange) -> bool:
         return place.family is self.family and bool(meeting(self.ranges, place.addresses))
 
 
@@ -106,11 +108,11 @@ class Source:
     def __str__(self) -> str:
         return f"{self.kind} {self.name}"
 
-    def part_of(self, place: Place) -> Part | None:
+    def part_of(self, place: AddressRange) -> Part | None:
         """The first part that has an address."""
         return next((part for part in self.parts if place in part), None)
 
-    def announced(self, place: Place) -> Announced:
+    def announced(self, place: AddressRange) -> Announced:
         """How nodes announce one of its addresses."""
         part = self.part_of(place)
         length = part.length if part else self.length
@@ -132,7 +134,7 @@ def of_pool(pool: Pool) -> Source:
         usable = subtract((entry.range,), entry.excluded)
         if entry.gateway is not None:
             usable = subtract(usable, (Range(entry.gateway, entry.gateway + 1),))
-        first = Place(family, entry.range).address
+        first = AddressRange(family, entry.range).address
         # The length of a CIDR only says how large the pool is.
         is_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
         subnet = str(ipaddress.ip_network(f"{first}/{entry.prefix_length}", strict=False)) if is_known else ""

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from aiohttp import web
 
-from weaveipam.controller.log import Diary
+from weaveipam.controller.log import Log
 from weaveipam.controller.webhook.certificates import Certificate
 from weaveipam.controller.webhook.rotation import SharedCertificate
 from weaveipam.errors import ConfigError
@@ -51,7 +51,7 @@ class Webhook:
     Args:
         certificate: Of the server.
         decide: Decides about each change.
-        diary: Gets the failures of reviews.
+        log: Gets the failures of reviews.
         port: Of TCP.
         host: The address to listen on. None: all.
         look_s: Seconds between two looks at the certificate.
@@ -61,14 +61,14 @@ class Webhook:
         self,
         certificate: SharedCertificate,
         decide: Decide,
-        diary: Diary,
+        log: Log,
         port: int = PORT,
         host: str | None = None,
         look_s: float = LOOK_S,
     ) -> None:
         self._certificate = certificate
         self._decide = decide
-        self._diary = diary
+        self._log = log
         self._place = host, port
         self._look_s = look_s
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
@@ -90,7 +90,7 @@ class Webhook:
                 try:
                     newest = await self._certificate.look()
                 except (ApiError, ConfigError) as error:
-                    self._diary.api_failed(error)
+                    self._log.api_failed(error)
                     continue  # the certificate in use stays valid
                 if newest is None:
                     return
@@ -121,7 +121,7 @@ class Webhook:
             async with self._turns:
                 decision = await self._decide(request)
         except Exception as error:  # noqa: BLE001 - whatever it is
-            self._diary.crashed("webhook", error)
+            self._log.crashed("webhook", error)
             # The API server then does what the `failurePolicy` says.
             raise web.HTTPInternalServerError(text="the log of weaveipam-controller has the reason") from None
         return web.json_response(_answer(uid, decision))

@@ -54,6 +54,8 @@ async def _write(client: Client, name: str, reason: str, message: str, *, is_war
     """Whether the API server has taken the event."""
     about = {"name": name, "uid": name}  # as in the events of the kubelet
     with contextlib.suppress(ApiError, ConfigError):
-        await write_event(client, NODES, about, Event(reason, message, is_warning, "weaveipam", name))
+        await write_event(
+            client, NODES, about, Event(reason, message, is_warning), component="weaveipam", host=name
+        )
         return True
     return False

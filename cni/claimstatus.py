@@ -16,7 +16,7 @@ from weaveipam.core.protocol.values import NAMES, Allocation
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import IPAM_CLAIMS, ApiError, Client, Object
 from weaveipam.kube.objects import Condition, with_conditions, write_status
-from weaveipam.kube.watch import Backoff
+from weaveipam.system.clock import Backoff
 
 FIRST_S, LONGEST_S = 1.0, 60.0
 """Seconds until a status is written again after a failure: the first time, and at most."""

@@ -27,6 +27,7 @@ from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind
 from weaveipam.kube.objects import DEFINITIONS
 from weaveipam.kube.watch import follow
+from weaveipam.system.clock import Clock
 
 MANIFEST = Path("deploy/claims/cluster-api.yaml")
 IN_USE = (100, 10_000)
@@ -88,7 +89,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
             await client.create(POOLS, {**about, "spec": spec}, SPACE)
             await for_each(range(count), partial(_hold, client, pool))
         log = Log(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
-        recorder = EventRecorder(client, SPACE, "bench", log)
+        recorder = EventRecorder(client, SPACE, "bench", log, Clock())
         running = asyncio.ensure_future(MachineClaims(client, HttpClient(socket), recorder, log).run())
         stack.callback(running.cancel)
         await _round(client, 64, 1)  # the controller is ready

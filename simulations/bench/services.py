@@ -26,6 +26,7 @@ from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.announced import LABEL, SERVICES
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.watch import follow
+from weaveipam.system.clock import Clock
 
 MANIFEST = Path("deploy/services/controller-rights.yaml")
 IN_USE = (10, 2_000)
@@ -89,7 +90,7 @@ async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
     client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
     await apply(client, MANIFEST)
     log = Log(lambda _: None)
-    recorder = EventRecorder(client, NAMESPACE, "bench", log)
+    recorder = EventRecorder(client, NAMESPACE, "bench", log, Clock())
     access = Access(client, HttpClient(str(daemon.socket)), NAMESPACE, recorder, log, always)
     running = asyncio.ensure_future(serve_services(access))
     stack.push_async_callback(asyncio.wait, [running])

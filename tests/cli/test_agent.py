@@ -24,7 +24,8 @@ import pytest
 
 from cni.install import program_path
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import DaemonError, RefusedError
 
 HOME = Path(__file__).parents[2]
 SERVES = "STATUS=ready"
@@ -354,7 +355,7 @@ def test_a_failing_disk_ends_the_daemon(agent: Agent) -> None:
     for number in range(250):
         try:
             agent.api("POST", "/v1/allocations", {"key": f"k{number}"})
-        except (RefusedError, UnreachableError) as error:
+        except DaemonError as error:
             refusals.append(str(error))
             break
     assert agent.process is not None

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from weaveipam.client.blocking import Client, UnreachableError, entries_of, path_of
+from weaveipam.client.blocking import Client, entries_of, path_of
+from weaveipam.client.errors import UnreachableError
 
 
 @pytest.fixture

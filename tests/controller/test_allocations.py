@@ -10,7 +10,8 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.management import until
-from weaveipam.client.blocking import Client, RefusedError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import (
     ANSWER_S,
     Allocations,

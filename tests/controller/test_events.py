@@ -11,6 +11,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, DAEMON_SETS, EVENTS, Client, Kind
 from weaveipam.kube.events import Event
+from weaveipam.system.clock import Clock
 
 MAP = Kind("configmaps", name="ConfigMap")
 FINDING = Event("RemovalWaits", "for n2")
@@ -29,12 +30,12 @@ async def test_a_finding_is_one_event(api_server: ApiServer) -> None:
     pod = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "weaveipam", "image": "none"}]}}
     spec = {"selector": {"matchLabels": labels}, "template": pod}
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        await EventRecorder(client, "default", "first", log).record_for_nodes(FINDING)
+        await EventRecorder(client, "default", "first", log, Clock()).record_for_nodes(FINDING)
         assert ["nodes", "api-server-failed"] == [report.event for report in reports]
 
         await client.create(DAEMON_SETS, {"metadata": {"name": "weaveipam"}, "spec": spec}, "default")
         for name in ("first", "second"):
-            recorder = EventRecorder(client, "default", name, log)
+            recorder = EventRecorder(client, "default", name, log, Clock())
             await recorder.record_for_nodes(FINDING)
             await recorder.record_for_nodes(FINDING)
         events = [
@@ -54,7 +55,7 @@ async def test_objects_of_all_kinds_have_events(api_server: ApiServer) -> None:
     reports: list[Report] = []
     space = Kind("namespaces", name="Namespace")
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        recorder = EventRecorder(client, "default", "first", Log(reports.append))
+        recorder = EventRecorder(client, "default", "first", Log(reports.append), Clock())
         subjects = [
             (space, await client.get(space, "default")),
             (MAP, await client.create(CONFIG_MAPS, {"metadata": {"name": "told"}}, "kube-system")),

@@ -10,11 +10,10 @@ import yaml
 
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
 from support.machine_claims import DEPLOY
+from support.manager import managing
 from support.patience import PATIENCE_S
 from weaveipam.cli.check.network_policies import policy_problems
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
-from weaveipam.controller.network_policies import warn_of_policies
+from weaveipam.controller import network_policies
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import DAEMON_SETS, EVENTS, Client
 from weaveipam.kube.policies import DAEMON_SET, ENFORCED_BY, POLICIES, are_ignored
@@ -41,17 +40,16 @@ async def test_policies_are_reported_until_a_program_enforces_them(
             events = (await admin.listing(EVENTS, "default", fields="reason=NotEnforced,type=Warning")).items
             return {event["involvedObject"]["name"] for event in events}
 
-        async with Client(from_kubeconfig([tmp_path / "controller"])) as client, asyncio.TaskGroup() as group:
-            log = Log(print)
-            recorder = EventRecorder(client, NAMESPACE, "test", log)
-            running = group.create_task(warn_of_policies(client, NAMESPACE, recorder, log))
+        async with (
+            Client(from_kubeconfig([tmp_path / "controller"])) as client,
+            managing(client, network_policies.register),
+        ):
             for name in NAMES:
                 await admin.create(
                     POLICIES, {"metadata": {"name": name}, "spec": {"podSelector": {}}}, "default"
                 )
             while await warned() != NAMES:  # noqa: ASYNC110 - the API server is asked
                 await asyncio.sleep(0.05)
-            running.cancel()
             (problem,) = await asyncio.to_thread(policy_problems, node)
             assert problem["detail"].startswith("2 NetworkPolicy objects have no effect")
 

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
-from weaveipam.client.blocking import Client
-from weaveipam.controller.log import Log
-from weaveipam.controller.own_daemon import until_useless
-from weaveipam.core.protocol.effects import Report
+from support.manager import managing, until
+from weaveipam.controller.own_daemon import RESIGN_S, register
+from weaveipam.kube.access import Access
+from weaveipam.kube.client import Client
 
 
-async def test_another_one_leads_if_the_daemon_does_not_answer(tmp_path: Path) -> None:
-    """The log says why."""
-    said: list[Report] = []
-    await until_useless(Client(str(tmp_path / "api.sock")), Log(said.append), resign_s=0.1)
+async def test_another_one_leads_if_the_daemon_does_not_answer() -> None:
+    """It waits for the daemon first, and the log says why it resigns."""
+    async with managing(Client(Access("")), register) as run:
+        await until(lambda: run.reports)
+        await run.settle()
+        assert not run.task.done()
 
-    assert ["daemon-failed"] == [report.event for report in said]
+        run.clock.advance(RESIGN_S)
+        await until(run.task.done)
+
+    assert ["daemon-failed"] == [report.event for report in run.reports]

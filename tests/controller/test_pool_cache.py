@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
-from weaveipam.client.blocking import Client, RefusedError
-from weaveipam.controller.pool_cache import ClusterPools, refusal_of, user_of
+from support.manager import managing, until
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import RefusedError
+from weaveipam.controller.cluster_pools import ClusterPools
+from weaveipam.controller.manager import Controller
+from weaveipam.controller.pool_cache import refusal_of, user_of
+from weaveipam.kube.access import Access
+from weaveipam.kube.client import Client as KubernetesClient
 
 
 def test_a_refusal_speaks_the_language_of_objects() -> None:
     """The reason is one word, and the keys of pools are those of the object. Users' text stays."""
     detail = "node_selector: unknown 'pod_selector: x'; per_node: too long; a_b is a name"
-    refusal = refusal_of(RefusedError({"type": "not-ready", "detail": detail}))
+    refusal = refusal_of(RefusedError("not-ready", detail))
 
     assert "NotReady" == refusal.reason
     assert "nodeSelector: unknown 'pod_selector: x'; perNode: too long; a_b is a name" == refusal.message
@@ -69,3 +76,35 @@ async def test_each_change_is_seen_once(tmp_path: Path) -> None:
         assert not pools.is_counted()
         assert {"a", "b"} == set(await pools.count())
         assert pools.is_counted()
+
+
+@pytest.mark.slow
+async def test_subscribers_hear_of_each_change_once(daemon: Daemon) -> None:
+    """This holds for changes of commands and of the controller, also after a restart of the daemon."""
+    heard: list[str] = []
+
+    async def setup(controller: Controller) -> None:
+        controller.watch_pools(heard.extend)
+
+    kubernetes = KubernetesClient(Access(""))
+    async with managing(kubernetes, lambda manager: manager.add("pools", setup), daemon.socket) as run:
+        pools = run.manager.pools
+        await until(lambda: heard == ["pods"])
+        await pools.put("c", {"name": "c", "ranges": ["10.3.0.0/24"], "network": "lab"})
+        await pools.put("c", {"name": "c", "ranges": ["10.3.0.0/24"], "network": "lab", "cooldown": 6})
+        await pools.patch("c", {"reserve": ["10.3.0.5"]})
+        await pools.refresh()
+        assert (6, "lab") == (pools.tables["c"]["cooldown"], pools.tables["c"]["network"])
+        assert "10.3.0.5" in str(pools.tables["c"])
+        await pools.patch("c", {"reserve": None})
+        assert "10.3.0.5" not in str(pools.tables["c"])
+        await pools.delete("c")
+        assert ["pods"] == list(pools.tables)
+
+        await asyncio.to_thread(daemon.terminate)
+        await asyncio.to_thread(daemon.start)
+        await asyncio.to_thread(daemon.wait_ready)
+        daemon.ask("PATCH", "/v1/pools/pods", {"cooldown": 5})
+        await until(lambda: pools.tables["pods"].get("cooldown") == 5)
+
+    assert ["pods", *"ccccc", "pods"] == heard

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from ring.ring import Peer
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import DaemonError
 from weaveipam.config.config import Config, load
 from weaveipam.core.protocol.records import Identity
 from weaveipam.daemon.identity import name_in_force
@@ -107,7 +108,7 @@ def start(tmp_path: Path) -> Any:
 def _answers(ask: Callable[[], object]) -> bool:
     try:
         ask()
-    except (RefusedError, UnreachableError):
+    except DaemonError:
         return False
     return True
 

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.hosts.namespaces import why_unavailable
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import DaemonError
 
 HOME = Path(__file__).parents[2]
 PATIENCE_S = 40.0
@@ -65,7 +66,7 @@ class Host:
             try:
                 if holds():
                     return
-            except (RefusedError, UnreachableError):
+            except DaemonError:
                 pass
             assert time.monotonic() < deadline, (self.directory / "log").read_text()
             time.sleep(0.1)

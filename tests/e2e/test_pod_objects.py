@@ -31,7 +31,7 @@ from simulations.testbeds.installation import (
     install_controller,
 )
 from weaveipam.client.blocking import Client as ApiClient
-from weaveipam.client.blocking import UnreachableError
+from weaveipam.client.errors import UnreachableError
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import IPAM_CLAIMS, NODES, PODS, Client, Object

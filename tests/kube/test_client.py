@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -129,3 +130,20 @@ async def test_a_broken_connection_is_an_unreachable_server() -> None:
         for _ in server.breaks():
             with pytest.raises(UnreachableError):
                 await client.listing(NODES)
+
+
+def test_a_cancelled_request_leaves_no_connection(api_server: ApiServer) -> None:
+    """An open socket would be a warning, and so a failure, when the event loop has ended."""
+
+    async def cancel_requests() -> None:
+        async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
+            await client.listing(NODES)
+            request = asyncio.ensure_future(client.listing(NODES))
+            for _ in range(3):
+                await asyncio.sleep(0)
+            assert request.cancel()
+            await asyncio.wait([request])
+
+    for _ in range(10):
+        asyncio.run(cancel_requests())
+    gc.collect()

@@ -14,7 +14,8 @@ from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, Object, UnreachableError
-from weaveipam.kube.watch import Backoff, watch
+from weaveipam.kube.watch import watch
+from weaveipam.system.clock import Backoff
 
 
 async def until(states: AsyncGenerator[Mapping[str, Object], None], names: set[str]) -> None:

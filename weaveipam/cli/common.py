@@ -197,7 +197,7 @@ def ask_entries(target: str) -> Iterator[tuple[str, Any]]:
 @contextmanager
 def _failures() -> Iterator[None]:
     """Converts errors of the client to messages for users."""
-    from weaveipam.client.blocking import RefusedError, UnreachableError  # noqa: PLC0415 - as above
+    from weaveipam.client.errors import RefusedError, UnreachableError  # noqa: PLC0415 - as above
 
     try:
         yield
@@ -240,12 +240,12 @@ def ask_members(
 
 def _tell_if_stalled(daemon: Client, timeout_s: float, answered: threading.Event) -> None:
     """Prints each new reason for which changes wait, until the request is answered."""
-    from weaveipam.client.blocking import RefusedError, UnreachableError  # noqa: PLC0415 - as above
+    from weaveipam.client.errors import DaemonError  # noqa: PLC0415 - as above
 
     goes_on = f"the command goes on by itself if the answer comes within {timeout_s:g} s"
     told: set[str] = set()
     while not answered.wait(STALLED_POLL_S):
-        with suppress(RefusedError, UnreachableError):  # the request itself reports these
+        with suppress(DaemonError):  # the request itself reports these
             why = daemon.ask("GET", "/v1/decisions").get("stalled")  # earlier releases do not say it
             if why and why not in told and not answered.is_set():
                 print(f"weaveipam: {why}", file=sys.stderr, flush=True)

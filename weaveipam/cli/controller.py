@@ -101,6 +101,8 @@ def controller(  # noqa: PLR0913 - one for each option
     from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
     from weaveipam.daemon.report import Reporter  # noqa: PLC0415 - see above
     from weaveipam.kube.access import from_environment  # noqa: PLC0415 - see above
+    from weaveipam.system.clock import Clock  # noqa: PLC0415 - see above
+    from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - see above
 
     if log_format is None:
         log_format = "console" if sys.stderr.isatty() else "json"
@@ -108,7 +110,7 @@ def controller(  # noqa: PLR0913 - one for each option
         access = from_environment(os.environ)
         settings = Settings(
             access=access,
-            daemon=Client.of(socket_flag(), os.environ),
+            socket=Client.of(socket_flag(), os.environ).path,
             namespace=namespace or access.namespace,
             grace_s=grace,
             outside=outside,
@@ -117,7 +119,7 @@ def controller(  # noqa: PLR0913 - one for each option
             http=http,
             webhook_port=webhook_port,
         )
-        asyncio.run(run(settings, Reporter(log_format, Level.INFO, sys.stderr)))
+        asyncio.run(until_stopped(run(settings, Reporter(log_format, Level.INFO, sys.stderr), Clock())))
     except ConfigError as error:
         raise Failure(str(error)) from None
     except OSError as error:

@@ -155,7 +155,8 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     """Calls `work` with a synchroniser, and converts errors to messages for users."""
     import asyncio  # noqa: PLC0415 - as above
 
-    from weaveipam.client.blocking import Client, UnreachableError  # noqa: PLC0415 - as above
+    from weaveipam.client.blocking import Client  # noqa: PLC0415 - as above
+    from weaveipam.client.errors import UnreachableError  # noqa: PLC0415 - as above
     from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.cluster import Cluster  # noqa: PLC0415 - as above

@@ -23,8 +23,9 @@ import click
 from weaveipam import __version__
 from weaveipam.cli.common import Failure, common, socket_flag
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
 from weaveipam.client.bundle import NOTES
+from weaveipam.client.errors import DaemonError, UnreachableError
 
 ANSWERS: Mapping[str, str] = {
     "/v1/status": "the state of this daemon",
@@ -122,7 +123,7 @@ def _ask_daemon(contents: _Contents) -> str:
     for path, meaning in ANSWERS.items():
         try:
             contents.add(_file_of(path), client.fetch(path), meaning)
-        except (RefusedError, UnreachableError) as error:
+        except DaemonError as error:
             if isinstance(error, UnreachableError) and not contents.files:
                 return str(error)
             contents.missing[path] = str(error)

@@ -11,7 +11,8 @@ import click
 
 from weaveipam.cli.common import Failure, common
 from weaveipam.cli.output import print_progress
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
 
 PLACES = (

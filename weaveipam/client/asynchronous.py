@@ -1,38 +1,149 @@
-"""Requests to the HTTP API of the daemon on this host, for asyncio."""
+"""The client of the daemon on this host, for asyncio. `docs/reference/http.md` describes each request."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from http import HTTPStatus
-from typing import Any
+from typing import Any, cast
 
 import aiohttp
 from yarl import URL
 
-from weaveipam.client.blocking import TIMEOUT_S
-from weaveipam.core.protocol.requests import Reason
-from weaveipam.errors import WeaveipamError
+from weaveipam.client.blocking import TIMEOUT_S, path_of, query_of
+from weaveipam.client.documents import Allocation, Document, Listing, Pool, Run, Status
+from weaveipam.client.errors import RefusedError, UnreachableError
 
 CONNECTIONS_MAX = 32
 """Further requests wait for a connection."""
 
 
-class RefusedError(WeaveipamError):
-    """The daemon has refused, or this process has in its place. The message is a sentence for the client."""
-
-    def __init__(self, reason: str, detail: str) -> None:
-        super().__init__(detail)
-        self.reason = reason
-        """The `type` of a problem document. Later releases can have more than `Reason`."""
-
-
 class Daemon:
-    """Keeps connections to a daemon, and opens new ones after its restart. Create it in the event loop."""
+    """
+    Keeps connections to a daemon, and opens new ones after its restart. Create it in the event loop.
+
+    Each request raises `RefusedError` or `UnreachableError`, and a cancelled one ends at the daemon too.
+    `wait_s` is how long the daemon may wait for other members; None leaves this to the daemon.
+    """
 
     def __init__(self, socket: str) -> None:
         self._socket = socket
-        self._session = aiohttp.ClientSession(
-            connector=aiohttp.UnixConnector(socket, limit=CONNECTIONS_MAX),
-        )
+        self._session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(socket, limit=CONNECTIONS_MAX))
+
+    async def aclose(self) -> None:
+        """Closes all connections."""
+        await self._session.close()
+
+    # State
+
+    async def status(self) -> Status:
+        """The state of the daemon, with all pools."""
+        return cast("Status", await self._call("GET", "status"))
+
+    async def require_ready(self) -> None:
+        """Raises unless the daemon can allocate."""
+        await self.ask("GET", "/readyz")
+
+    async def last_event(self, after: int | None = None, wait_s: float = 0.0) -> int:
+        """The id of the daemon's latest event. With `after`, it first waits for a later one."""
+        return int((await self._call("GET", "events", after=after, wait_s=wait_s))["last"])
+
+    async def announcements(self) -> Document:
+        """The nodes that announce the addresses of Services."""
+        return cast("Document", await self._call("GET", "announcements"))
+
+    async def ring(self, network: str | None = None) -> list[Run]:
+        """The owners of addresses, in one network or in all."""
+        return cast("list[Run]", await self._call("GET", "ring", network=network))
+
+    # Members
+
+    async def members(self) -> list[Document]:
+        """All members that the daemon knows, including removed ones."""
+        return cast("list[Document]", await self._call("GET", "members"))
+
+    async def decisions(self) -> Document:
+        """The progress of removals and of changes of pools."""
+        return cast("Document", await self._call("GET", "decisions"))
+
+    async def remove_members(self, names: Sequence[str]) -> Document:
+        """Begins or repeats the removal of at least one identity, and returns `decisions`."""
+        answer = await self._call("POST", "peers", names[0], "remove", body={"also": names[1:]})
+        return cast("Document", answer)
+
+    async def replace_electors(self, names: Sequence[str]) -> None:
+        """Chooses other electors than these members."""
+        await self._call("POST", "electors", "replace", body={"names": names})
+
+    # Allocations
+
+    async def allocate(self, request: Document, wait_s: float | None = None) -> Allocation:
+        """Allocates addresses, or returns those that the key of the request has already."""
+        return cast("Allocation", await self._call("POST", "allocations", body=request, wait_s=wait_s))
+
+    async def release(
+        self, key: str, network: str, node: str = "", wait_s: float | None = None
+    ) -> list[Document]:
+        """Releases a key at a member, by default at this daemon. Returns the members that did not answer."""
+        if not node:
+            await self._call("DELETE", "allocations", key, network=network)
+            return []
+        path = ("cluster", "allocations", key)
+        answer = await self._call("DELETE", *path, node=node, network=network, wait_s=wait_s)
+        return cast("list[Document]", answer["unanswered"])
+
+    async def allocations(self, wait_s: float | None = None, **filters: str | None) -> Listing:
+        """The allocations of all members. The filters are `pool`, `network`, `label`, `node` and `range`."""
+        return cast("Listing", await self._call("GET", "cluster", "allocations", wait_s=wait_s, **filters))
+
+    async def find(self, subject: str, wait_s: float | None = None) -> Listing:
+        """The allocations of an address, a key or `NAMESPACE/POD`, at all members."""
+        answer = await self._call("GET", "cluster", "lookup", subject, wait_s=wait_s)
+        return {"allocations": answer["found"], "unanswered": answer["unanswered"]}
+
+    async def owner(self, address: str, network: str) -> str | None:
+        """The name of the member that owns an address; None if no member does yet."""
+        return cast("str | None", (await self._call("GET", "lookup", address, network=network))["owner"])
+
+    # Pools and networks
+
+    async def pools(self) -> list[Pool]:
+        """All pools."""
+        return cast("list[Pool]", await self._call("GET", "pools"))
+
+    async def usage(self) -> Document:
+        """The counts of addresses in the whole cluster: `pools`, one for each family, and `unanswered`."""
+        return cast("Document", await self._call("GET", "cluster", "pools"))
+
+    async def create_pool(self, table: Document, wait_s: float | None = None) -> Pool:
+        """Creates a pool from the keys of the configuration."""
+        return cast("Pool", (await self._call("POST", "pools", body=table, wait_s=wait_s))["pool"])
+
+    async def replace_pool(self, name: str, table: Document, wait_s: float | None = None) -> Pool:
+        """Replaces all settings of a pool."""
+        return cast("Pool", (await self._call("PUT", "pools", name, body=table, wait_s=wait_s))["pool"])
+
+    async def patch_pool(self, name: str, change: Document, wait_s: float | None = None) -> Pool:
+        """Changes some settings of a pool. None returns a setting to its default."""
+        return cast("Pool", (await self._call("PATCH", "pools", name, body=change, wait_s=wait_s))["pool"])
+
+    async def delete_pool(self, name: str, wait_s: float | None = None) -> None:
+        """Deletes a pool that is not in use."""
+        await self._call("DELETE", "pools", name, wait_s=wait_s)
+
+    async def create_network(self, name: str, wait_s: float | None = None) -> None:
+        """Creates a network, unless it exists."""
+        await self._call("POST", "networks", body={"name": name}, wait_s=wait_s)
+
+    async def delete_network(self, name: str) -> None:
+        """Deletes a network that has no pools."""
+        await self._call("DELETE", "networks", name)
+
+    async def _call(
+        self, method: str, *path: str, body: object = None, wait_s: float | None = None, **query: object
+    ) -> Any:
+        query["wait"] = None if wait_s is None else f"{wait_s:g}"
+        texts = {name: str(value) for name, value in query.items() if value is not None}
+        return await self.ask(method, path_of("v1", *path) + query_of(**texts), body, waits_s=wait_s or 0.0)
 
     async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
         """
@@ -43,9 +154,6 @@ class Daemon:
             target: Path and query, quoted.
             body: Sent as JSON, unless it is None.
             waits_s: How long the daemon may wait before it answers, in addition to `TIMEOUT_S`.
-
-        Raises:
-            RefusedError: also if the daemon does not answer, as `not-ready`.
         """
         try:
             try:
@@ -58,11 +166,7 @@ class Daemon:
             why = f"no answer within {TIMEOUT_S + waits_s:g} s. See the daemon's log"
         except (aiohttp.ClientError, ValueError) as error:
             why = f"{type(error).__name__}: {error}"
-        raise RefusedError(Reason.NOT_READY, f"no daemon answers at {self._socket}: {why}")
-
-    async def aclose(self) -> None:
-        """Closes all connections."""
-        await self._session.close()
+        raise UnreachableError(self._socket, why)
 
     async def _send(self, method: str, target: str, body: object, waits_s: float) -> Any:
         url = URL(f"http://localhost{target}", encoded=True)
@@ -70,5 +174,5 @@ class Daemon:
         async with self._session.request(method, url, json=body, timeout=timeout) as response:
             answer = await response.json(content_type=None)
         if response.status != HTTPStatus.OK:
-            raise RefusedError(answer["type"], answer["detail"])
+            raise RefusedError.of(answer)
         return answer

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 from urllib.parse import quote, urlencode
 
+from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.config.options import DEFAULT_SOCKET
 
 TIMEOUT_S = 20.0
@@ -25,19 +26,6 @@ _DECODER = json.JSONDecoder()
 _OUTSIDE = re.compile(r"[\s{,]*")
 _IN_LIST = re.compile(r"[\s:\[,]*")
 """Characters before the name of a list, and before its next entry."""
-
-
-class RefusedError(Exception):
-    """The daemon refused. The message is `TYPE: DETAIL` of the problem document."""
-
-    def __init__(self, problem: Mapping[str, Any]) -> None:
-        super().__init__(f"{problem.get('type')}: {problem.get('detail')}")
-        self.errors: list[str] = problem.get("errors", [])
-        """One sentence for each problem, if there are several."""
-
-
-class UnreachableError(Exception):
-    """No daemon answers at the socket. The message says what to do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,10 +102,10 @@ class Client:
             connection.request(method, target, payload, headers)
             response = connection.getresponse()
             if response.status != http.client.OK:
-                raise RefusedError(_problem(response))
+                raise RefusedError.of(_problem(response))
             yield response
         except (OSError, http.client.HTTPException, ValueError) as error:
-            raise UnreachableError(self._advice(error, timeout_s)) from None
+            raise UnreachableError(self.path, self._advice(error, timeout_s)) from None
         finally:
             connection.close()
 
@@ -140,7 +128,7 @@ class Client:
                 why = f"no answer within {timeout_s:g} s. See the daemon's log"
             case _:
                 why = f"{type(error).__name__}: {error}"
-        return f"no daemon answers at {self.path}: {why}"
+        return why
 
 
 def entries_of(read: Callable[[], bytes]) -> Iterator[tuple[str, Any]]:

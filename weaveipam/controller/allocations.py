@@ -19,9 +19,10 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import RefusedError, path_of, query_of
+from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.errors import RefusedError
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.spec import AddressSet, Table, places_of, texts_of, without
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -179,7 +180,7 @@ class Allocations:
     async def _read_pools(self) -> None:
         await self._pools.look()
         if not self._pools.cluster:
-            raise RefusedError({"type": Reason.NOT_READY, "detail": "the daemon is starting"})
+            raise RefusedError(Reason.NOT_READY, "the daemon is starting")
 
     async def _set(self, name: str, network: str, places: AddressSet) -> None:
         """Gives this part's pool these addresses. It keeps others that are in use."""
@@ -262,7 +263,7 @@ class Allocations:
             elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
                 # In the second case the owner is silent, and gossip has not noticed it yet.
                 await self._avoid(place, network, detail)
-                raise AwayError({"type": reason, "detail": detail}) from None
+                raise AwayError(reason, detail) from None
             elif reason in _TAKEN or (reason == Reason.INVALID and detail.startswith(place.address)):
                 raise TakenError(detail) from None
             raise
@@ -311,7 +312,7 @@ class Allocations:
                 query = query_of(node=held.node, network=held.network, wait=f"{ANSWER_S:g}")
                 answer = await self._ask("DELETE", path_of("v1", "cluster", "allocations", key) + query)
                 if answer["unanswered"]:
-                    raise RefusedError({"type": Reason.NOT_READY, "detail": f"{held.node} does not answer"})
+                    raise RefusedError(Reason.NOT_READY, f"{held.node} does not answer")
             else:
                 await self._ask("DELETE", path_of("v1", "allocations", key) + query_of(network=held.network))
             self._note(key, [other for other in self._all(key) if not other.is_at(held.place, held.network)])

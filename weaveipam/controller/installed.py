@@ -16,7 +16,7 @@ from weaveipam.controller.log import Log
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind
 from weaveipam.kube.objects import definition_of
-from weaveipam.kube.watch import Backoff
+from weaveipam.system.clock import Backoff
 
 FIRST_S = 2.0
 LOOK_S = 60.0

@@ -7,125 +7,71 @@ with all names, so it also finds claims that were deleted while no controller wa
 
 from __future__ import annotations
 
-import asyncio
-from typing import Any
+from functools import partial
 
 from ring.address import Family, format_address, format_range
-from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import RefusedError, UnreachableError, path_of, query_of
-from weaveipam.controller.log import Log
-from weaveipam.controller.reconciler import Key, Reconciler
+from weaveipam.controller.manager import Controller, Manager
+from weaveipam.controller.shared_kinds import only_identity
 from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
 from weaveipam.core.protocol.values import NAMES
 from weaveipam.core.state.sticky_names import name_address
-from weaveipam.errors import ConfigError
-from weaveipam.kube.client import IPAM_CLAIMS, ApiError, Client, NotFoundError, Object
+from weaveipam.kube.client import IPAM_CLAIMS, Client, NotFoundError
 from weaveipam.kube.events import Event
+from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import definition_of
+from weaveipam.kube.workqueue import DONE, Result
 
-LOOK_S = 300.0
+RESYNC_S = 300.0
 """Seconds between two comparisons of all claims with all names."""
 USED_S = 10.0
 """Seconds until the controller looks again whether a pod still uses the addresses of a deleted claim."""
-ANSWER_S = 8.0
-"""Seconds that the members have to answer."""
 
 
-class IpamClaims:
-    """The claims of all namespaces."""
+def register(manager: Manager) -> None:
+    """Adds the controller, which runs while the definition of the claims is installed."""
+    manager.add_while("claims", partial(_definition_uid, manager.client), _setup, RESYNC_S)
 
-    def __init__(self, client: Client, daemon: Daemon, log: Log) -> None:
-        self._client = client
-        self._daemon = daemon
-        self._log = log
-        self._definition = ""
-        """The UID of the claims' definition."""
-        self._claims = Reconciler(client, IPAM_CLAIMS, self._handle, log, keep=_reduced)
 
-    async def run(self) -> None:
-        """Works until cancelled. A cluster without claims costs one small request in `LOOK_S`."""
-        while True:
-            try:
-                self._definition = await self._read_definition()
-            except (ApiError, ConfigError) as error:
-                self._log.api_failed(error)
-            if self._definition:
-                await self._keep()
-            await asyncio.sleep(LOOK_S)
+async def _definition_uid(client: Client) -> str:
+    definition = await definition_of(client, IPAM_CLAIMS)
+    return str(definition["metadata"]["uid"]) if definition else ""
 
-    async def _keep(self) -> None:
-        """Follows the claims until their definition is deleted."""
-        self._claims = Reconciler(self._client, IPAM_CLAIMS, self._handle, self._log, keep=_reduced)
-        following = asyncio.ensure_future(self._claims.run())
+
+async def _setup(controller: Controller, definition_uid: str) -> None:
+    manager, claims = controller.manager, controller.informer(Source(IPAM_CLAIMS, only_identity))
+
+    async def reconcile(key: Key) -> Result:
+        if key in claims.objects:
+            return DONE
         try:
-            await self._claims.listed.wait()
-            while await self._is_defined():
-                await self._look()
-                await asyncio.sleep(LOOK_S)
-        finally:
-            following.cancel()
-            await asyncio.wait((following,))
-
-    async def _is_defined(self) -> bool:
-        """Whether the definition is the same. If it was deleted, nobody wanted to delete each claim."""
-        try:
-            return await self._read_definition() == self._definition
-        except (ApiError, ConfigError):
-            return True
-
-    async def _read_definition(self) -> str:
-        """The UID of the claims' definition; empty if there is none."""
-        definition = await definition_of(self._client, IPAM_CLAIMS)
-        return str(definition["metadata"]["uid"]) if definition else ""
-
-    async def _look(self) -> None:
-        """Finds the names whose claims were deleted while nobody was watching."""
-        try:
-            allocations = await self._allocations(format_range(Family.V6, NAMES))
-        except (RefusedError, UnreachableError) as error:
-            self._log.daemon_failed(error)
-            return
-        for allocation in allocations:
-            claim = claim_of_name(allocation["name"] or "")
-            if claim is not None and claim not in self._claims.objects:
-                self._claims.again(claim)
-
-    async def _handle(self, key: Key) -> float | None:
-        """Releases the addresses of a claim if it was deleted. A pod that still runs keeps them."""
-        if key in self._claims.objects:
-            return None
-        namespace, name = key
-        try:
-            await self._client.get(IPAM_CLAIMS, name, namespace)
+            await manager.client.get(IPAM_CLAIMS, key[1], key[0])
         except NotFoundError:
-            if not await self._is_defined():
-                return None
-        else:
-            return None
-        sticky = claim_name(namespace, name)
-        place = format_address(Family.V6, name_address(sticky).start)
-        for allocation in await self._allocations(place):
-            if allocation["name"] != sticky:
-                continue
-            if allocation["key"] != kept_key(sticky):
-                return USED_S
-            await self._ask("DELETE", allocation["key"], node=allocation["node"])
-            addresses = ", ".join(address["range"] for address in allocation["addresses"])
-            message = f"the claim was deleted, and other pods can get {addresses}"
-            event = Event("Released", message, is_warning=False)
-            self._log.found(event, f"IPAMClaim {namespace}/{name}")
-        return None
+            # If the definition was deleted, nobody wanted to delete each claim.
+            if await _definition_uid(manager.client) == definition_uid:
+                return await _release(manager, *key)
+        return DONE
 
-    async def _allocations(self, addresses: str) -> list[dict[str, Any]]:
-        answer = await self._ask("GET", range=addresses)
-        return list(answer["allocations"])
+    async def resync() -> None:
+        listing = await manager.daemon.allocations(range=format_range(Family.V6, NAMES))
+        named = (claim_of_name(allocation["name"] or "") for allocation in listing["allocations"])
+        queue.add_all(key for key in named if key is not None and key not in claims.objects)
 
-    async def _ask(self, method: str, *key: str, **query: str) -> Any:
-        target = path_of("v1", "cluster", "allocations", *key) + query_of(**query)
-        return await asyncio.to_thread(self._daemon.ask, method, target, None, ANSWER_S)
+    queue = controller.queue(reconcile)
+    controller.watch(claims, queue.add)
+    controller.every(RESYNC_S, resync, at_start=True)
 
 
-def _reduced(item: Object) -> Object:
-    """A claim without everything that this module does not use."""
-    about = item["metadata"]
-    return {"metadata": {key: about[key] for key in ("namespace", "name", "uid", "resourceVersion")}}
+async def _release(manager: Manager, namespace: str, name: str) -> Result:
+    """Releases the addresses of a deleted claim. A pod that still runs keeps them."""
+    sticky = claim_name(namespace, name)
+    listing = await manager.daemon.allocations(range=format_address(Family.V6, name_address(sticky).start))
+    for allocation in listing["allocations"]:
+        if allocation["name"] != sticky:
+            continue
+        if allocation["key"] != kept_key(sticky):
+            return Result(USED_S)
+        await manager.daemon.release(allocation["key"], allocation["network"], allocation["node"])
+        addresses = ", ".join(address["range"] for address in allocation["addresses"])
+        message = f"the claim was deleted, and other pods can get {addresses}"
+        manager.log.found(Event("Released", message, is_warning=False), f"IPAMClaim {namespace}/{name}")
+    return DONE

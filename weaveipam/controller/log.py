@@ -7,6 +7,7 @@ import traceback
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
 
+from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
@@ -58,12 +59,15 @@ class Log:
         if self._is_news(f"{group} {error}"):
             self._report(Report.warning("manager-failed", group=group, detail=str(error)))
 
-    def crashed(self, what: str, error: Exception) -> None:
-        """Writes that a part of this controller has failed, probably because of a mistake in the program."""
+    def failed(self, what: str, error: Exception) -> None:
+        """Writes that a controller has failed: because of the API server, the daemon, or a mistake in it."""
         while isinstance(error, ExceptionGroup):
             error = error.exceptions[0]
         if isinstance(error, ApiError | ConfigError):
             self.api_failed(error)
+            return
+        if isinstance(error, DaemonError):
+            self.daemon_failed(error)
             return
         places = traceback.extract_tb(error.__traceback__)
         place = f"{places[-1].filename}:{places[-1].lineno}" if places else ""

@@ -30,32 +30,29 @@ to all names. If they are missing, the controller tries to create them.
 
 from __future__ import annotations
 
-import asyncio
 import secrets
-import signal
 import socket
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from functools import partial
 
-from weaveipam.client.blocking import Client as Daemon
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.blocking import Client as Blocking
+from weaveipam.controller import ipam_claims, network_policies, own_daemon
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serving
-from weaveipam.controller.ipam_claims import IpamClaims
 from weaveipam.controller.leader_election import Election
 from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.controller import MachineClaims
 from weaveipam.controller.machine_claims.reviews import Reviews
 from weaveipam.controller.machine_claims.spaces import Separation
+from weaveipam.controller.manager import Controller, Manager, in_background
 from weaveipam.controller.network_instances.controller import serve_plans
-from weaveipam.controller.network_policies import warn_of_policies
+from weaveipam.controller.nodes import network_condition
 from weaveipam.controller.nodes.controller import Keeper
-from weaveipam.controller.nodes.network_condition import clear_network_unavailable
 from weaveipam.controller.nodes.removal import GRACE_S, Deletions
-from weaveipam.controller.own_daemon import until_useless
-from weaveipam.controller.parts import Part, run_beside, running
-from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.controller import WeavePools
 from weaveipam.controller.services.access import Access as ServicesAccess
 from weaveipam.controller.services.controller import serve_services
@@ -64,6 +61,7 @@ from weaveipam.controller.webhook.server import PORT, Webhook
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
+from weaveipam.system.clock import Clock
 
 LEASE = "weaveipam-controller"
 
@@ -73,8 +71,8 @@ class Settings:
     """Settings of a controller."""
 
     access: Access
-    daemon: Daemon
-    """Connected to the daemon on this host."""
+    socket: str
+    """Of the daemon on this host."""
     namespace: str
     """The namespace of the Lease, the ConfigMaps and the DaemonSet."""
     grace_s: float = GRACE_S
@@ -90,63 +88,57 @@ class Settings:
     """For the admission webhook, which is served if the cluster has its objects."""
 
 
-async def run(settings: Settings, report: Callable[[Report], None]) -> None:
-    """Takes part in the election, and works while leading, until SIGTERM or SIGINT."""
-    task = asyncio.current_task()
-    assert task is not None, "this is a coroutine"
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
-    log = Log(report)
+async def run(settings: Settings, report: Callable[[Report], None], clock: Clock) -> None:
+    """Takes part in the election, and works while leading, until cancelled."""
+    log = Log(report, clock.now)
     identity = f"{socket.gethostname()}_{secrets.token_hex(4)}"
-    with suppress(asyncio.CancelledError):
-        async with AsyncExitStack() as stack:
-            client = await stack.enter_async_context(Client(settings.access))
-            election = Election(client, settings.namespace, LEASE, identity, log)
-            recorder = EventRecorder(client, settings.namespace, identity, log)
-            if settings.http is not None:
-                await stack.enter_async_context(serving(election, *settings.http))
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(Client(settings.access))
+        election = Election(client, settings.namespace, LEASE, identity, log)
+        new_manager = partial(
+            Manager,
+            client=client,
+            daemon=await stack.enter_async_context(aclosing(Daemon(settings.socket))),
+            namespace=settings.namespace,
+            recorder=EventRecorder(client, settings.namespace, identity, log, clock),
+            log=log,
+            clock=clock,
+            still_leads=election.still_leads,
+        )
+        if settings.http is not None:
+            await stack.enter_async_context(serving(election, *settings.http))
+        always = new_manager()
+        webhook = Webhook(
+            SharedCertificate(client, settings.namespace), Reviews(client).decide, log, settings.webhook_port
+        )
+        always.add("webhook", lambda _: webhook.run())
+        await stack.enter_async_context(in_background(always.run()))
+        await election.run(lambda: lead(new_manager(), settings))
 
-            async def keep() -> None:
-                deletions = Deletions(grace_s=settings.grace_s, outside=settings.outside)
-                keeper = Keeper(client, settings.daemon, settings.namespace, deletions, recorder, log)
-                await keeper.run()
 
-            async def watch_daemon() -> None:
-                await until_useless(settings.daemon, log)
+async def lead(manager: Manager, settings: Settings) -> None:
+    """Runs the controllers of a leader, until cancelled or until its daemon is of no use."""
+    client, recorder, log, blocking = manager.client, manager.recorder, manager.log, Blocking(settings.socket)
 
-            async def keep_pools() -> None:
-                await WeavePools(client, ClusterPools(settings.daemon), recorder, log).run()
+    async def keep_nodes(_: Controller) -> None:
+        deletions = Deletions(grace_s=settings.grace_s, outside=settings.outside)
+        await Keeper(client, blocking, settings.namespace, deletions, recorder, log).run()
+        manager.resign()
 
-            async def keep_claims() -> None:
-                await IpamClaims(client, settings.daemon, log).run()
+    machines = MachineClaims(client, blocking, recorder, log, manager.still_leads, settings.address_spaces)
+    manager.add("machines", lambda _: machines.run())
 
-            async def serve_machines() -> None:
-                await MachineClaims(
-                    client, settings.daemon, recorder, log, election.still_leads, settings.address_spaces
-                ).run()
+    plans = partial(serve_plans, client, settings.socket, recorder, log, manager.still_leads)
+    manager.add("plans", lambda _: plans(is_private=settings.only_claims))
 
-            async def serve_webhook() -> None:
-                certificate = SharedCertificate(client, settings.namespace)
-                await Webhook(certificate, Reviews(client).decide, log, settings.webhook_port).run()
-
-            await stack.enter_async_context(running({"webhook": serve_webhook}, log))
-            others: dict[str, Part] = {"pools": keep_pools, "claims": keep_claims, "machines": serve_machines}
-            access = ServicesAccess(
-                client, settings.daemon, settings.namespace, recorder, log, election.still_leads
-            )
-            others["services"] = partial(serve_services, access)
-            others["policies"] = partial(warn_of_policies, client, settings.namespace, recorder, log)
-            others["network"] = partial(clear_network_unavailable, client, settings.namespace, log)
-            if settings.only_claims:
-                others = {"machines": serve_machines}
-            others["plans"] = partial(
-                serve_plans,
-                client,
-                settings.daemon.path,
-                recorder,
-                log,
-                election.still_leads,
-                is_private=settings.only_claims,
-            )
-            main = watch_daemon if settings.only_claims else keep
-            await election.run(lambda: run_beside(main, others, log))
+    if settings.only_claims:
+        own_daemon.register(manager)
+    else:
+        manager.add("nodes", keep_nodes)
+        network_condition.register(manager)
+        manager.add("pools", lambda _: WeavePools(client, ClusterPools(blocking), recorder, log).run())
+        ipam_claims.register(manager)
+        access = ServicesAccess(client, blocking, settings.namespace, recorder, log, manager.still_leads)
+        manager.add("services", lambda _: serve_services(access))
+        network_policies.register(manager)
+    await manager.run()

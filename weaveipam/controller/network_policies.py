@@ -2,27 +2,30 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.installed import LOOK_S, run_while
-from weaveipam.controller.log import Log
-from weaveipam.controller.reconciler import Key, Reconciler
-from weaveipam.kube.client import Client
+from functools import partial
+
+from weaveipam.controller.manager import Controller, Manager
 from weaveipam.kube.events import REPEAT_S, Event
+from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.policies import POLICIES, advice, are_ignored, named
+from weaveipam.kube.workqueue import DONE, Result
 
 
-async def warn_of_policies(client: Client, namespace: str, recorder: EventRecorder, log: Log) -> None:
-    """Works until cancelled. `namespace` is that of the DaemonSet."""
-    message = f"this policy has no effect, because weaveipam does not enforce policies. {advice(namespace)}"
+def register(manager: Manager) -> None:
+    """Adds the controller."""
+    manager.add_while("policies", partial(are_ignored, manager.client, manager.namespace), _setup)
 
-    async def warn_of_all(_ignored: bool) -> None:
-        async def warn(key: Key) -> float | None:
-            if (policy := policies.objects.get(key)) is None:
-                return None
-            await recorder.record(POLICIES, policy, Event("NotEnforced", message))
-            return REPEAT_S / 2  # the recorder repeats it before the API server deletes the event
 
-        policies = Reconciler(client, POLICIES, warn, log, keep=named)
-        await policies.run()
+async def _setup(controller: Controller, _are_ignored: bool) -> None:
+    manager, policies = controller.manager, controller.informer(Source(POLICIES, named))
+    message = (
+        f"this policy has no effect, because weaveipam does not enforce policies. {advice(manager.namespace)}"
+    )
 
-    await run_while(lambda: are_ignored(client, namespace), warn_of_all, log, LOOK_S)
+    async def reconcile(key: Key) -> Result:
+        if key not in policies.objects:
+            return DONE
+        await manager.recorder.record(POLICIES, policies.objects[key], Event("NotEnforced", message))
+        return Result(REPEAT_S / 2)  # the recorder repeats it before the API server deletes the event
+
+    controller.watch(policies, controller.queue(reconcile).add)

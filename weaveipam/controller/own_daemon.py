@@ -1,27 +1,34 @@
-"""Lets another controller lead if the daemon of this one is of no use."""
+"""Lets another process lead if the daemon of this one is of no use."""
 
 from __future__ import annotations
 
-import asyncio
-import time
+from weaveipam.client.errors import DaemonError
+from weaveipam.controller.manager import Controller, Manager
 
-from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import RefusedError, UnreachableError
-from weaveipam.controller.log import Log
-
-LOOK_S = 5.0
+CHECK_S = 10.0
 """Seconds between two checks."""
 RESIGN_S = 30.0
-"""Seconds for which the daemon is not ready until another controller leads."""
+"""Seconds for which the daemon is not ready until another process leads."""
 
 
-async def until_useless(daemon: Daemon, log: Log, resign_s: float = RESIGN_S) -> None:
-    """Returns when the daemon was not ready for `resign_s`."""
-    ready_at = time.monotonic()
-    while time.monotonic() < ready_at + resign_s:
+def register(manager: Manager) -> None:
+    """Adds the controller."""
+    manager.add("daemon", _setup)
+
+
+async def _setup(controller: Controller) -> None:
+    manager = controller.manager
+    ready_at = manager.clock.now()
+
+    async def check() -> None:
+        nonlocal ready_at
         try:
-            await asyncio.to_thread(daemon.ask, "GET", "/readyz", None, LOOK_S)
-            ready_at = time.monotonic()
-        except (RefusedError, UnreachableError) as error:
-            log.daemon_failed(error)
-        await asyncio.sleep(min(LOOK_S, resign_s))
+            await manager.daemon.require_ready()
+        except DaemonError as error:
+            manager.log.daemon_failed(error)
+            if manager.clock.now() >= ready_at + RESIGN_S:
+                manager.resign()
+        else:
+            ready_at = manager.clock.now()
+
+    controller.every(CHECK_S, check, at_start=True)

@@ -1,166 +1,181 @@
-"""The pools of the cluster, read and changed through the daemon on this host."""
+"""
+The pools of the cluster, read and changed through the daemon on this host.
+
+One request waits for the daemon's next event. Each change of a pool or a member is an event, so the pools are
+read again only then.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Literal
 
-from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import RefusedError, path_of, query_of
-from weaveipam.controller.pools.spec import AddressSet, Table, camel, texts_of, usable_in, without
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.documents import Document, Pool
+from weaveipam.client.errors import RefusedError
+from weaveipam.controller.log import Log
+from weaveipam.controller.pools.spec import Table, camel, usable_in, without
 from weaveipam.core.protocol.keys import KEPT
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
 from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
+from weaveipam.kube.workqueue import DONE, Result, WorkQueue
+from weaveipam.system.clock import Clock
 
 AGREE_S = 8.0
 """Seconds that the members have to agree to a change. After that it is refused, and can be tried again."""
 AWAY_S = 2.0
 """The same if the change may wait for a node that is off. Other work goes on sooner."""
+EVENT_S = 60.0
+"""Seconds for which one request waits for an event."""
+GATHER_S = 0.2
+"""Least seconds between two such requests, and between two readings of the pools."""
+RETRY_S = 2.0
+"""Most seconds until a daemon that has failed is asked again."""
+IDLE_SHARE = 5
+"""With very many pools, readings are rarer: the pause is so many times as long as the answer took."""
 WAITS = "NotReady"
 """The reason of a refusal that ends by itself when members answer."""
 
+_Job = Literal["events", "pools"]
 
-class ClusterPools:
-    """All pools but those of network instances, as they were last read or changed."""
 
-    def __init__(self, daemon: Daemon) -> None:
+class PoolCache:
+    """All pools but those of network instances. Its methods raise as those of `Daemon`."""
+
+    def __init__(self, daemon: Daemon, clock: Clock, log: Log) -> None:
         self.cluster = ""
-        """The id of the cluster; empty until it is known."""
+        """The id of the cluster; empty until the daemon was ready once."""
         self.members = (0, 0)
         """How many members are alive, and how many are known."""
         self.tables: dict[str, Table] = {}
         """The definition of each pool, by name. It is the same object until the pool changes."""
-        self.counts: dict[str, list[Mapping[str, Any]]] = {}
-        """The *cluster pools* of the HTTP API for each pool, one for each family."""
-        self.changed = asyncio.Event()
-        """Set after each change that was made here."""
-        self._counted: dict[str, Table] = {}
-        """`tables` at the last count."""
+        self._daemon = daemon
+        self._clock = clock
+        self._log = log
+        self._subscribers: list[Callable[[Collection[str]], None]] = []
+        self._jobs: WorkQueue[_Job] | None = None
         self._event: int | None = None
         """The last event of the daemon that was seen."""
-        self._daemon = daemon
+        self._refresh_at = 0.0
         self._turn = asyncio.Lock()
-        """For looks. Changes do not take it, as one that waits for a node would delay all others."""
+        """For readings. Changes do not take it, as one that waits for a node would delay all others."""
         self._overtaken: set[str] = set()
-        """Pools that were changed here since the last look began. Its answer may be older."""
+        """Pools that were changed here since the last reading began. Its answer may be older."""
         self._unreachable: set[str] = set()
-        """Pools with addresses whose owner did not answer at the last look."""
+        """Pools with addresses whose owner did not answer at the last reading."""
 
-    async def has_news(self) -> bool:
-        """Whether anything has happened since the last call. This is quick, even with very many pools."""
-        before = self._event
-        after = None if before is None else str(before)
-        self._event = (await self._ask("GET", "/v1/events" + query_of(after=after, wait="0")))["last"]
-        return self._event != before
+    @contextmanager
+    def subscribed(self, changed: Callable[[Collection[str]], None]) -> Iterator[None]:
+        """
+        Calls a function while the context is open: after each reading, and after each change made here.
 
-    async def look(self) -> Collection[str]:
-        """Reads the pools. Returns the names of those that are new, different or gone since the last look."""
+        It gets the names of the pools that are new, different or gone; at first those of all known pools.
+        Without names, something else may have happened in the cluster.
+        """
+        self._subscribers.append(changed)
+        try:
+            if self.cluster:
+                changed(tuple(self.tables))
+            yield
+        finally:
+            self._subscribers.remove(changed)
+
+    async def run(self) -> None:
+        """Follows the daemon until cancelled."""
+        self._event = None
+        self._jobs = WorkQueue(self._do, self._clock, self._log.failed, workers=2, longest_retry_s=RETRY_S)
+        self._jobs.add("events")
+        await self._jobs.run()
+
+    async def _do(self, job: _Job) -> Result:
+        if job == "events":
+            before, self._event = self._event, None  # after a failure, another daemon may answer
+            self._event = await self._daemon.last_event(before, EVENT_S)
+            if self._event != before:
+                self._refresh_soon()
+            return Result(GATHER_S)
+        began = self._clock.now()
+        if began < self._refresh_at:
+            return Result(self._refresh_at - began)
+        await self.refresh()
+        self._refresh_at = self._clock.now() + max(GATHER_S, IDLE_SHARE * min(self._clock.now() - began, 1))
+        return DONE
+
+    def _refresh_soon(self) -> None:
+        if self._jobs is not None:
+            self._jobs.add("pools")
+
+    async def refresh(self) -> None:
+        """Reads the pools now. Nothing changes while the daemon is not ready, as it may know too little."""
         async with self._turn:
             self._overtaken.clear()
-            status = await self._ask("GET", "/v1/status")
-            if status["state"] != "ready":  # it may not know the latest pools yet
-                return ()
-            before = self.tables if self.cluster == status["cluster_id"] else {}
-            # The prefixes of network instances have objects of their own, or belong to other clients.
-            read = {
-                pool["name"]: pool["definition"]
-                for pool in status["pools"]
-                if MANAGED not in (pool["definition"].get("labels") or {}).items()
-            }
-            for name in self._overtaken:
-                read.pop(name, None)
-                read |= {name: self.tables[name]} if name in self.tables else {}
-            self._unreachable = {pool["name"] for pool in status["pools"] if pool["unreachable"]}
-            self.cluster = status["cluster_id"]
-            self.members = (status["members_alive"], status["members_total"])
-            self.tables = {
-                name: before[name] if before.get(name) == table else table for name, table in read.items()
-            }
-            return tuple(
-                name for name in {**before, **self.tables} if before.get(name) is not self.tables.get(name)
+            status = await self._daemon.status()
+            before = self.tables
+            if status["state"] == "ready":
+                before = (
+                    self.tables if self.cluster == status["cluster_id"] else {name: {} for name in before}
+                )
+                # The prefixes of network instances have objects of their own, or belong to other clients.
+                read = {
+                    pool["name"]: pool["definition"]
+                    for pool in status["pools"]
+                    if MANAGED not in (pool["definition"].get("labels") or {}).items()
+                }
+                for name in self._overtaken:
+                    read.pop(name, None)
+                    read |= {name: self.tables[name]} if name in self.tables else {}
+                self._unreachable = {pool["name"] for pool in status["pools"] if pool["unreachable"]}
+                self.cluster = status["cluster_id"]
+                self.members = (status["members_alive"], status["members_total"])
+                self.tables = {
+                    name: before[name] if before.get(name) == table else table for name, table in read.items()
+                }
+            self._notify(
+                [name for name in before | self.tables if before.get(name) is not self.tables.get(name)]
             )
 
-    async def count(self) -> Collection[str]:
-        """Counts the addresses in the whole cluster. Returns the names of pools whose counts have changed."""
-        counts: dict[str, list[Mapping[str, Any]]] = {}
-        self._counted = dict(self.tables)
-        for row in (await self._ask("GET", "/v1/cluster/pools"))["pools"]:
-            counts.setdefault(row["name"], []).append(row)
-        before, self.counts = self.counts, counts
-        return [name for name in counts if counts[name] != before.get(name)]
-
-    def is_counted(self) -> bool:
-        """Whether all pools are as they were at the last count."""
-        return self._counted == self.tables
-
     async def put(self, name: str, table: Table) -> None:
-        """Creates a pool, or replaces all its settings. Raises RefusedError with the reason."""
+        """Creates a pool with its network, or replaces all its settings."""
         before = self.tables.get(name)
         if before is not None:
-            await self._change("PUT", name, table, takes=bool(without(usable_in(before), usable_in(table))))
+            wait_s = self._wait_s(name) if without(usable_in(before), usable_in(table)) else AGREE_S
+            self._note(name, await self._daemon.replace_pool(name, table, wait_s))
             return
-        wait = query_of(wait=f"{AGREE_S:g}")
         if table["network"] != DEFAULT_NETWORK:
-            await self._ask("POST", "/v1/networks" + wait, {"name": table["network"]})
-        self._note(name, await self._ask("POST", "/v1/pools" + wait, table))
+            await self._daemon.create_network(table["network"], AGREE_S)
+        self._note(name, await self._daemon.create_pool(table, AGREE_S))
 
-    async def reserve(self, name: str, addresses: Collection[str]) -> None:
-        """
-        Replaces the reserved addresses of a pool, and no other setting.
-
-        So it loses no change that somebody else makes at the same time.  Raises as `put`.
-        """
-        await self._change("PATCH", name, {"reserve": list(addresses) or None})
+    async def patch(self, name: str, change: Document) -> None:
+        """Changes only some settings of a pool. So it loses no change that somebody else makes meanwhile."""
+        self._note(name, await self._daemon.patch_pool(name, change, AGREE_S))
 
     async def delete(self, name: str) -> None:
-        """Deletes a pool. Raises RefusedError with the reason, for example that addresses are in use."""
-        await self._change("DELETE", name, None, takes=True)
+        """Deletes a pool. It is refused while addresses are in use."""
+        await self._daemon.delete_pool(name, self._wait_s(name))
+        self._note(name, None)
 
-    async def _change(self, method: str, name: str, body: object, *, takes: bool = False) -> None:
-        """Changes a pool that exists. `takes`: it loses addresses, so their owners must answer."""
-        wait_s = AWAY_S if takes and name in self._unreachable else AGREE_S
-        target = path_of("v1", "pools", name) + query_of(wait=f"{wait_s:g}")
-        self._note(name, await self._ask(method, target, body))
+    def _wait_s(self, name: str) -> float:
+        """For a change in which a pool loses addresses, so that their owners must answer."""
+        return AWAY_S if name in self._unreachable else AGREE_S
 
-    def _note(self, name: str, answer: Mapping[str, Any]) -> None:
-        """Notes the answer to a change."""
-        if answer["pool"] is None:
+    def _note(self, name: str, pool: Pool | None) -> None:
+        """Stores the answer to a change."""
+        if pool is None:
             self.tables.pop(name, None)
         else:
-            self.tables[name] = answer["pool"]["definition"]
+            self.tables[name] = pool["definition"]
         self._overtaken.add(name)
-        self._event = None  # a look may have seen a later change, which this answer has replaced
-        self.changed.set()
+        self._refresh_soon()  # a reading may have seen a later change, which this answer has replaced
+        self._notify([name])
 
-    async def users(self, network: str, places: AddressSet) -> list[str]:
-        """The addresses in use among some, each with its user and node, of all members that answer."""
-        found: list[str] = []
-        for text in texts_of(places):
-            query = query_of(network=network, range=text)
-            answer = await self._ask("GET", f"/v1/cluster/allocations{query}")
-            found += map(user_of, answer["allocations"])
-        return found
-
-    async def allocations(self, pool: str) -> list[Mapping[str, Any]]:
-        """The allocations in a pool, of all members that answer."""
-        query = query_of(network=self.tables[pool].get("network", DEFAULT_NETWORK), pool=pool)
-        answer = await self._ask("GET", f"/v1/cluster/allocations{query}")
-        found: list[Mapping[str, Any]] = answer["allocations"]
-        return found
-
-    async def release(self, pool: str, allocations: Iterable[Mapping[str, Any]]) -> None:
-        """Disables a pool, so that nobody gets its addresses, and releases allocations in it."""
-        await self._change("PATCH", pool, {"disabled": True})
-        for allocation in allocations:
-            query = query_of(node=allocation["node"], network=allocation["network"])
-            await self._ask("DELETE", path_of("v1", "cluster", "allocations", allocation["key"]) + query)
-
-    async def _ask(self, method: str, target: str, body: object = None) -> Any:
-        return await asyncio.to_thread(self._daemon.ask, method, target, body, AGREE_S)
+    def _notify(self, names: Collection[str]) -> None:
+        for changed in self._subscribers:
+            changed(names)
 
 
 def user_of(allocation: Mapping[str, Any]) -> str:
@@ -182,8 +197,7 @@ def change_waits(why: str) -> Condition:
 
 def refusal_of(error: RefusedError) -> Event:
     """Why the daemon has refused a change, with the keys of pools as the Kubernetes API writes them."""
-    kind, _, detail = str(error).partition(": ")
-    reason = "".join(part.capitalize() for part in kind.split("-"))
+    reason = "".join(part.capitalize() for part in error.reason.split("-"))
     return Event(
-        reason, re.sub(r"(?:^|(?<=; ))[a-z]+(_[a-z]+)+(?=[:.\[])", lambda key: camel(key[0]), detail)
+        reason, re.sub(r"(?:^|(?<=; ))[a-z]+(_[a-z]+)+(?=[:.\[])", lambda key: camel(key[0]), error.detail)
     )

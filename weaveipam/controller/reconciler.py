@@ -14,11 +14,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
-from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError
 from weaveipam.controller.log import Log
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ConflictError, Keep, Kind, Object
-from weaveipam.kube.watch import Backoff, Changes, follow
+from weaveipam.kube.watch import Changes, follow
+from weaveipam.system.clock import Backoff
 
 FIRST_S = 0.5
 LONGEST_S = 120.0
@@ -191,10 +192,10 @@ class Reconciler:
             pass  # in the first case, another program has changed the object
         except (ApiError, ConfigError) as error:
             self._log.api_failed(error)
-        except (RefusedError, UnreachableError) as error:
+        except DaemonError as error:
             self._log.daemon_failed(error)
         except Exception as error:  # noqa: BLE001 - a mistake in the handling of one object must not stop the others
-            self._log.crashed(f"{self._kind.plural} {'/'.join(filter(None, key))}", error)
+            self._log.failed(f"{self._kind.plural} {'/'.join(filter(None, key))}", error)
         else:
             self._waits.pop(key, None)
             return again_s

@@ -12,8 +12,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
+from weakref import WeakSet
 
 import aiohttp
+from aiohttp.connector import Connection
 
 from weaveipam import __version__
 from weaveipam.errors import WeaveipamError
@@ -81,6 +83,24 @@ class StrategicPatch(dict[str, Any]):
     """A change for `Client.patch` that merges lists such as `conditions`. Only for Kubernetes' own kinds."""
 
 
+class _Connector(aiohttp.TCPConnector):
+    """Can end all its connections at once. After a cancelled request, TLS would wait for the server."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._transports: WeakSet[asyncio.Transport] = WeakSet()
+
+    async def connect(self, *arguments: Any, **more: Any) -> Connection:
+        connection = await super().connect(*arguments, **more)
+        if connection.transport is not None:
+            self._transports.add(connection.transport)
+        return connection
+
+    def abort(self) -> None:
+        for transport in list(self._transports):
+            transport.abort()
+
+
 class Client:
     """
     Connections to one API server.  Use it in `async with`, which closes them.
@@ -94,13 +114,17 @@ class Client:
         self._session: aiohttp.ClientSession | None = None
 
     async def __aenter__(self) -> Self:
-        self._session = aiohttp.ClientSession(headers={"User-Agent": f"weaveipam/{__version__}"})
+        self._connector = _Connector()
+        self._session = aiohttp.ClientSession(
+            connector=self._connector, headers={"User-Agent": f"weaveipam/{__version__}"}
+        )
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if self._session is not None:
+            self._connector.abort()
             await self._session.close()
 
     async def get(self, kind: Kind, name: str, namespace: str | None = None) -> Object:

@@ -16,8 +16,8 @@ from weaveipam.core.settings import NodeSettings
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import NODES, ApiError, Client, Object, UnreachableError
-from weaveipam.kube.watch import Backoff
 from weaveipam.system import files
+from weaveipam.system.clock import Backoff
 
 FILE_NAME = "node-uid"
 """Name of the file in the data directory with the UID of the Node."""

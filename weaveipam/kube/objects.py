@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from weaveipam.kube.client import Client, Kind, NotFoundError, Object
+from weaveipam.kube.client import Client, ForbiddenError, Kind, NotFoundError, Object
 
 DEFINITIONS = Kind("customresourcedefinitions", "apiextensions.k8s.io")
 MESSAGE_CHARACTERS_MAX = 32_768
@@ -60,6 +62,25 @@ async def definition_of(client: Client, kind: Kind) -> Object | None:
     except NotFoundError:
         return None
     return None if "deletionTimestamp" in definition["metadata"] else definition
+
+
+async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) -> dict[Kind, Kind]:
+    """
+    The wanted kinds that are installed, each with the same kind in the first wanted version that is served.
+
+    A kind counts only if its definition may be read. So the manifest that gives the rights for a controller
+    also switches it on.
+    """
+    found = {}
+    for kind, versions in wanted.items():
+        with suppress(ForbiddenError):
+            definition = await definition_of(client, kind)
+            served = (
+                {it["name"] for it in definition["spec"]["versions"] if it["served"]} if definition else ()
+            )
+            if usable := [version for version in versions if version in served]:
+                found[kind] = replace(kind, version=usable[0])
+    return found
 
 
 async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:

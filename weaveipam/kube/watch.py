@@ -11,8 +11,8 @@ import asyncio
 import json
 import random
 import time
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing
 from typing import NamedTuple
 
 import aiohttp
@@ -30,6 +30,7 @@ from weaveipam.kube.client import (
     refused,
     unreachable,
 )
+from weaveipam.system.clock import Backoff
 
 FIRST_S = 0.5
 LONGEST_S = 30.0
@@ -43,24 +44,6 @@ A watch may be silent all this time. So it is also how long a broken connection 
 
 STEADY_S = 10.0
 """After a watch of this duration, the waits after failures start at the shortest again."""
-
-
-class Backoff:
-    """Waits between attempts. Each is up to twice as long as the one before, and shortened at random."""
-
-    def __init__(self, first_s: float = FIRST_S, longest_s: float = LONGEST_S) -> None:
-        self._first_s = self._next_s = first_s
-        self._longest_s = longest_s
-
-    def next_s(self) -> float:
-        """Seconds to wait now."""
-        wait_s = self._next_s
-        self._next_s = min(2 * wait_s, self._longest_s)
-        return wait_s * random.uniform(0.5, 1)
-
-    def reset(self) -> None:
-        """Starts at the shortest wait again."""
-        self._next_s = self._first_s
 
 
 class Changes(NamedTuple):
@@ -102,7 +85,7 @@ async def follow(
         keep: Removes parts of each object.
         failed: Gets each failure. The objects may be outdated until the next yield.
     """
-    backoff = Backoff()
+    backoff = Backoff(FIRST_S, LONGEST_S)
     version = ""
     while True:
         since = time.monotonic()
@@ -170,33 +153,22 @@ async def _changes(
         async with response:
             if not response.ok:
                 raise await refused(asked, response)
-            with _cut_short(response):
-                rest = b""
-                async for part in response.content.iter_any():
-                    *lines, rest = (rest + part).split(b"\n")
-                    for line in lines:
-                        event = json.loads(line)
-                        if event["type"] == "ERROR":
-                            status = event["object"]
-                            raise refusal(
-                                asked,
-                                status.get("code", 500),
-                                status.get("reason", ""),
-                                status.get("message", ""),
-                            )
-                        yield event["type"], event["object"]
+            rest = b""
+            async for part in response.content.iter_any():
+                *lines, rest = (rest + part).split(b"\n")
+                for line in lines:
+                    event = json.loads(line)
+                    if event["type"] == "ERROR":
+                        status = event["object"]
+                        raise refusal(
+                            asked,
+                            status.get("code", 500),
+                            status.get("reason", ""),
+                            status.get("message", ""),
+                        )
+                    yield event["type"], event["object"]
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise unreachable(asked, error) from None
-
-
-@contextmanager
-def _cut_short(response: aiohttp.ClientResponse) -> Iterator[None]:
-    """Closes the connection at once if the answer has not ended. TLS would first wait for the server."""
-    try:
-        yield
-    finally:
-        if response.connection is not None and response.connection.transport is not None:
-            response.connection.transport.abort()
 
 
 def _uid(item: Object) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError, path_of
+from weaveipam.client.blocking import Client, path_of
+from weaveipam.client.errors import DaemonError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.firewall import remove_rules
 from weaveipam.routing.iptables import IptablesError
@@ -58,5 +59,5 @@ def _release(client: Client) -> Iterator[str]:
             released = client.ask("DELETE", path_of("v1", "allocations", key_of(name, version)))["released"]
             if released:
                 yield f"released {released[0]['addresses'][0]['address']}"
-    except (RefusedError, UnreachableError) as error:
+    except DaemonError as error:
         yield f"this node's address in the tunnel was not released: {error}"

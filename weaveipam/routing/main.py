@@ -17,7 +17,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import DaemonError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import Port
@@ -163,7 +164,7 @@ class Follower:
     def _why_unknown(self, view: View) -> str:
         """What the daemon waits for until it knows the owners of addresses. The events of the pod show it."""
         why = None
-        with suppress(RefusedError, UnreachableError):
+        with suppress(DaemonError):
             why = self._client.ask("GET", "/v1/status")["why_not_ready"]
         return why or f"the daemon does not know yet who owns which addresses; it is {view.state}"
 

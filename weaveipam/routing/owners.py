@@ -16,7 +16,8 @@ from types import MappingProxyType
 from typing import Any
 
 from ring.address import Family, Range, blocks
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError, query_of
+from weaveipam.client.blocking import Client, query_of
+from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, Piece, Pool, View
 from weaveipam.routing.prefixes import prefix_of

@@ -11,7 +11,8 @@ import threading
 from collections.abc import Callable, Mapping
 from ipaddress import ip_address
 
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError, path_of
+from weaveipam.client.blocking import Client, path_of
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.rounds import Rounds
@@ -94,7 +95,7 @@ class Sources:
                     found[version] = self._allocate(key_of(node, version), version, wanted[version])
                 elif version in self.addresses:
                     self._client.ask("DELETE", path_of("v1", "allocations", key_of(node, version)))
-            except (RefusedError, UnreachableError) as error:
+            except DaemonError as error:
                 troubles.append(str(error))
                 if version in self.addresses and version in wanted:
                     found[version] = self.addresses[version]

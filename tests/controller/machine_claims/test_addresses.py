@@ -18,6 +18,7 @@ from weaveipam.controller.machine_claims.shared import always
 from weaveipam.controller.reconciler import Reconciler, key_of
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.system.clock import Clock
 
 ADDRESS = "lan-10-9-0-1"
 
@@ -58,7 +59,7 @@ async def test_an_object_that_is_deleted_during_a_patch_returns(
         before = await cluster.change(ADDRESSES, ADDRESS, metadata={"finalizers": None})
 
         log = Log(cluster.reports.append)
-        recorder = EventRecorder(client, "kube-system", "test", log)
+        recorder = EventRecorder(client, "kube-system", "test", log, Clock())
         found = Contracts([Metal3Claims()], [Metal3Pool()], None)
         serving = Serving(client, HttpClient(str(daemon.socket)), recorder, log, found, always, "shared")
         client.watched = serving._addresses["metal3"].objects

@@ -27,6 +27,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, Kind, NotFoundError, Object
 from weaveipam.kube.objects import condition_of
+from weaveipam.system.clock import Clock
 
 DEFINITION = Path(__file__).parents[3] / "deploy" / "claims" / "cluster-api.yaml"
 POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
@@ -83,7 +84,7 @@ class Scene:
 
         self.leader = name
         log = Log(self.reports.append)
-        recorder = EventRecorder(client, "kube-system", name, log)
+        recorder = EventRecorder(client, "kube-system", name, log, Clock())
         machines = MachineClaims(client, HttpClient(str(daemon.socket)), recorder, log, still_leads)
         self._running[name] = asyncio.ensure_future(machines.run())
 

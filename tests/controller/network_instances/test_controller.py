@@ -20,17 +20,18 @@ from support.machine_claims import DEPLOY, ClaimCluster
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.client import asynchronous
 from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.network_instances.controller import serve_plans
 from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
-from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.core.protocol.effects import Level
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, NotFoundError, Object
 from weaveipam.kube.objects import condition_of
+from weaveipam.system.clock import Clock
 
 pytestmark = pytest.mark.slow
 
@@ -53,7 +54,7 @@ class Plans(ClaimCluster):
         """Starts a controller that leads."""
         socket = str((beside or self.daemon).socket)
         log = Log(self.reports.append)
-        recorder = EventRecorder(self._own, "kube-system", "test", log)
+        recorder = EventRecorder(self._own, "kube-system", "test", log, Clock())
         part = serve_plans(self._own, socket, recorder, log, leads, **options)
         self._running = asyncio.ensure_future(part)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.client.blocking import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.controller.nodes.controller import members_of, node_of
 from weaveipam.controller.nodes.removal import Member
 

@@ -9,9 +9,9 @@ import pytest
 
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
 from support.machine_claims import DEPLOY
+from support.manager import managing
 from support.patience import PATIENCE_S
-from weaveipam.controller.log import Log
-from weaveipam.controller.nodes.network_condition import CONDITION, REASON, clear_network_unavailable
+from weaveipam.controller.nodes.network_condition import CONDITION, REASON, register
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NODES, PODS, Client, StrategicPatch
 from weaveipam.kube.objects import condition_of
@@ -58,12 +58,15 @@ async def test_it_is_cleared_while_routes_are_ready(any_kubeconfig: Path, tmp_pa
                 await asyncio.sleep(0.05)
             assert condition_of(await admin.get(NODES, name), CONDITION)["status"] == "False"
 
-        async with Client(from_kubeconfig([tmp_path / "controller"])) as client, asyncio.TaskGroup() as group:
-            running = group.create_task(clear_network_unavailable(client, NAMESPACE, Log(print)))
+        async with (
+            Client(from_kubeconfig([tmp_path / "controller"])) as client,
+            managing(client, register) as run,
+        ):
             await until_cleared("switched")
             again = StrategicPatch(status={"conditions": [CALICO]})
             await admin.patch(NODES, "switched", again, part="status")
             await until_cleared("switched")
+            await run.settle()
             assert await reason("switched", "Ready") == "KubeletReady"
             assert [await reason("late"), await reason("addresses-only")] == ["CalicoIsDown"] * 2
 
@@ -72,4 +75,3 @@ async def test_it_is_cleared_while_routes_are_ready(any_kubeconfig: Path, tmp_pa
             await add_node(admin, "new", "routes", READY)
             await report(admin, "new", "routes", is_ready=True)
             await until_cleared("new")
-            running.cancel()

@@ -18,9 +18,9 @@ from simulations.testbeds.installation import install_controller
 from support.loopback import own_place
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
-from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.controller import WeavePools
 from weaveipam.controller.pools.deletion import POOLS, WHEN_UNUSED
 from weaveipam.controller.pools.reservations import RESERVATIONS
@@ -28,6 +28,7 @@ from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import EVENTS, Client, Kind, NotFoundError, Object
 from weaveipam.kube.objects import DEFINITIONS, condition_of
+from weaveipam.system.clock import Clock
 
 MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"
 
@@ -121,7 +122,7 @@ async def controlled(kubeconfig: Path, daemon: Daemon, own: Path) -> AsyncIterat
         own.write_text(await install_controller(admin, MANIFESTS, text))  # noqa: ASYNC240 - short
         async with Client(from_kubeconfig([own])) as client:
             pools = ClusterPools(HttpClient(str(daemon.socket)))
-            recorder = EventRecorder(client, "kube-system", "test", log)
+            recorder = EventRecorder(client, "kube-system", "test", log, Clock())
             running = asyncio.ensure_future(WeavePools(client, pools, recorder, log, look_s=0.2).run())
             try:
                 yield Cluster(admin, daemon, reports)

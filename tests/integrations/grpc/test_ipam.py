@@ -24,6 +24,7 @@ from simulations.testbeds.hosts.relay import Relay
 from support.grpc_calls import Caller, refusal, serving
 from support.patience import PATIENCE_S
 from weaveipam.client import asynchronous as requests
+from weaveipam.client.errors import RefusedError
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.watch import Selection, Watchers
 
@@ -188,7 +189,7 @@ async def test_a_slow_watcher_is_ended_alone(cluster: Cluster, ipam: Caller) -> 
             for number in range(4):
                 await ipam("Allocate", key=f"s{number}", labels={"t": "slow"})
                 assert (await anext(quick))[0] == "ALLOCATED"
-            with pytest.raises(requests.RefusedError, match="2 events behind"):
+            with pytest.raises(RefusedError, match="2 events behind"):
                 await anext(slow)
 
 

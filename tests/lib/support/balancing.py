@@ -35,6 +35,7 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.objects import condition_of
+from weaveipam.system.clock import Clock
 
 
 def addresses_of(item: Object) -> list[str]:
@@ -54,7 +55,7 @@ class ServiceCluster(ClaimCluster):
     def access(self, daemon: Daemon | None = None) -> Access:
         """What a controller needs that always believes that it leads."""
         log = Log(self.reports.append)
-        recorder = EventRecorder(self._own, "kube-system", "test", log)
+        recorder = EventRecorder(self._own, "kube-system", "test", log, Clock())
         http = HttpClient(str((daemon or self.daemon).socket))
         return Access(self._own, http, "kube-system", recorder, log, always)
 

@@ -21,6 +21,7 @@ from weaveipam.controller.machine_claims.spaces import Separation
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.system.clock import Clock
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 
@@ -41,7 +42,7 @@ class ClaimCluster:
     def start(self) -> None:
         """Starts a controller that leads."""
         log = Log(self.reports.append)
-        recorder = EventRecorder(self._own, "kube-system", "test", log)
+        recorder = EventRecorder(self._own, "kube-system", "test", log, Clock())
         daemon = HttpClient(str(self.daemon.socket))
         claims = MachineClaims(self._own, daemon, recorder, log, separation=self.separation)
         self.run(claims.run())

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from weaveipam.client.blocking import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for

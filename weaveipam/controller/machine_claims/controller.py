@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError
 from weaveipam.controller.allocations import Allocations
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.installed import Found, Installed
@@ -217,7 +217,7 @@ class Serving:
         """Whether the daemon has done some work. If not, the log says why."""
         try:
             await work()
-        except (RefusedError, UnreachableError) as error:
+        except DaemonError as error:
             self._log.daemon_failed(error)
             return False
         return True

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from weaveipam.client.blocking import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.contract import PoolFormat, is_paused
 from weaveipam.controller.machine_claims.pools import Pool

@@ -12,7 +12,7 @@ from collections.abc import Hashable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 
-from weaveipam.client.blocking import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import AwayError, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims import refusals

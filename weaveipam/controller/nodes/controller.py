@@ -19,7 +19,8 @@ from itertools import islice
 from typing import Any
 
 from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import RefusedError, UnreachableError, path_of
+from weaveipam.client.blocking import path_of
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.nodes import bindings
@@ -95,7 +96,7 @@ class Keeper:
                     continue  # another controller has just taken over, or an operator has edited the bindings
                 except (ApiError, ConfigError) as error:
                     self._log.api_failed(error)
-                except (RefusedError, UnreachableError) as error:
+                except DaemonError as error:
                     self._log.daemon_failed(error)
             following.cancel()
 
@@ -241,7 +242,7 @@ def members_of(rows: Collection[Mapping[str, Any]]) -> list[Member]:
     """
     if any("removed" not in row for row in rows):
         detail = "the daemon on this host is older than this controller. Upgrade it, or wait for its upgrade"
-        raise RefusedError({"type": "unsupported", "detail": detail})
+        raise RefusedError("unsupported", detail)
     return [Member(row["name"], row["incarnation"], row["state"], row["removed"]) for row in rows]
 
 

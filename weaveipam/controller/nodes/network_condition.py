@@ -10,14 +10,12 @@ addresses, and so no daemon should have it. It never sets True: pods start while
 
 from __future__ import annotations
 
-import asyncio
-from datetime import UTC, datetime
-
-from weaveipam.controller.log import Log
-from weaveipam.controller.reconciler import Key, Reconciler
-from weaveipam.kube.client import NODES, PODS, Client, Object, StrategicPatch
+from weaveipam.controller.manager import Controller, Manager
+from weaveipam.controller.shared_kinds import ALL_NODES, only_identity
+from weaveipam.kube.client import NODES, PODS, Object, StrategicPatch
+from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.watch import watch
+from weaveipam.kube.workqueue import DONE, Result
 
 CONDITION = "NetworkUnavailable"
 REASON = "WeaveipamIsUp"
@@ -26,28 +24,38 @@ _CONTAINER = "routes"
 """Its readiness probe shows whether all routes are set. An installation for addresses only has none."""
 
 
-async def clear_network_unavailable(client: Client, namespace: str, log: Log) -> None:
-    """Works until cancelled. `namespace` is that of the DaemonSet."""
-    routed: set[str] = set()
+def register(manager: Manager) -> None:
+    """Adds the controller."""
+    manager.add("network", _setup)
 
-    async def clear(key: Key) -> None:
+
+async def _setup(controller: Controller) -> None:
+    manager, nodes = controller.manager, controller.informer(ALL_NODES)
+    pods = controller.informer(Source(PODS, _reduced_pod, manager.namespace, labels=_PODS))
+    routed: dict[Key, str] = {}
+    """The node of each pod that has set its routes."""
+
+    def note_pod(key: Key) -> None:
+        routed.pop(key, None)
+        if (pod := pods.objects.get(key)) and pod["has_routes"]:
+            routed[key] = pod["node"]
+            queue.add(("", pod["node"]))
+
+    async def reconcile(key: Key) -> Result:
         node, name = nodes.objects.get(key), key[1]
-        if node is not None and name in routed and not node["is_cleared"]:
-            change = StrategicPatch(status={"conditions": [_cleared()]})
-            nodes.wrote(await client.patch(NODES, name, change, part="status"))
+        if node and condition_of(node, CONDITION).get("status") != "False" and name in routed.values():
+            cleared = _cleared(f"{manager.clock.wall():%Y-%m-%dT%H:%M:%SZ}")
+            await manager.client.patch(
+                NODES, name, StrategicPatch(status={"conditions": [cleared]}), part="status"
+            )
+        return DONE
 
-    nodes = Reconciler(client, NODES, clear, log, keep=_reduced_node)
-    async with asyncio.TaskGroup() as group:
-        group.create_task(nodes.run())
-        changes = watch(client, PODS, namespace, labels=_PODS, keep=_reduced_pod, failed=log.api_failed)
-        async for pods in changes:
-            before, routed = routed, {pod["node"] for pod in pods.values() if pod["has_routes"]}
-            for name in routed - before:
-                nodes.again(("", name))
+    queue = controller.queue(reconcile)
+    controller.watch(nodes, queue.add)
+    controller.watch(pods, note_pod)
 
 
-def _cleared() -> Object:
-    wall = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+def _cleared(wall: str) -> Object:
     return {
         "type": CONDITION,
         "status": "False",
@@ -58,17 +66,9 @@ def _cleared() -> Object:
     }
 
 
-def _reduced_node(node: Object) -> Object:
-    return {"metadata": _names(node), "is_cleared": condition_of(node, CONDITION).get("status") == "False"}
-
-
 def _reduced_pod(pod: Object) -> Object:
     # If a kubelet is silent, only the condition of its pods changes, and not the status of their containers.
     is_ready = condition_of(pod, "Ready").get("status") == "True"
     containers = (pod.get("status") or {}).get("containerStatuses") or ()
     has_routes = is_ready and any(container["name"] == _CONTAINER for container in containers)
-    return {"metadata": _names(pod), "node": pod["spec"].get("nodeName"), "has_routes": has_routes}
-
-
-def _names(item: Object) -> Object:
-    return {key: item["metadata"][key] for key in ("name", "uid", "resourceVersion")}
+    return {**only_identity(pod), "node": pod["spec"].get("nodeName"), "has_routes": has_routes}

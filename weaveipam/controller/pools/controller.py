@@ -8,11 +8,11 @@ import math
 import time
 from collections.abc import Collection
 
-from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError
 from weaveipam.config.pools import KEYS
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
-from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.deletion import POOLS, PoolDeletions, again, is_unwanted
 from weaveipam.controller.pools.index import Claims
 from weaveipam.controller.pools.reservations import Reservations
@@ -106,7 +106,7 @@ class WeavePools:
                     self._again(await self._cluster.count())
                     recount_at = _pause(began)
                     count_at = max(began + COUNT_LOOKS * self._look_s, recount_at)
-            except (RefusedError, UnreachableError) as error:
+            except DaemonError as error:
                 self._log.daemon_failed(error)
             await self._rest()
 

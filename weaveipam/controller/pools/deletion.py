@@ -9,8 +9,9 @@ in use, it creates the object again, with the annotation `WHEN_UNUSED`, which an
 
 from __future__ import annotations
 
-from weaveipam.client.blocking import RefusedError
-from weaveipam.controller.pool_cache import ClusterPools, refusal_of, user_of
+from weaveipam.client.errors import RefusedError
+from weaveipam.controller.cluster_pools import ClusterPools
+from weaveipam.controller.pool_cache import refusal_of, user_of
 from weaveipam.controller.pools.spec import pool_name
 from weaveipam.controller.pools.status import in_use
 from weaveipam.controller.reconciler import Key, key_of

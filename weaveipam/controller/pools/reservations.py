@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.log import Log
-from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.spec import AddressSet, Table, places_of, texts_of, without
 from weaveipam.controller.pools.status import short_ranges
 from weaveipam.controller.reconciler import Key, Reconciler, key_of

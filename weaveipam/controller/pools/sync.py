@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from weaveipam.client.blocking import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.config.pools import parse_pool
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.pool_cache import WAITS, ClusterPools, change_waits, refusal_of
+from weaveipam.controller.pool_cache import WAITS, change_waits, refusal_of
 from weaveipam.controller.pools.deletion import POOLS, advice
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import (

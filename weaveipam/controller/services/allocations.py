@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from weakref import WeakValueDictionary
 
-from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.controller.allocations import Allocations, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.log import Log
@@ -117,7 +117,7 @@ class Holdings:
             async with self._locks.setdefault(place, asyncio.Lock()):
                 if not self._ledger.users(place):
                     await self._release(place)
-        except (RefusedError, UnreachableError) as error:
+        except DaemonError as error:
             self._log.daemon_failed(error)
             return False
         except (ApiError, ConfigError) as error:

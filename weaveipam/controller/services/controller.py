@@ -12,12 +12,12 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.allocations import MANAGED_BY, Allocations, Away
+from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.installed import Installed, run_while
-from weaveipam.controller.pool_cache import ClusterPools
 from weaveipam.controller.pools.spec import AddressSet, places_of, texts_of
 from weaveipam.controller.services.access import Access
 from weaveipam.controller.services.address_table import PREFIX
@@ -276,7 +276,7 @@ class Serving:
             self._must_cover.clear()
             try:
                 await self._allocations.cover()
-            except (RefusedError, UnreachableError) as error:
+            except DaemonError as error:
                 self._access.log.daemon_failed(error)
                 self._note_uncovered(f"the daemons cannot add the addresses of the group yet: {error}")
                 await asyncio.sleep(RETRY_S)
@@ -325,7 +325,7 @@ class Serving:
         """Whether the daemon has done some work. If not, the log says why."""
         try:
             await work()
-        except (RefusedError, UnreachableError) as error:
+        except DaemonError as error:
             self._access.log.daemon_failed(error)
             return False
         return True

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError
 from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.assignment import Plan
@@ -52,7 +52,7 @@ class Outages:
             if services:
                 try:
                     answer = await asyncio.to_thread(daemon.ask, "GET", "/v1/announcements")
-                except (RefusedError, UnreachableError) as error:
+                except DaemonError as error:
                     log.daemon_failed(error)
                     answer = {"known": False}
                 self.note(answer["addresses"] if answer["known"] else None, time.monotonic())

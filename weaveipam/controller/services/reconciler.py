@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 
-from weaveipam.client.blocking import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import AwayError, TakenError
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.free_list import AddressRange

@@ -121,7 +121,7 @@ class Webhook:
             async with self._turns:
                 decision = await self._decide(request)
         except Exception as error:  # noqa: BLE001 - whatever it is
-            self._log.crashed("webhook", error)
+            self._log.failed("webhook", error)
             # The API server then does what the `failurePolicy` says.
             raise web.HTTPInternalServerError(text="the log of weaveipam-controller has the reason") from None
         return web.json_response(_answer(uid, decision))

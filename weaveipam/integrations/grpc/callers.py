@@ -11,7 +11,8 @@ from collections.abc import Collection
 from ipaddress import IPv6Address, ip_address
 from urllib.parse import unquote
 
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.integrations.grpc.status import UNAUTHORIZED
 
@@ -53,7 +54,7 @@ class Callers:
         target = f"/v1/cluster/lookup/{address}?wait={WAIT_S:g}"
         try:
             answer = await self._daemon.ask("GET", target, waits_s=WAIT_S)
-        except RefusedError as error:
+        except DaemonError as error:
             if error.reason in {Reason.NOT_FOUND, Reason.NO_SUCH_POOL}:
                 return []
             raise

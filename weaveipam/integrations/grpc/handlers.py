@@ -12,7 +12,7 @@ from typing import TypeAlias
 
 import grpc
 
-from weaveipam.client.asynchronous import RefusedError
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.integrations.grpc.schemas import DecodeError, Message, Method, Service
@@ -163,10 +163,11 @@ class Handlers:
             if self.admit is not None:
                 await self.admit(context.peer())
             yield
-        except (RefusedError, PlanError) as error:
+        except (DaemonError, PlanError) as error:
             reason = str(TYPES[error.reason] if isinstance(error, PlanError) else error.reason)
             code = code_of(reason)
-            detail = str(error).encode(errors="replace")[:DETAIL_BYTES_MAX].decode(errors="ignore")
+            detail = str(error) if isinstance(error, PlanError) else error.detail
+            detail = detail.encode(errors="replace")[:DETAIL_BYTES_MAX].decode(errors="ignore")
             self.report(Report.warning("grpc-refused", method=method.path, code=code.name, detail=detail))
         except Exception:  # noqa: BLE001 - one call fails, and the log says where
             reason, detail = "internal", "weaveipam has failed. See the log of `weaveipam grpc`."

@@ -10,7 +10,8 @@ from dataclasses import replace
 
 from grpc import StatusCode
 
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.handlers import Fields, Served
@@ -38,7 +39,7 @@ class Readiness:
                     async with asyncio.timeout(ANSWER_S):
                         await self._daemon.ask("GET", "/readyz")
                     self._status = "SERVING"
-                except (RefusedError, TimeoutError):
+                except (DaemonError, TimeoutError):
                     self._status = "NOT_SERVING"
                 self._asked_at = time.monotonic()
             return self._status

@@ -7,7 +7,8 @@ from contextlib import aclosing
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import RefusedError
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.daemon.http.cluster import WAIT_S as MEMBERS_WAIT_S
 from weaveipam.integrations.grpc import schemas

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from ring.address import Family, format_address, format_range, parse_range
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.unanswered import advice_for, name_of
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.requests import Reason
@@ -68,11 +69,11 @@ class Keys:
         table = {"name": name, "network": self._network, "ranges": [addresses], **settings}
         try:
             created = await self._daemon.ask("POST", "/v1/pools" + query_of(wait=WAIT_S), table)
-        except RefusedError as error:
+        except DaemonError as error:
             self._pools = await self._daemon.ask("GET", "/v1/pools")
             if (found := self._pool_with(addresses)) is not None:  # another call was quicker
                 return found
-            raise RefusedError(error.reason, f"cannot create the pool {name}: {error}") from None
+            raise RefusedError(error.reason, f"cannot create the pool {name}: {error.detail}") from None
         self._pools.append(created["pool"])
         return name
 

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from weaveipam.client.asynchronous import RefusedError
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.integrations.grpc.handlers import Fields
@@ -87,8 +87,8 @@ class LostClaims:
             before, complaint = complaint, ""
             try:
                 await self._look()
-            except (PlanError, RefusedError) as error:
-                complaint = str(error)
+            except (PlanError, DaemonError) as error:
+                complaint = str(error) if isinstance(error, PlanError) else error.detail
             except Exception:  # noqa: BLE001 - the log says where, and the next check may succeed
                 complaint = traceback.format_exc(limit=-2)
             if complaint not in {"", before}:

@@ -12,7 +12,7 @@ import math
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime
 
-from weaveipam.client.asynchronous import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import TTL_MAX_S
 from weaveipam.daemon.http.schema import InvalidError, parse_body

@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable
 
 from ring.address import Family, format_address, parse_address, parse_range
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import LABEL_BYTES_MAX
 from weaveipam.integrations.grpc import schemas
@@ -52,7 +53,7 @@ class _Calls:
             raise RefusedError(Reason.INVALID, "the request has no target. Set `ip`, or set `all` to true.")
         try:
             keys = await Keys.of(self._daemon, request.pool)
-        except RefusedError as error:
+        except DaemonError as error:
             if error.reason != Reason.NO_SUCH_POOL:
                 raise
             return {}  # PureLB asks all external groups, and serves no Service while one of them refuses

@@ -18,7 +18,7 @@ from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from ring.address import Family
-from weaveipam.client.asynchronous import RefusedError
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.keys import Keys
@@ -99,8 +99,8 @@ class Holdings:
             for family in [family for family in wanted if family not in held]:
                 begun[family] = None
                 held[family] = await self._take(holder, family, wanted[family], sharing_key)
-        except RefusedError:
-            with suppress(RefusedError):  # what remains belongs to the Service, until its next call
+        except DaemonError:
+            with suppress(DaemonError):  # what remains belongs to the Service, until its next call
                 await self._release(holder, begun)
             raise
         return [held[family] for family in wanted]
@@ -124,11 +124,11 @@ class Holdings:
 
     async def _release(self, holder: Holder, wanted: Mapping[Family, str | None]) -> None:
         """Releases as much as it can, even if the daemon of one family is away."""
-        refusals: list[RefusedError] = []
+        refusals: list[DaemonError] = []
         for family, address in wanted.items():
             try:
                 await self._drop(holder, family, address)
-            except RefusedError as error:
+            except DaemonError as error:
                 refusals.append(error)
         if refusals:
             raise refusals[0]

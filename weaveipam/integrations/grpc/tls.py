@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import grpc
 
-from weaveipam.client.asynchronous import RefusedError
+from weaveipam.client.errors import RefusedError
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 from urllib.parse import urlencode
 
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.integrations.grpc.documents import Document
 
@@ -124,8 +125,10 @@ class _Mirror:
             target = f"/v1/changes?{urlencode({'after': position, 'wait': wait_s})}"
             try:
                 answer = await self._daemon.ask("GET", target, waits_s=wait_s)
-            except RefusedError as error:
-                raise RefusedError(Reason.NOT_READY, f"the watch has ended. Watch again: {error}") from None
+            except DaemonError as error:
+                raise RefusedError(
+                    Reason.NOT_READY, f"the watch has ended. Watch again: {error.detail}"
+                ) from None
             for change in answer["changes"]:
                 self._apply(change["network"], change["key"], change["allocation"])
             position = answer["last"]

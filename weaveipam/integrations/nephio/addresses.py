@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 
-from weaveipam.client.asynchronous import RefusedError
+from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
@@ -79,7 +79,7 @@ async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
         raise placement.no_room(claim, sources)
     try:
         return await store.allocate(plan.instance, names.key_of(claim.owner), stored, open_sources)
-    except RefusedError as error:
+    except DaemonError as error:
         if error.reason == Refusal.EXHAUSTED:
             await _check_reachable(store, plan, open_sources)
             raise placement.no_room(claim, sources) from None
@@ -104,7 +104,7 @@ async def _allocate_at(
     parent = placement.parent_of_address(plan, claim.kind, address, kinds)
     try:
         return await store.allocate(plan.instance, names.key_of(claim.owner), stored, [parent], address)
-    except RefusedError as error:
+    except DaemonError as error:
         if error.reason not in {Refusal.IN_USE, Refusal.NOT_OWNER, Refusal.EXHAUSTED}:
             raise
         user = await store.user(plan.instance, address)

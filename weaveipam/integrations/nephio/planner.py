@@ -10,7 +10,8 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.requests import Reason as Refusal
 from weaveipam.integrations.nephio import addresses, names, placement, prefixes
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -230,8 +231,8 @@ class Planner:
         await self._give_up(plan, held)
         try:
             return await self._store_claim(await self._store.plan(claim.instance), claim, labels, None)
-        except (PlanError, RefusedError):  # another client was faster, or a daemon is away
-            with suppress(PlanError, RefusedError):
+        except (PlanError, DaemonError):  # another client was faster, or a daemon is away
+            with suppress(PlanError, DaemonError):
                 if isinstance(held, Prefix):
                     await prefixes.restore(self._store, plan, held)
                 else:
@@ -319,10 +320,10 @@ async def _repeated(step: Callable[[], Awaitable[T]]) -> T:
         tries += 1
         try:
             return await step()
-        except RefusedError as error:
+        except DaemonError as error:
             if error.reason not in _RACES or tries == TRIES:
                 reason = Reason.INVALID if error.reason == Refusal.INVALID else Reason.UNAVAILABLE
                 raise PlanError(
-                    reason, f"The daemon cannot do this now: {str(error).rstrip('.')}."
+                    reason, f"The daemon cannot do this now: {error.detail.rstrip('.')}."
                 ) from error
         await asyncio.sleep(random.uniform(0, PAUSE_S * tries))

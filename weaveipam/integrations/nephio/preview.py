@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 
-from weaveipam.client.asynchronous import Daemon, RefusedError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import RefusedError
 from weaveipam.core.protocol.requests import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, covers

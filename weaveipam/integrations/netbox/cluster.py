@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from weaveipam.client.blocking import Client, RefusedError, path_of, query_of
+from weaveipam.client.blocking import Client, path_of, query_of
+from weaveipam.client.errors import RefusedError
 from weaveipam.integrations.netbox.client import Record
 
 AGREE_S = 15.0
@@ -34,7 +35,7 @@ class Cluster:
         """The id of the cluster. It is refused while the daemon is not ready, and may know too little."""
         status = await self._ask("GET", "/v1/status")
         if not status["ready"]:
-            raise RefusedError({"type": "not-ready", "detail": status["why_not_ready"]})
+            raise RefusedError("not-ready", status["why_not_ready"])
         return str(status["cluster_id"])
 
     async def pools(self) -> dict[str, Record]:

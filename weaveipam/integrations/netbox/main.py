@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
-from weaveipam.client.blocking import RefusedError, UnreachableError
+from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.address_manager import FullError, ManagerError

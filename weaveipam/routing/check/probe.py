@@ -17,7 +17,8 @@ from typing import Any
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
 from pyroute2.netlink.rtnl import RTM_NEWADDR
 
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.facts import look_up

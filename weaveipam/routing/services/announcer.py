@@ -17,7 +17,8 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any
 
-from weaveipam.client.blocking import Client, RefusedError, UnreachableError, query_of
+from weaveipam.client.blocking import Client, query_of
+from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.abilities import Abilities, document_of
 from weaveipam.core.protocol.reports import Report
@@ -88,7 +89,7 @@ class Announcer:
             try:
                 query = query_of(after=version, wait=f"{IDLE_S:g}")
                 version = self._client.ask("GET", f"/v1/announcements{query}", waits_s=IDLE_S)["version"]
-            except (UnreachableError, RefusedError):
+            except DaemonError:
                 version = None
                 time.sleep(_PAUSE_S)
             else:

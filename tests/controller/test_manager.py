@@ -1,0 +1,153 @@
+"""Controllers under a manager, on a real API server."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+
+import pytest
+
+from simulations.testbeds.apiserver import ApiServer
+from support.manager import ManagerRun, managing, until
+from weaveipam.controller.manager import LOOK_S, RESTART_S, Controller, Manager
+from weaveipam.kube.access import Access, from_kubeconfig
+from weaveipam.kube.client import CONFIG_MAPS, NAMESPACES, Client, Kind, Object
+from weaveipam.kube.informer import Informer, Key, Source
+from weaveipam.kube.objects import DEFINITIONS, installed_kinds
+from weaveipam.kube.workqueue import DONE, LONGEST_RETRY_S, Result, RetryError
+
+SPACE = "reconciling"
+FINALIZER = "weaveipam.io/test"
+APPLES, PEARS = Kind("apples", "installed.test", name="Apple"), Kind("pears", "installed.test", name="Pear")
+
+
+def failures(run: ManagerRun) -> list[tuple[str, object]]:
+    """The lines of the log, each with its controller."""
+    return [(report.event, dict(report.fields).get("part")) for report in run.reports]
+
+
+@pytest.mark.slow
+async def test_objects_are_reconciled_until_it_works(api_server: ApiServer) -> None:
+    """Each change is reconciled, and failures are repeated. A finalizer keeps a deleted object until then."""
+    calls: list[str] = []
+    deleted: list[Object] = []
+
+    async def setup(controller: Controller) -> None:
+        async def reconcile(key: Key) -> Result:
+            item = maps.objects.get(key)
+            calls.append(item["data"]["is"] if item else "gone")
+            if calls[-1] == "bad" and (tries := calls.count("bad")) < 3:
+                raise KeyError("a mistake") if tries == 1 else RetryError
+            if item:
+                await maps.write_finalizer(
+                    item, FINALIZER, is_there="deletionTimestamp" not in item["metadata"]
+                )
+            return DONE
+
+        maps = controller.informer(Source(CONFIG_MAPS, namespace=SPACE))
+        controller.watch(maps, controller.queue(reconcile).add, deleted.append)
+
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
+        await client.create(NAMESPACES, {"metadata": {"name": SPACE}})
+        await client.create(CONFIG_MAPS, {"metadata": {"name": "one"}, "data": {"is": "good"}}, SPACE)
+        async with managing(client, lambda manager: manager.add("maps", setup)) as run:
+            await run.settle()
+            await client.patch(CONFIG_MAPS, "one", {"data": {"is": "bad"}}, SPACE)
+            for _ in range(3):
+                await run.advance(LONGEST_RETRY_S)
+            assert (calls[0], calls.count("bad")) == ("good", 3)
+            await client.delete(CONFIG_MAPS, "one", SPACE)
+            await until(lambda: deleted and calls[-1] == "gone")
+
+    assert [("controller-failed", f"maps {SPACE}/one")] == failures(run)
+
+
+@pytest.mark.slow
+async def test_a_subscriber_that_fails_restarts_only_its_controller(api_server: ApiServer) -> None:
+    """Both controllers have one informer, which goes on."""
+    informers: dict[str, list[Informer]] = {"broken": [], "steady": []}
+    errors = [KeyError("a mistake")]
+
+    async def setup(controller: Controller) -> None:
+        def changed(_key: Key) -> None:
+            if controller.name == "broken" and errors:
+                raise errors.pop()
+
+        informers[controller.name].append(controller.informer(Source(NAMESPACES)))
+        controller.watch(informers[controller.name][-1], changed)
+
+    def register(manager: Manager) -> None:
+        for name in informers:
+            manager.add(name, setup)
+
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client, managing(client, register) as run:
+        await until(lambda: run.reports)
+        await run.advance(RESTART_S[0])
+        await until(lambda: len(informers["broken"]) == 2)
+
+    assert informers["broken"] == informers["steady"] * 2
+    assert [("controller-failed", "broken")] == failures(run)
+
+
+async def test_a_manager_that_resigns_ends_all_controllers() -> None:
+    """A setup that fails is logged with its name, and does not stop the others."""
+    cancelled = asyncio.Event()
+
+    async def broken(_controller: Controller) -> None:
+        raise KeyError("name")
+
+    async def steady(controller: Controller) -> None:
+        controller.cleanup.callback(cancelled.set)
+
+    def register(manager: Manager) -> None:
+        manager.add("pools", broken)
+        manager.add("claims", steady)
+
+    async with managing(Client(Access("")), register) as run:
+        await until(lambda: run.reports)
+        assert not cancelled.is_set()
+        run.manager.resign()
+        await run.task
+
+    assert cancelled.is_set()
+    assert [("controller-failed", "pools")] == failures(run)
+
+
+def definition(kind: Kind, **served: bool) -> Object:
+    """A CustomResourceDefinition with some versions."""
+    schema = {"openAPIV3Schema": {"type": "object"}}
+    versions = [
+        {"name": name, "served": is_served, "storage": name == "v1", "schema": schema}
+        for name, is_served in served.items()
+    ]
+    names = {"plural": kind.plural, "kind": kind.name}
+    spec = {"group": kind.group, "scope": "Cluster", "names": names, "versions": versions}
+    return {"metadata": {"name": f"{kind.plural}.{kind.group}"}, "spec": spec}
+
+
+@pytest.mark.slow
+async def test_a_controller_follows_the_installed_versions(api_server: ApiServer) -> None:
+    """It starts with the kind that it needs, restarts with another version, and stops without it."""
+    events: list[str] = []
+
+    async def setup(controller: Controller, found: Mapping[Kind, Kind]) -> None:
+        events.append(found[APPLES].version)
+        controller.cleanup.callback(events.append, "stopped")
+
+    def has_happened(*wanted: str) -> bool:
+        run.clock.advance(LOOK_S)
+        return events == list(wanted)
+
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
+        find = partial(installed_kinds, client, {APPLES: ("v2", "v1")})
+        async with managing(client, lambda manager: manager.add_while("apples", find, setup)) as run:
+            await client.create(DEFINITIONS, definition(PEARS, v1=True))
+            assert await find() == {}
+
+            await client.create(DEFINITIONS, definition(APPLES, v1=True, v2=False))
+            await until(partial(has_happened, "v1"))
+            await client.patch(DEFINITIONS, "apples.installed.test", definition(APPLES, v1=True, v2=True))
+            await until(partial(has_happened, "v1", "stopped", "v2"))
+            await client.delete(DEFINITIONS, "apples.installed.test")
+            await until(partial(has_happened, "v1", "stopped", "v2", "stopped"))

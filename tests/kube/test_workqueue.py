@@ -1,0 +1,139 @@
+"""When the work queue calls `reconcile`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+from support.clock import AdvancingClock
+from support.manager import until
+from weaveipam.controller.manager import in_background
+from weaveipam.kube.workqueue import DONE, LONGEST_RETRY_S, Result, RetryError, Topic, WorkQueue
+
+NEWS, FREE = Topic("news"), Topic("free", in_turn=True)
+
+
+class Worked:
+    """A queue with its calls and failures."""
+
+    def __init__(self, reconcile: Callable[[str], Awaitable[Result]], workers: int) -> None:
+        async def noted(key: str) -> Result:
+            self._calls.append(key)
+            return await reconcile(key)
+
+        self._calls: list[str] = []
+        self.failures: list[str] = []
+        self.clock = AdvancingClock()
+        self.queue = WorkQueue(noted, self.clock, lambda key, _: self.failures.append(key), workers=workers)
+
+    async def calls(self) -> str:
+        """The keys that were reconciled since the last time, once the queue is idle."""
+        await until(lambda: self.queue.is_idle)
+        calls, self._calls = self._calls, []
+        return "".join(calls)
+
+
+@asynccontextmanager
+async def working(reconcile: Callable[[str], Awaitable[Result]], workers: int = 1) -> AsyncIterator[Worked]:
+    """Runs a queue."""
+    worked = Worked(reconcile, workers)
+    async with in_background(worked.queue.run()):
+        yield worked
+
+
+async def test_a_key_is_called_again_at_its_time() -> None:
+    """Adding it several times is one call, and an earlier call replaces the time."""
+
+    async def reconcile(key: str) -> Result:
+        return Result(1000) if key == "a" else DONE
+
+    async with working(reconcile) as worked:
+        worked.queue.add_all("abab")
+        assert await worked.calls() == "ab"
+        worked.clock.advance(600)
+        worked.queue.add("a")
+        assert await worked.calls() == "a"
+        worked.clock.advance(600)
+        assert await worked.calls() == ""
+        worked.clock.advance(600)
+        assert await worked.calls() == "a"
+
+
+async def test_a_failed_call_is_repeated_until_it_succeeds() -> None:
+    """Only unexpected failures are reported."""
+    errors = [KeyError("a mistake"), RetryError()]
+
+    async def reconcile(_key: str) -> Result:
+        if errors:
+            raise errors.pop()
+        return DONE
+
+    async with working(reconcile) as worked:
+        worked.queue.add("a")
+        calls = ""
+        for _ in range(5):
+            calls += await worked.calls()
+            worked.clock.advance(LONGEST_RETRY_S)
+
+    assert (calls, worked.failures) == ("aaa", ["a"])
+
+
+async def test_keys_take_turns_for_what_one_of_them_uses_up() -> None:
+    """The oldest comes first, and the calls end with the first key that must wait again."""
+    free = 0
+
+    async def reconcile(_key: str) -> Result:
+        nonlocal free
+        if free:
+            free -= 1
+            return DONE
+        return Result(wait_for=[FREE, NEWS])
+
+    async with working(reconcile) as worked:
+        worked.queue.add_all("abcde")
+        assert await worked.calls() == "abcde"
+        free = 2
+        worked.queue.wake(FREE)
+        assert await worked.calls() == "abc"
+        worked.queue.wake(NEWS)
+        assert await worked.calls() == "cde"
+        free = 3
+        worked.queue.wake(FREE)
+        assert await worked.calls() == "cde"
+        assert not worked.queue.topics
+
+
+async def test_news_during_a_call_is_not_lost() -> None:
+    """A call that decides to wait, and then writes a status, is repeated if the topic was woken meanwhile."""
+    results = [DONE, Result(wait_for=[NEWS])]
+
+    async def reconcile(_key: str) -> Result:
+        worked.queue.wake(NEWS if len(results) == 2 else FREE)
+        return results.pop()
+
+    async with working(reconcile) as worked:
+        worked.queue.add("a")
+        assert await worked.calls() == "aa"
+
+
+async def test_one_slow_key_does_not_delay_the_others() -> None:
+    """Keys are reconciled side by side, up to the limit, but no key twice at the same time."""
+    busy: list[str] = []
+    sizes: list[int] = []
+
+    async def reconcile(key: str) -> Result:
+        assert key not in busy
+        busy.append(key)
+        sizes.append(len(busy))
+        if len(sizes) < 50:
+            worked.queue.add(key)
+        await asyncio.sleep(0.001)
+        busy.remove(key)
+        return DONE
+
+    async with working(reconcile, workers=3) as worked:
+        worked.queue.add_all("abcde")
+        await worked.calls()
+
+    assert (max(sizes), worked.failures) == (3, [])

@@ -1,0 +1,61 @@
+"""A clock that runs as the real one does, and that a test can advance."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from datetime import datetime, timedelta
+
+from weaveipam.system.clock import Clock, Timer
+
+
+class AdvancingClock(Clock):
+    """The time of this host, plus all that `advance` has added."""
+
+    def __init__(self) -> None:
+        self._ahead_s = 0.0
+        self._timers: set[_Timer] = set()
+
+    def now(self) -> float:
+        """As in `Clock`."""
+        return super().now() + self._ahead_s
+
+    def wall(self) -> datetime:
+        """As in `Clock`."""
+        return super().wall() + timedelta(seconds=self._ahead_s)
+
+    def call_later(self, delay_s: float, callback: Callable[[], object]) -> Timer:
+        """As in `Clock`."""
+        timer = _Timer(self.now() + delay_s, callback, self._timers)
+        timer.start(delay_s)
+        return timer
+
+    def advance(self, seconds: float) -> None:
+        """Lets time pass at once. The timers that are due then fire in their order."""
+        self._ahead_s += seconds
+        now = self.now()
+        for timer in sorted(self._timers, key=lambda timer: timer.at):
+            timer.cancel()
+            if timer.at <= now:
+                timer.callback()
+            else:
+                timer.start(timer.at - now)
+
+
+class _Timer:
+    def __init__(self, at: float, callback: Callable[[], object], pending: set[_Timer]) -> None:
+        self.at = at
+        self.callback = callback
+        self._pending = pending
+
+    def start(self, delay_s: float) -> None:
+        self._handle = asyncio.get_running_loop().call_later(delay_s, self._fire)
+        self._pending.add(self)
+
+    def cancel(self) -> None:
+        self._handle.cancel()
+        self._pending.discard(self)
+
+    def _fire(self) -> None:
+        self._pending.discard(self)
+        self.callback()

@@ -1,0 +1,99 @@
+"""Runs controllers in the process of a test, with a clock that the test can advance."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from support.clock import AdvancingClock
+from support.patience import PATIENCE_S
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
+from weaveipam.controller.manager import Manager, in_background
+from weaveipam.core.protocol.effects import Report
+from weaveipam.kube.client import Client
+from weaveipam.kube.informer import Informer, key_of
+
+NAMESPACE = "kube-system"
+
+
+@dataclass
+class ManagerRun:
+    """A manager that runs."""
+
+    manager: Manager
+    clock: AdvancingClock
+    reports: list[Report]
+    """Its log."""
+    task: asyncio.Task[None]
+
+    async def settle(self) -> None:
+        """
+        Waits until the controllers that run have seen all objects as they are now, and have no work left.
+
+        After this, a test can assert that something has not happened.
+        """
+        async with asyncio.timeout(PATIENCE_S):
+            while not (self._is_idle() and await self._is_current() and self._is_idle()):  # noqa: ASYNC110 - polls
+                await asyncio.sleep(0.01)
+
+    async def advance(self, seconds: float) -> None:
+        """Settles, lets time pass at once, and settles again."""
+        await self.settle()
+        self.clock.advance(seconds)
+        await self.settle()
+
+    def _is_idle(self) -> bool:
+        controllers = self.manager.controllers.values()
+        return all(it.started.is_set() and all(queue.is_idle for queue in it.queues) for it in controllers)
+
+    async def _is_current(self) -> bool:
+        informers = {informer for it in self.manager.controllers.values() for informer in it.informers}
+        return all([await self._has_all(informer) for informer in informers if informer.synced.is_set()])
+
+    async def _has_all(self, informer: Informer) -> bool:
+        kind, _, namespace, labels, fields = informer.source
+        items = (await self.manager.client.listing(kind, namespace, labels=labels, fields=fields)).items
+        cached = {key: item["metadata"]["resourceVersion"] for key, item in informer.objects.items()}
+        return cached == {key_of(item): item["metadata"]["resourceVersion"] for item in items}
+
+
+@asynccontextmanager
+async def managing(
+    client: Client,
+    register: Callable[[Manager], object],
+    socket: Path | str = "/nonexistent/api.sock",
+    reports: list[Report] | None = None,
+) -> AsyncIterator[ManagerRun]:
+    """
+    Runs a manager that leads while the context is open.
+
+    Args:
+        client: Connected to the API server, with the rights of the controller.
+        register: Adds the controllers. It can also replace `still_leads`.
+        socket: Of the daemon.
+        reports: Gets the log.
+    """
+    clock, reports = AdvancingClock(), [] if reports is None else reports
+    log = Log(reports.append, clock.now)
+    recorder = EventRecorder(client, NAMESPACE, "test", log, clock)
+    async with aclosing(Daemon(str(socket))) as daemon:
+        manager = Manager(
+            client=client, daemon=daemon, namespace=NAMESPACE, recorder=recorder, log=log, clock=clock
+        )
+        register(manager)
+        async with in_background(manager.run()) as task:
+            await asyncio.sleep(0)  # the tasks of the controllers are created
+            await asyncio.sleep(0)  # and those that need nothing installed have started
+            yield ManagerRun(manager, clock, reports, task)
+
+
+async def until(holds: Callable[[], object]) -> None:
+    """Waits until a condition holds."""
+    async with asyncio.timeout(PATIENCE_S):
+        while not holds():  # noqa: ASYNC110 - conditions of any kind have no event
+            await asyncio.sleep(0.005)

@@ -1,0 +1,66 @@
+"""The answers of the daemon, with the fields that our processes read. `docs/reference/http.md` has all."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NotRequired, TypeAlias, TypedDict
+
+Document: TypeAlias = Mapping[str, Any]
+"""A JSON object whose fields are not checked."""
+
+
+class Identity(TypedDict):
+    """A member of the cluster."""
+
+    name: str
+    incarnation: str
+
+
+class Allocation(TypedDict):
+    """The addresses of a key."""
+
+    key: str
+    network: str
+    name: str | None
+    labels: dict[str, str]
+    addresses: list[Document]
+    node: NotRequired[str]
+    """The daemon that has it. Answers of a daemon about its own allocations lack it."""
+
+
+class Listing(TypedDict):
+    """Allocations of all members that have answered."""
+
+    allocations: list[Allocation]
+    unanswered: list[Document]
+
+
+class Pool(TypedDict):
+    """A pool, as one daemon sees it."""
+
+    name: str
+    network: str
+    kind: str
+    ranges: list[str]
+    definition: dict[str, Any]
+    unreachable: int
+
+
+class Status(Identity):
+    """The state of a daemon."""
+
+    state: str
+    ready: bool
+    why_not_ready: str
+    cluster_id: str
+    members_alive: int
+    members_total: int
+    pools: list[Pool]
+
+
+class Run(TypedDict):
+    """A range of addresses with one owner."""
+
+    range: str
+    owner: str
+    owner_incarnation: str

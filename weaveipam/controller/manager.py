@@ -1,0 +1,311 @@
+"""
+Runs the controllers of one process, and has what they share: clients, informers, pools and the clock.
+
+A controller is a function `setup(controller)`. It declares informers, queues and periodic work, and returns.
+The queues start when it has returned and its informers are synced. `README.md` has an example.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Hashable
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, TypeVar
+
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
+from weaveipam.controller.pool_cache import PoolCache
+from weaveipam.errors import WeaveipamError
+from weaveipam.kube.client import Client, Object
+from weaveipam.kube.informer import Informer, Key, Source
+from weaveipam.kube.workqueue import LONGEST_RETRY_S, K, Result, WorkQueue
+from weaveipam.system.clock import Backoff, Clock
+
+RESTART_S = (1.0, 60.0)
+"""Seconds until a controller that has failed starts again: the first time, and at most."""
+FIRST_LOOK_S = 2.0
+LOOK_S = 60.0
+"""
+Seconds between two looks at what is installed: at first, and at most.
+
+The first looks come sooner, because people install the controller and the definitions together.
+"""
+RETRY_S = (0.5, 5.0)
+"""Seconds between the attempts of `Controller.insist`: the first time, and at most."""
+
+T = TypeVar("T")
+
+
+async def _always() -> bool:
+    return True
+
+
+@dataclass(kw_only=True)
+class Manager:
+    """Runs controllers beside each other. If one fails, it starts again, and the others go on."""
+
+    client: Client
+    daemon: Daemon
+    namespace: str
+    """Of the DaemonSet, the Lease and the ConfigMaps."""
+    recorder: EventRecorder
+    log: Log
+    clock: Clock
+    still_leads: Callable[[], Awaitable[bool]] = _always
+    """Asks the API server whether no other process has led since this manager started."""
+    pools: PoolCache = field(init=False)
+    controllers: dict[str, Controller] = field(init=False, default_factory=dict)
+    """Those that run now, by name."""
+
+    def __post_init__(self) -> None:
+        self.pools = PoolCache(self.daemon, self.clock, self.log)
+        self._added: list[Callable[[], Coroutine[Any, Any, None]]] = []
+        self._resigned = asyncio.Event()
+        self._shared: dict[Hashable, tuple[Any, asyncio.Task[None]]] = {}
+        self._users: Counter[Hashable] = Counter()
+
+    def add(self, name: str, setup: Callable[[Controller], Awaitable[None]]) -> None:
+        """Adds a controller, with its name for the log. Call it before `run`."""
+        self._added.append(partial(self._keep_running, name, setup))
+
+    def add_while(
+        self,
+        name: str,
+        find: Callable[[], Awaitable[T | None]],
+        setup: Callable[[Controller, T], Awaitable[None]],
+        look_s: float = LOOK_S,
+    ) -> None:
+        """
+        Adds a controller that runs only while something is installed, such as the definition of its kind.
+
+        Args:
+            name: For the log.
+            find: Returns what is installed, or something false. If it raises, its last result stays.
+            setup: Also gets that result. The controller starts anew when the result changes.
+            look_s: Most seconds between two calls of `find`.
+        """
+
+        async def supervise() -> None:
+            async with AsyncExitStack() as running:
+                waits, before = Backoff(FIRST_LOOK_S, look_s), None
+                while True:
+                    try:
+                        found = await find()
+                    except Exception as error:  # noqa: BLE001 - the next look may succeed
+                        self.log.failed(name, error)
+                        found = before
+                    if found != before:
+                        await running.aclose()
+                        if found:
+                            work = self._keep_running(name, partial(_with_result, setup, found))
+                            await running.enter_async_context(in_background(work))
+                    before = found
+                    await self.clock.sleep(waits.next_s())
+
+        self._added.append(supervise)
+
+    async def run(self) -> None:
+        """Runs all controllers until cancelled, or until one calls `resign`."""
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(start()) for start in self._added]
+            await self._resigned.wait()
+            for task in tasks:
+                task.cancel()
+
+    def resign(self) -> None:
+        """Ends `run`, so that another process can lead."""
+        self._resigned.set()
+
+    async def _keep_running(self, name: str, setup: Callable[[Controller], Awaitable[None]]) -> None:
+        backoff = Backoff(*RESTART_S)
+        while True:
+            self.controllers[name] = Controller(name, self)
+            try:
+                await self.controllers[name].run(setup)
+            except Exception as error:  # noqa: BLE001 - the other controllers must go on
+                self.log.failed(name, error)
+            finally:
+                del self.controllers[name]
+            await self.clock.sleep(backoff.next_s())
+
+    def share(
+        self, key: Hashable, make: Callable[[], Any], stack: AsyncExitStack
+    ) -> tuple[Any, asyncio.Task[None]]:
+        """The cache for a key, and the task that runs it until the stacks of all its users are closed."""
+        if key not in self._shared:
+            cache = make()
+            self._shared[key] = cache, asyncio.ensure_future(cache.run())
+        self._users[key] += 1
+        stack.push_async_callback(self._release, key)
+        return self._shared[key]
+
+    async def _release(self, key: Hashable) -> None:
+        self._users[key] -= 1
+        if not self._users[key]:
+            await _cancel(self._shared.pop(key)[1])
+
+
+class Controller:
+    """One run of a controller. Everything that is started here ends with it, and its failure ends the run."""
+
+    def __init__(self, name: str, manager: Manager) -> None:
+        self.name = name
+        self.manager = manager
+        self.informers: list[Informer] = []
+        self.queues: list[WorkQueue[Any]] = []
+        self.started = asyncio.Event()
+        """Set when the queues begin to work."""
+        self.cleanup = AsyncExitStack()
+        """Is closed at the end of the run."""
+        self._syncs: list[asyncio.Event] = []
+        self._tasks = asyncio.TaskGroup()
+        self._failure: asyncio.Future[BaseException] = asyncio.Future()
+
+    async def run(self, setup: Callable[[Controller], Awaitable[None]]) -> None:
+        """Works until cancelled, or until something fails."""
+
+        async def begin() -> None:
+            await setup(self)
+            await self.synced()
+            self.started.set()
+
+        async with self.cleanup, self._tasks:
+            self.start(begin())
+            raise await self._failure
+
+    def start(self, work: Coroutine[Any, Any, object]) -> None:
+        """Runs a coroutine beside the queues."""
+        self._tasks.create_task(work)
+
+    def informer(self, source: Source, *, optional: bool = False) -> Informer:
+        """The informer that all controllers share for a source. An `optional` one may lack its rights."""
+        manager = self.manager
+        informer: Informer = self._use(
+            source, partial(Informer, manager.client, source, manager.log.api_failed)
+        )
+        self.informers.append(informer)
+        self._syncs.append(informer.answered if optional else informer.synced)
+        return informer
+
+    async def synced(self) -> None:
+        """Waits until the informers have listed their objects."""
+        for event in self._syncs:
+            await event.wait()
+
+    def watch(
+        self,
+        informer: Informer,
+        changed: Callable[[Key], None],
+        deleted: Callable[[Object], None] = lambda _: None,
+    ) -> None:
+        """Subscribes to an informer, as `Informer.subscribed`. Often `changed` is `add` of a queue."""
+        self.cleanup.enter_context(informer.subscribed(self._guarded(changed), self._guarded(deleted)))
+
+    def watch_pools(self, changed: Callable[[Collection[str]], None]) -> None:
+        """Keeps `manager.pools` current, and subscribes to it, as `PoolCache.subscribed`."""
+        pools: PoolCache = self._use(PoolCache, lambda: self.manager.pools)
+        self.cleanup.enter_context(pools.subscribed(self._guarded(changed)))
+
+    def queue(
+        self,
+        reconcile: Callable[[K], Awaitable[Result]],
+        *,
+        workers: int = 1,
+        longest_retry_s: float = LONGEST_RETRY_S,
+    ) -> WorkQueue[K]:
+        """A new work queue. The arguments are those of `WorkQueue`."""
+
+        def failed(key: K, error: Exception) -> None:
+            parts = key if isinstance(key, tuple) else (key,)
+            self.manager.log.failed(
+                f"{self.name} {'/'.join(str(part) for part in parts if part)}".strip(), error
+            )
+
+        async def run() -> None:
+            await self.started.wait()
+            await queue.run()
+
+        queue = WorkQueue(
+            reconcile, self.manager.clock, failed, workers=workers, longest_retry_s=longest_retry_s
+        )
+        self.queues.append(queue)
+        self.start(run())
+        return queue
+
+    def every(
+        self, interval_s: float, work: Callable[[], Awaitable[Result | None]], *, at_start: bool = False
+    ) -> Callable[[], None]:
+        """
+        Does some work at an interval, and sooner after a failure. Returns a function that has it done now.
+
+        The work can return a `Result` with another time for the next call.
+        """
+
+        async def reconcile(_key: None) -> Result:
+            return await work() or Result(interval_s)
+
+        queue = self.queue(reconcile, longest_retry_s=min(interval_s, LONGEST_RETRY_S))
+        queue.add_after(None, 0 if at_start else interval_s)
+        return partial(queue.add, None)
+
+    async def insist(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Repeats some work of the setup until the daemon and the API server let it succeed."""
+        backoff = Backoff(*RETRY_S)
+        while True:
+            try:
+                return await work()
+            except WeaveipamError as error:
+                self.manager.log.failed(self.name, error)
+            await self.manager.clock.sleep(backoff.next_s())
+
+    def _use(self, key: Hashable, make: Callable[[], Any]) -> Any:
+        """A shared cache. If it fails, this controller fails."""
+
+        def ended(task: asyncio.Task[None]) -> None:
+            if not task.cancelled():
+                self._fail(task.exception())
+
+        cache, task = self.manager.share(key, make, self.cleanup)
+        task.add_done_callback(ended)
+        self.cleanup.callback(task.remove_done_callback, ended)
+        return cache
+
+    def _guarded(self, subscriber: Callable[[T], object]) -> Callable[[T], None]:
+        """A subscriber whose exception ends this controller, and not the cache that calls it."""
+
+        def call(argument: T) -> None:
+            try:
+                subscriber(argument)
+            except Exception as error:  # noqa: BLE001 - `run` raises it
+                self._fail(error)
+
+        return call
+
+    def _fail(self, error: BaseException | None) -> None:
+        if error is not None and not self._failure.done():
+            self._failure.set_result(error)
+
+
+@asynccontextmanager
+async def in_background(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Task[None]]:
+    """Runs a coroutine while the context is open."""
+    task = asyncio.ensure_future(work)
+    try:
+        yield task
+    finally:
+        await _cancel(task)
+
+
+async def _cancel(task: asyncio.Task[None]) -> None:
+    task.cancel()
+    await asyncio.wait([task])
+
+
+def _with_result(
+    setup: Callable[[Controller, T], Awaitable[None]], found: T, controller: Controller
+) -> Awaitable[None]:
+    return setup(controller, found)

@@ -1,0 +1,41 @@
+"""Kinds of objects that several controllers read, with the parts that any of them needs."""
+
+from __future__ import annotations
+
+from weaveipam.kube.client import NAMESPACES, NODES, Object
+from weaveipam.kube.informer import Source
+
+_METADATA = ("namespace", "name", "uid", "resourceVersion", "creationTimestamp", "deletionTimestamp")
+_CONDITIONS = ("Ready", "NetworkUnavailable")
+
+
+def only_identity(item: Object) -> Object:
+    """An object with only its names, version and times."""
+    about = item["metadata"]
+    return {"metadata": {key: about[key] for key in _METADATA if key in about}}
+
+
+def _namespace(item: Object) -> Object:
+    kept = only_identity(item)
+    kept["metadata"] |= {key: item["metadata"].get(key) or {} for key in ("labels", "annotations")}
+    return kept
+
+
+def _node(item: Object) -> Object:
+    """Other fields, mostly about images, would need much memory in a large cluster."""
+    kept, spec, status = only_identity(item), item.get("spec") or {}, item.get("status") or {}
+    annotations = (item["metadata"].get("annotations") or {}).items()
+    kept["metadata"]["annotations"] = {
+        key: text for key, text in annotations if key.startswith("weaveipam.io/")
+    }
+    kept["spec"] = {key: spec.get(key) for key in ("unschedulable", "taints")}
+    conditions = [
+        {"type": condition["type"], "status": condition["status"]}
+        for condition in status.get("conditions") or ()
+        if condition["type"] in _CONDITIONS
+    ]
+    return {**kept, "status": {"addresses": status.get("addresses") or [], "conditions": conditions}}
+
+
+ALL_NAMESPACES = Source(NAMESPACES, _namespace)
+ALL_NODES = Source(NODES, _node)

@@ -1,0 +1,177 @@
+"""
+Calls `reconcile(key)` for each key that was added, until the call succeeds.
+
+A key is in the queue at most once, and never in two calls at the same time. The cost of one call does not
+depend on the number of keys.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable
+from functools import partial
+from typing import Generic, NamedTuple, TypeVar
+
+from weaveipam.kube.client import ConflictError
+from weaveipam.system.clock import Backoff, Clock, Timer
+
+FIRST_RETRY_S = 0.5
+LONGEST_RETRY_S = 120.0
+"""Seconds until a failed call is repeated: the first time, and at most."""
+
+K = TypeVar("K", bound=Hashable)
+
+
+class Topic(NamedTuple):
+    """Something that keys can wait for, such as a free address in one pool."""
+
+    name: str
+    subject: Hashable = None
+    in_turn: bool = False
+    """Whether one key uses it up. Then `wake` adds the first key, and the next when that one is served."""
+
+
+class Result(NamedTuple):
+    """When `reconcile` must be called again, besides after a change of its object."""
+
+    after_s: float | None = None
+    wait_for: Collection[Topic] = ()
+
+
+DONE = Result()
+
+
+class RetryError(Exception):
+    """`reconcile` raises it to be called again after a growing wait, with nothing in the log."""
+
+
+class WorkQueue(Generic[K]):
+    """
+    The keys of one controller: those that are due, and those that wait for a time or a topic.
+
+    Args:
+        reconcile: Makes the world equal to the object of a key, which may be deleted. If it raises an
+            exception, it is called again after a growing wait.
+        clock: For all waits.
+        failed: Gets these exceptions, except `RetryError` and `ConflictError`.
+        workers: How many keys are reconciled at the same time.
+        longest_retry_s: Limits the growing wait.
+    """
+
+    def __init__(
+        self,
+        reconcile: Callable[[K], Awaitable[Result]],
+        clock: Clock,
+        failed: Callable[[K, Exception], None],
+        *,
+        workers: int = 1,
+        longest_retry_s: float = LONGEST_RETRY_S,
+    ) -> None:
+        self._reconcile = reconcile
+        self._clock = clock
+        self._failed = failed
+        self._workers = workers
+        self._longest_retry_s = longest_retry_s
+        self._ready: asyncio.Queue[K] = asyncio.Queue()
+        self._due: set[K] = set()
+        """Keys whose next call has not begun. Those that are not in a call are in `_ready`."""
+        self._busy: dict[K, set[Topic]] = {}
+        """Keys in a call, each with the topics that were woken since the call began."""
+        self._timers: dict[K, Timer] = {}
+        self._backoffs: dict[K, Backoff] = {}
+        self._waiting: dict[Topic, OrderedDict[K, None]] = {}
+        self._topics: dict[K, Collection[Topic]] = {}
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no key is due or in a call."""
+        return not self._due and not self._busy
+
+    @property
+    def topics(self) -> Collection[Topic]:
+        """The topics that some key waits for."""
+        return self._waiting.keys()
+
+    def add(self, key: K) -> None:
+        """Has a key reconciled soon. If it is in a call, another call follows."""
+        if timer := self._timers.pop(key, None):
+            timer.cancel()
+        if key not in self._due:
+            self._due.add(key)
+            if key not in self._busy:
+                self._ready.put_nowait(key)
+
+    def add_all(self, keys: Iterable[K]) -> None:
+        """Adds several keys, in this order."""
+        for key in keys:
+            self.add(key)
+
+    def add_after(self, key: K, delay_s: float) -> None:
+        """Adds a key later, unless it has such a time already."""
+        if key not in self._timers:
+            self._timers[key] = self._clock.call_later(delay_s, partial(self.add, key))
+
+    def wake(self, topic: Topic) -> None:
+        """Adds the keys that wait for a topic, those first that have waited longest."""
+        for woken in self._busy.values():
+            woken.add(topic)
+        for key in self._waiting.get(topic, ()):
+            self.add(key)
+            if topic.in_turn:
+                return
+
+    async def run(self) -> None:
+        """Works until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                for _ in range(self._workers):
+                    group.create_task(self._work())
+        finally:
+            for timer in self._timers.values():
+                timer.cancel()
+
+    async def _work(self) -> None:
+        while True:
+            key = await self._ready.get()
+            await asyncio.sleep(0)  # many calls in a row may need no I/O, and other tasks must run too
+            self._due.discard(key)
+            self._busy[key] = set()
+            result = await self._call(key)
+            woken = self._busy.pop(key)
+            if key in self._due:
+                self._ready.put_nowait(key)
+            elif result.after_s is not None:
+                self.add_after(key, result.after_s)
+            self._wait(key, result.wait_for)
+            # The call may have decided to wait just before these were woken.
+            for topic in result.wait_for:
+                if topic in woken:
+                    self.add(next(iter(self._waiting[topic])) if topic.in_turn else key)
+
+    async def _call(self, key: K) -> Result:
+        try:
+            result = await self._reconcile(key)
+        except (ConflictError, RetryError):
+            pass  # in the first case, another program has changed the object
+        except Exception as error:  # noqa: BLE001 - the failure of one key must not stop the others
+            self._failed(key, error)
+        else:
+            self._backoffs.pop(key, None)
+            return result
+        backoff = self._backoffs.setdefault(key, Backoff(FIRST_RETRY_S, self._longest_retry_s))
+        return Result(backoff.next_s(), self._topics.get(key, ()))
+
+    def _wait(self, key: K, topics: Collection[Topic]) -> None:
+        """Replaces the topics of a key. It keeps its position in those that stay."""
+        before, now = self._topics.pop(key, ()), dict.fromkeys(topics)
+        if now:
+            self._topics[key] = now
+        for topic in now:
+            self._waiting.setdefault(topic, OrderedDict()).setdefault(key)
+        for topic in (topic for topic in before if topic not in now):
+            del self._waiting[topic][key]
+            if not self._waiting[topic]:
+                del self._waiting[topic]
+            elif topic.in_turn:
+                self.add(next(iter(self._waiting[topic])))

@@ -7,7 +7,8 @@ import math
 from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.decisions.ballot import DecisionRequest
-from weaveipam.core.decisions.change_queue import ChangeQueue, in_use
+from weaveipam.core.decisions.change_queue import ChangeQueue
+from weaveipam.core.decisions.progress import in_use
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Reply
 from weaveipam.core.protocol.messages.voting import AddressUse

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -39,9 +40,8 @@ class Desk:
         if not by_majority:
             self.acceptor.hear(me, 0.0, MAJORITY_SINCE - 1)
         self.acceptor.save(replace(self.acceptor.state, config=electors, admitted=True), 0.0)
-        self.it = Housekeeping(
-            self.acceptor, self.members, Attendance(self.acceptor, AllocationSettings(), self.members)
-        )
+        attendance = Attendance(self.acceptor, AllocationSettings(), self.members)
+        self.it = Housekeeping(self.acceptor, AllocationSettings(), self.members, attendance, Random(1))
 
     def sees(self, one: Peer, state: MemberState = MemberState.ALIVE) -> None:
         """Hear of another member."""

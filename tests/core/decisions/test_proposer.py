@@ -52,7 +52,7 @@ class Desk:
         self.it = Proposer(self.acceptor, SETTINGS, members, Random(1))
         self.acceptor.restore(BIRTH, ())
         self.acceptor.hear(ME, 0.0, MAJORITY_SINCE - 1)
-        self.it.start(-100 * SETTINGS.member_check_s)
+        self.it.housekeeping.start(-100 * SETTINGS.member_check_s)
         while self.it.wake_at < -10 * SETTINGS.member_check_s:  # a new cluster looks more often at first
             self.it.wake(self.it.wake_at)
         self.it.wake(0.0)
@@ -158,18 +158,18 @@ def test_a_member_that_was_heard_is_not_removed() -> None:
     desk = Desk()
     desk.acceptor.hear(DEAD, 0.0)
     assert [] == desk.remove(1.0)
-    assert "a has heard from dead" in desk.it.obstacles(0.0)
+    assert "a has heard from dead" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
     assert not desk.it.busy
 
     assert {"b", "c"} == sent(desk.remove(20.0), Prepare).keys()
-    assert "" == desk.it.obstacles(0.0)
+    assert "" == desk.it.progress.obstacles(desk.it.proposal, 0.0)
 
 
 def test_a_member_that_runs_is_not_removed() -> None:
     """The request is dropped, as it may be a mistake."""
     desk = Desk()
     assert [] == desk.it.remove([DEAD], None, 100.0, forced=False)
-    assert "a has heard from dead" in desk.it.obstacles(0.0)
+    assert "a has heard from dead" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
     assert not desk.it.busy
 
     assert {"b", "c"} == sent(desk.remove(100.0), Prepare).keys()
@@ -211,7 +211,7 @@ def test_an_objection_to_another_ballot_is_ignored() -> None:
     late = Declined(1, asked.ballot._replace(round=9), Objection.CLOSED, None, (C,))
 
     assert [] == desk.it.declined(header(B), late, 0.0)
-    assert "" == desk.it.obstacles(0.0)
+    assert "" == desk.it.progress.obstacles(desk.it.proposal, 0.0)
 
 
 def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
@@ -222,7 +222,7 @@ def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
     assert [] == desk.it.declined(
         header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 0.0
     )
-    assert "b takes part in another ballot" in desk.it.obstacles(0.0)
+    assert "b takes part in another ballot" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
 
     later = desk.it.wake_at
     assert 0.0 < later

@@ -7,17 +7,13 @@ They are decided in the order of their requests, but a change that waits for a m
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from ring.ring import Peer
-from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
-from weaveipam.core.decisions.obstacles import owners_away
+from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.pool_change import request_for
-from weaveipam.core.protocol.decisions import ClusterConfig, RingRanges
+from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Reply
-from weaveipam.core.protocol.messages.voting import AddressUse
-from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import (
     Change,
@@ -26,8 +22,6 @@ from weaveipam.core.protocol.requests.pools import (
     NetworkChanged,
     PoolChanged,
 )
-from weaveipam.core.protocol.wording import listed
-from weaveipam.core.state.neighbours import Advise, Neighbours, display_name, with_advice
 
 CHANGES_MAX = 64
 """Changes that may wait.  Further ones are refused."""
@@ -144,51 +138,3 @@ def _result(change: Change, config: ClusterConfig) -> PoolChanged | NetworkChang
     if isinstance(change, ChangeNetwork):
         return NetworkChanged(change.name, change.exists)
     return PoolChanged(next((pool for pool in config.pools if pool.name == change.name), None))
-
-
-def why_late(
-    proposal: Proposal | None,
-    owners: Mapping[Peer, Iterable[RingRanges]],
-    electors: Collection[Peer],
-    neighbours: Neighbours,
-    advise: Advise,
-) -> str:
-    """
-    The members or addresses for which a change waits, and what to do; empty if it waits for neither.
-
-    Args:
-        proposal: The ballot under way.
-        owners: The absent members that may own addresses which the change takes, each with these.
-        electors: The absent electors, if the others are no majority.
-        neighbours: The members that this daemon knows.
-        advise: Says what to do about members that do not answer.
-    """
-    if owners:
-        return f"{owners_away(owners, neighbours)}; {advise(owners) or 'if this lasts, run weaveipam check'}"
-    if proposal is not None and proposal.uses:
-        return f"{in_use(proposal.uses)}; release them, or wait longer"
-    needed = electors if proposal is None else needed_by(proposal)
-    if not needed:
-        return ""
-    waits = listed([display_name(peer, neighbours) for peer in sorted(needed)])
-    who = "all members" if proposal is not None and proposal.needs_all() else "most electors"
-    return with_advice(f"waiting for {waits}, as {who} must agree", advise(needed))
-
-
-def needed_by(proposal: Proposal) -> frozenset[Peer]:
-    """The members whose missing answers keep a ballot from going on."""
-    if proposal.is_promised():
-        return frozenset()
-    if proposal.needs_all():
-        return proposal.awaited
-    return proposal.awaited & proposal.state.electors or proposal.awaited
-
-
-def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
-    """A sentence that lists addresses in use, with their members and keys; empty if there are none."""
-    found = [
-        f"{range_in_words(use.ring.family, use.range)} at {member.name} by {use.key}"
-        for member in sorted(uses)
-        for use in uses[member]
-    ]
-    return f"still in use: {listed(found)}" if found else ""

@@ -20,7 +20,9 @@ earlier release appears, as that may be the first one.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
+from random import Random
 
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState
@@ -31,6 +33,7 @@ from weaveipam.core.protocol.decisions import Ballot
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.state.settings import AllocationSettings
 
 LOOKS_OF_PROPOSER = 1
 LOOKS_OF_FIRST_ELECTOR = 2
@@ -38,15 +41,29 @@ LOOKS_OF_ANYBODY = 6
 """How often a member sees the same unfinished ballot before it finishes it."""
 LOOKS_AT_AWAY = 2
 """How often an elector is seen to be away before it is replaced.  A restart takes less time."""
+LOOK_AFTER_JOIN = 0.2
+"""Times `member_check_s`: how soon after a new member an elector checks if there are enough electors."""
 
 
 class Housekeeping:
     """What this member proposes without a request."""
 
-    def __init__(self, acceptor: Acceptor, neighbours: Neighbours, attendance: Attendance) -> None:
+    def __init__(
+        self,
+        acceptor: Acceptor,
+        settings: AllocationSettings,
+        neighbours: Neighbours,
+        attendance: Attendance,
+        rng: Random,
+    ) -> None:
         self._acceptor = acceptor
+        self._settings = settings
         self._attendance = attendance
         self._neighbours = neighbours
+        self._rng = rng
+        self.wake_at = math.inf
+        """Seconds on the monotonic clock: when to call `look_later`, and then `look`."""
+        self._pause_s = settings.member_check_s
         self.own_earlier: Peer | None = None
         """The identity of this daemon that left last, by its own disk."""
         self.replaced: dict[str, Peer] = {}
@@ -59,6 +76,21 @@ class Housekeeping:
         """How often in a row there was a member that has left and is not removed."""
         self._looks_at_away: dict[Peer, int] = {}
         """How often in a row each elector was away."""
+
+    def start(self, now: float) -> None:
+        """Schedule the first look. It is sooner in a new cluster, whose first decision needs all members."""
+        is_new = self._acceptor.state.config.number == 0
+        self._pause_s = self._settings.repeat_s / 2 if is_new else self._settings.member_check_s
+        self.look_later(now)
+
+    def look_later(self, now: float) -> None:
+        """Schedule the next look. The pauses double up to `member_check_s`."""
+        self.wake_at = now + self._pause_s * self._rng.uniform(1, 2)
+        self._pause_s = min(2 * self._pause_s, self._settings.member_check_s)
+
+    def member_joined(self, now: float) -> None:
+        """Look soon whether there are enough electors. If the only one loses its disk, no daemon can join."""
+        self.wake_at = min(self.wake_at, now + self._settings.member_check_s * LOOK_AFTER_JOIN)
 
     @property
     def away(self) -> frozenset[Peer]:

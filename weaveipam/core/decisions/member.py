@@ -13,7 +13,6 @@ from random import Random
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.admission import Admission
-from weaveipam.core.decisions.change_queue import needed_by, why_late
 from weaveipam.core.decisions.electors import electors_to_replace
 from weaveipam.core.decisions.proposer import Proposer
 from weaveipam.core.protocol.codec import WIRE_VERSION
@@ -80,7 +79,7 @@ class DecisionMember:
         self.acceptor.restore(birth, records)
         earlier = next((record.peer for record in records if isinstance(record, Left)), None)
         self.admission.replaces = self.proposer.housekeeping.own_earlier = earlier
-        self.proposer.start(now)
+        self.proposer.housekeeping.start(now)
         if not self.acceptor.state.admitted:
             self.admission.start(now)
 
@@ -137,21 +136,15 @@ class DecisionMember:
             number=state.config.number,
             busy=self.proposer.busy,
             fenced=tuple(sorted(fenced if request is None else fenced | request.removes)),
-            awaited=self.proposer.awaited(now),
+            awaited=self.proposer.progress.awaited(proposal, now),
             agreed=proposal is not None and proposal.command is not None,
-            detail=self.proposer.obstacles(now),
+            detail=self.proposer.progress.obstacles(proposal, now),
             electors=state.config.electors,
         )
 
     def why_stalled(self, now: float) -> str:
-        """For which absent members a change or the ballot waits, and what to do; empty if for none."""
-        proposer, attendance = self.proposer, self.proposer.attendance
-        owners = proposer.awaited_owners(now)
-        electors = attendance.missing_electors() if proposer.busy or proposer.changes else ()
-        needed = electors if proposer.proposal is None else needed_by(proposer.proposal)
-        if not owners and all(map(attendance.is_present, needed)):
-            return ""
-        return why_late(proposer.proposal, owners, electors, self._neighbours, proposer.advise)
+        """The absent members for which a change or the ballot waits, with advice; empty if there are none."""
+        return self.proposer.progress.why_stalled(self.proposer.proposal, now, busy=self.proposer.busy)
 
     def resign_as_elector(self, now: float) -> list[Step]:
         """Choose other electors if this member leaves and the others could not decide without it."""
@@ -294,7 +287,7 @@ class DecisionMember:
         if not on_roster or (busy and fresh):  # otherwise the ballot would have to begin again
             return []
         if fresh:
-            self.proposer.member_joined(now)
+            self.proposer.housekeeping.member_joined(now)
         return [
             *self.acceptor.save(after, now),
             Tell(header.endpoint, AdmissionVote(request.number, header.sender)),

@@ -20,12 +20,13 @@ from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.attendance import Attendance
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
-from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue, in_use, why_late
+from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue
 from weaveipam.core.decisions.housekeeping import Housekeeping
 from weaveipam.core.decisions.names import name_space
-from weaveipam.core.decisions.obstacles import ask_for_survivors, has_heard, objection, owners_away
+from weaveipam.core.decisions.obstacles import ask_for_survivors, has_heard, objection
 from weaveipam.core.decisions.pool_change import request_for
-from weaveipam.core.protocol.decisions import MAJORITY_SINCE, Ballot, RingRanges
+from weaveipam.core.decisions.progress import Progress, in_use, survivors_problem
+from weaveipam.core.protocol.decisions import MAJORITY_SINCE, Ballot
 from weaveipam.core.protocol.effects import Reply, Step, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.voting import Accepted, Decided, Declined, Objection, Promise
@@ -33,12 +34,9 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import Change
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.neighbours import (
-    Advise,
     Neighbour,
     Neighbours,
     as_identity,
-    display_name,
-    no_advice,
 )
 from weaveipam.core.state.settings import AllocationSettings
 
@@ -46,8 +44,6 @@ REPEAT_DOUBLINGS_MAX = 3
 """Members that do not answer are asked again after `repeat_s`, then after twice that, up to so many times."""
 LEAVING_SOON_S = 30.0
 """How long to avoid electors whose hosts will be gone soon.  The names are repeated while that is so."""
-LOOK_AFTER_JOIN = 0.2
-"""Times `member_check_s`: how soon after a new member an elector checks if there are enough electors."""
 
 
 class Proposer:
@@ -65,51 +61,29 @@ class Proposer:
         self.proposal: Proposal | None = None
         """The ballot under way."""
         self.changes = ChangeQueue()
-        self.advise: Advise = no_advice
         self._also_fenced: frozenset[Peer] = frozenset()
         """Members that others, who objected, know to be removed too."""
         self._round = 0
         """The highest round of a ballot that this proposer knows."""
         self._tries = 0
-        self._objections: dict[Peer, str] = {}
-        """The last objection of each member, in a sentence."""
         self._again_at = math.inf
         """When to ask again for missing answers, or to begin another ballot."""
         self._patient_until = math.inf
         """When to go on without the promises that a majority does not need; infinite after that."""
         self._recheck_at = math.inf
         """When to check whether the owners are back for which changes wait."""
-        self._look_at = math.inf
-        """When to ask `housekeeping` what to do."""
-        self._look_pause_s = settings.member_check_s
         self.attendance = Attendance(acceptor, settings, neighbours)
-        self.housekeeping = Housekeeping(acceptor, neighbours, self.attendance)
+        self.housekeeping = Housekeeping(acceptor, settings, neighbours, self.attendance, rng)
+        self.progress = Progress(acceptor, self.attendance, self.changes, neighbours)
         self._is_housekeeping = False
         """Whether `request` came from `housekeeping`, so that any other member can do it."""
         self._leaving_soon: frozenset[str] = frozenset()
         self._leaving_soon_until = -math.inf
 
-    def start(self, now: float) -> None:
-        """
-        Begin to look for decisions that others left unfinished.
-
-        In a new cluster the first looks come sooner, as only its first decision needs all members.
-        """
-        is_new = self._acceptor.state.config.number == 0
-        self._look_pause_s = self._settings.repeat_s / 2 if is_new else self._settings.member_check_s
-        self._look_later(now)
-
-    def _look_later(self, now: float) -> None:
-        self._look_at = now + self._look_pause_s * self._rng.uniform(1, 2)
-        self._look_pause_s = min(2 * self._look_pause_s, self._settings.member_check_s)
-
-    def member_joined(self, now: float) -> None:
-        """
-        Check soon whether there are too few electors.
-
-        If the only elector loses its disk, nobody can join any more.
-        """
-        self._look_at = min(self._look_at, now + self._settings.member_check_s * LOOK_AFTER_JOIN)
+    @property
+    def busy(self) -> bool:
+        """Whether a request is not decided yet."""
+        return self.proposal is not None or self.request is not None or self._again_at < math.inf
 
     # Requests
 
@@ -133,20 +107,20 @@ class Proposer:
             survivors=survivors if survivors is not None else before.survivors,
         )
         repeated = request == before and self.request is not None
-        wrong_survivors = self._survivors_problem() if repeated and request.survivors else ""
+        wrong_survivors = survivors_problem(self.proposal) if repeated and request.survivors else ""
         if repeated and not wrong_survivors:
             return []
         fenced = self._acceptor.state.fenced.union(request.removes)
         if request.survivors is None and not RULES.electors_suffice(fenced, self._acceptor.state.electors):
             # Fencing cannot be undone, so it waits for the list of survivors.
             present = self.attendance.present() - fenced
-            self._objections[self._acceptor.me] = ask_for_survivors({peer.name for peer in present})
+            self.progress.objections[self._acceptor.me] = ask_for_survivors({peer.name for peer in present})
             return []
         self.request = request
         steps = self._propose(now)
         if wrong_survivors and self.proposal is not None:
             # They may be right by now, but the client gets its answer before any promise arrives.
-            self._objections[self._acceptor.me] = wrong_survivors
+            self.progress.objections[self._acceptor.me] = wrong_survivors
         return steps
 
     def change(self, request_id: int, change: Change, now: float) -> list[Step]:
@@ -179,50 +153,21 @@ class Proposer:
             self.proposal.command is not None or self._patient_until < math.inf
         ):
             return []
-        self.request, self._is_housekeeping = (
-            replace(self.request or DecisionRequest(), names_of=owners),
-            False,
-        )
+        self.request = replace(self.request or DecisionRequest(), names_of=owners)
+        self._is_housekeeping = False
         return self._propose(now)
 
     def avoid_as_electors(self, names: Collection[str], now: float) -> None:
         """Choose daemons of these names last when the next decisions choose electors."""
         self._leaving_soon, self._leaving_soon_until = frozenset(names), now + LEAVING_SOON_S
 
-    # Status
-
-    @property
-    def busy(self) -> bool:
-        """Whether a request is not decided yet."""
-        return self.proposal is not None or self.request is not None or self._again_at < math.inf
-
-    def obstacles(self, now: float) -> str:
-        """What keeps the members from deciding; empty if nothing does."""
-        objections = (self._objections[member] for member in sorted(self._objections))
-        owners = owners_away(self.awaited_owners(now), self._neighbours)
-        return "; ".join(filter(None, (self._survivors_problem(), *objections, owners)))
-
-    def awaited(self, now: float) -> tuple[str, ...]:
-        """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
-        awaited = {*self.awaited_owners(now), *(() if self.proposal is None else self.proposal.awaited)}
-        if self.changes and self.proposal is None:
-            awaited |= self.attendance.missing_electors()
-        if self._acceptor.state.config.closed:
-            awaited |= self.attendance.absent()
-        return tuple(display_name(peer, self._neighbours) for peer in sorted(awaited))
-
-    def _survivors_problem(self) -> str:
-        proposal = self.proposal
-        return proposal.survivors_problem() if proposal is not None and proposal.is_promised() else ""
-
     # Changes of clients
 
     def _answer_changes(self, now: float) -> list[Step]:
         """Reply to the clients whose change is made, has become impossible, or took too long."""
         config, first = self._acceptor.state.config, self.changes.first
-        replies = self.changes.answered(
-            config, partial(self._why_late, now), now, besides=self._accepted_change
-        )
+        explain = partial(self.progress.why_late, self.proposal, now)
+        replies = self.changes.answered(config, explain, now, besides=self._accepted_change)
         return [*replies, *self._withdraw(first, now)]
 
     @property
@@ -233,24 +178,12 @@ class Proposer:
             return None
         return self.changes.first
 
-    def awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
-        """The absent members for which changes wait, each with the addresses that it may own."""
-        return self.attendance.awaited_owners(self.changes.requests(self._acceptor.state.config), now)
-
     def _has_ready_change(self, now: float) -> bool:
         requests = self.changes.requests(self._acceptor.state.config)
         return any(self._is_ready(now, request) for request in requests)
 
     def _is_ready(self, now: float, request: DecisionRequest) -> bool:
         return not self.attendance.awaited_owners([request], now)
-
-    def _why_late(self, now: float, request: DecisionRequest) -> str:
-        if self._acceptor.state.config.by_majority and self.attendance.older() & self._objections.keys():
-            return self.obstacles(now)
-        owners = self.attendance.awaited_owners([request], now)
-        electors = self.attendance.missing_electors()
-        why = why_late(self.proposal, owners, electors, self._neighbours, self.advise) or self.obstacles(now)
-        return why or "the members decide something else first; try again shortly"
 
     def _refuse_change(self, refusal: Refusal, now: float) -> list[Step]:
         first = self.changes.first
@@ -308,10 +241,10 @@ class Proposer:
         if declined is not None and declined.why is not Objection.HEARD:
             return self._later(now)  # this member has promised another ballot meanwhile
         if declined is not None:
-            self._objections = {self._acceptor.me: objection(self._acceptor.me, declined)}
+            self.progress.objections = {self._acceptor.me: objection(self._acceptor.me, declined)}
             self.request = self.proposal = None
             return self._later(now) if self.changes else []
-        self._objections.pop(self._acceptor.me, None)
+        self.progress.objections.pop(self._acceptor.me, None)
         self._round = self.proposal.ballot.round
         self._tries, self._again_at = 0, now + self._settings.repeat_s
         self._patient_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
@@ -322,9 +255,9 @@ class Proposer:
     def _add_promise(self, member: Peer, promise: Promise) -> None:
         assert self.proposal is not None, "promises are for a ballot"
         self.proposal = self.proposal.add_promise(member, promise)
-        self._objections.pop(member, None)
+        self.progress.objections.pop(member, None)
         if promise.heard:
-            self._objections[member] = has_heard(member, promise.heard)
+            self.progress.objections[member] = has_heard(member, promise.heard)
 
     def _not_yet_fenced(self) -> frozenset[Peer]:
         """The members whose removal this proposer refuses if it has just heard from them."""
@@ -470,7 +403,7 @@ class Proposer:
         removed, former = state.config.removed_peers, state.config.former_peers
         self.proposal = None
         self._also_fenced = self._also_fenced - former
-        self._objections.clear()
+        self.progress.objections.clear()
         steps = self._answer_changes(now)
         if self.request is not None and self.request.removes <= former and not state.fenced:
             left = self.request.removes - removed
@@ -488,7 +421,7 @@ class Proposer:
         if proposal is None or (declined.number, declined.ballot) != (proposal.number, proposal.ballot):
             return []
         is_older = proposal.state.config.by_majority and header.speaks < MAJORITY_SINCE
-        self._objections[header.sender] = objection(header.sender, declined, is_older=is_older)
+        self.progress.objections[header.sender] = objection(header.sender, declined, is_older=is_older)
         match declined.why:
             case Objection.DECIDED | Objection.HEARD:
                 return []  # the configuration follows; or the member may agree when it is asked again
@@ -512,7 +445,7 @@ class Proposer:
 
     def _give_up(self) -> None:
         self.request, self.proposal, self._again_at = None, None, math.inf
-        self._objections.clear()
+        self.progress.objections.clear()
 
     def _later(self, now: float) -> list[Step]:
         """Begin another ballot after a random time, so that two proposers do not keep blocking each other."""
@@ -532,7 +465,7 @@ class Proposer:
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
         late_at = self.changes.late_at(self._accepted_change) if self.changes else math.inf
-        return min(self._again_at, self._patient_until, self._recheck_at, self._look_at, late_at)
+        return min(self._again_at, self._patient_until, self._recheck_at, self.housekeeping.wake_at, late_at)
 
     def wake(self, now: float) -> list[Step]:
         """Answer late clients, ask again for missing answers, and look for unfinished decisions."""
@@ -548,8 +481,8 @@ class Proposer:
         if self._again_at <= now:
             self._again_at = math.inf
             steps += self._next(now) if self.proposal is None else self._repeat(self.proposal, now)
-        if self._look_at <= now:
-            self._look_later(now)
+        if self.housekeeping.wake_at <= now:
+            self.housekeeping.look_later(now)
             steps += self._look(now)
         return steps
 
@@ -570,7 +503,7 @@ class Proposer:
     def _look(self, now: float) -> list[Step]:
         """Propose what `housekeeping` finds, and remove members that have left since the ballot began."""
         if not self.busy:
-            self._objections.clear()
+            self.progress.objections.clear()
         can_finish = self.busy and not self._is_stuck() and not self._only_frees(now)
         request, left = self.housekeeping.look(busy=can_finish), self._left_meanwhile(now)
         if request is None and not left:

@@ -153,7 +153,7 @@ class Node:
         self._joiner = Joiner(settings, gossip, formation, packets, anti_entropy, startup, follower)
         self._queries = Queries(gossip, allocator, decisions, formation, security, startup, self._joiner)
         self._queries.on_kubernetes = settings.on_kubernetes
-        self._local.advise = decisions.proposer.advise = self._queries.advice
+        self._local.advise = decisions.proposer.progress.advise = self._queries.advice
         self._common_options = settings.common_options
         self._remote = RemoteRequests(members, self._local, allocator.names, rng, self._answer_member)
         self._name_pools = NamePools(self._local, allocator.waiting, decisions.proposer)

@@ -1,0 +1,124 @@
+"""Explains to operators and clients why a request of the proposer is not decided yet. It decides nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.attendance import Attendance
+from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
+from weaveipam.core.decisions.change_queue import ChangeQueue
+from weaveipam.core.decisions.obstacles import owners_away
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.messages.voting import AddressUse
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.neighbours import Advise, Neighbours, display_name, no_advice, with_advice
+
+
+class Progress:
+    """The reasons for which one proposer waits. `proposal` is always its ballot under way, or None."""
+
+    def __init__(
+        self, acceptor: Acceptor, attendance: Attendance, changes: ChangeQueue, neighbours: Neighbours
+    ) -> None:
+        self._acceptor = acceptor
+        self._attendance = attendance
+        self._changes = changes
+        self._neighbours = neighbours
+        self.objections: dict[Peer, str] = {}
+        """The last objection of each member, in a sentence. The proposer writes them."""
+        self.advise: Advise = no_advice
+        """Returns advice about members that do not answer. The node sets it."""
+
+    def obstacles(self, proposal: Proposal | None, now: float) -> str:
+        """All reasons why the members cannot decide, in one text; empty if there is none."""
+        objections = (self.objections[member] for member in sorted(self.objections))
+        owners = owners_away(self._awaited_owners(now), self._neighbours)
+        return "; ".join(filter(None, (survivors_problem(proposal), *objections, owners)))
+
+    def awaited(self, proposal: Proposal | None, now: float) -> tuple[str, ...]:
+        """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
+        awaited = {*self._awaited_owners(now), *(() if proposal is None else proposal.awaited)}
+        if self._changes and proposal is None:
+            awaited |= self._attendance.missing_electors()
+        if self._acceptor.state.config.closed:
+            awaited |= self._attendance.absent()
+        return tuple(display_name(peer, self._neighbours) for peer in sorted(awaited))
+
+    def why_late(self, proposal: Proposal | None, now: float, request: DecisionRequest) -> str:
+        """Why the change of a client was not decided before its deadline."""
+        if self._acceptor.state.config.by_majority and self._attendance.older() & self.objections.keys():
+            return self.obstacles(proposal, now)
+        owners = self._attendance.awaited_owners([request], now)
+        why = self._why_waiting(proposal, owners, self._attendance.missing_electors())
+        return (
+            why
+            or self.obstacles(proposal, now)
+            or "the members decide something else first; try again shortly"
+        )
+
+    def why_stalled(self, proposal: Proposal | None, now: float, *, busy: bool) -> str:
+        """The absent members for which a change or the ballot waits, with advice; empty if there are none."""
+        owners = self._awaited_owners(now)
+        electors = self._attendance.missing_electors() if busy or self._changes else ()
+        if not owners and all(map(self._attendance.is_present, _needed(proposal, electors))):
+            return ""
+        return self._why_waiting(proposal, owners, electors)
+
+    def _awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
+        """The absent members for which changes wait, each with the addresses that it may own."""
+        return self._attendance.awaited_owners(self._changes.requests(self._acceptor.state.config), now)
+
+    def _why_waiting(
+        self,
+        proposal: Proposal | None,
+        owners: Mapping[Peer, Iterable[RingRanges]],
+        electors: Collection[Peer],
+    ) -> str:
+        """
+        The members or addresses for which a change waits, with advice; empty if it waits for neither.
+
+        Args:
+            proposal: The ballot under way.
+            owners: The absent members that may own addresses which the change takes, each with these.
+            electors: The absent electors, if the others are no majority.
+        """
+        if owners:
+            advice = self.advise(owners) or "if this lasts, run weaveipam check"
+            return f"{owners_away(owners, self._neighbours)}; {advice}"
+        if proposal is not None and proposal.uses:
+            return f"{in_use(proposal.uses)}; release them, or wait longer"
+        needed = _needed(proposal, electors)
+        if not needed:
+            return ""
+        waits = listed([display_name(peer, self._neighbours) for peer in sorted(needed)])
+        who = "all members" if proposal is not None and proposal.needs_all() else "most electors"
+        return with_advice(f"waiting for {waits}, as {who} must agree", self.advise(needed))
+
+
+def _needed(proposal: Proposal | None, electors: Collection[Peer]) -> Collection[Peer]:
+    """The members whose missing answers stop a ballot. Without a ballot: `electors`, the absent ones."""
+    if proposal is None:
+        return electors
+    if proposal.is_promised():
+        return ()
+    if proposal.needs_all():
+        return proposal.awaited
+    return proposal.awaited & proposal.state.electors or proposal.awaited
+
+
+def survivors_problem(proposal: Proposal | None) -> str:
+    """As `Proposal.survivors_problem`, once enough members have promised; empty before."""
+    return proposal.survivors_problem() if proposal is not None and proposal.is_promised() else ""
+
+
+def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
+    """A sentence that lists addresses in use, with their members and keys; empty if there are none."""
+    found = [
+        f"{range_in_words(use.ring.family, use.range)} at {member.name} by {use.key}"
+        for member in sorted(uses)
+        for use in uses[member]
+    ]
+    return f"still in use: {listed(found)}" if found else ""

@@ -30,6 +30,10 @@ class Family(IntEnum):
         self.bits = {4: 32, 6: 128}[version]
         self.size = 1 << self.bits
 
+    def prefix_length(self, size: int) -> int:
+        """The prefix length of a block of `size` addresses, a power of two."""
+        return self.bits - size.bit_length() + 1
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class Range:
@@ -191,7 +195,7 @@ def format_range(family: Family, addresses: Range) -> str:
     if addresses.size == 1:
         return first
     if addresses.size & (addresses.size - 1) == 0 and addresses.start % addresses.size == 0:
-        return f"{first}/{family.bits - addresses.size.bit_length() + 1}"
+        return f"{first}/{family.prefix_length(addresses.size)}"
     return f"{first}-{format_address(family, addresses.stop - 1)}"
 
 

@@ -32,7 +32,7 @@ def grant(ring: Ring, addresses: Range, owner: Peer, receiver: Peer) -> Ring:
     [(4, 6, 4, 'you')]
     """
     runs = tuple(ring.within(addresses))
-    assert sum(run.stop - run.start for run in runs) == addresses.size, "a grant of addresses of no pool"
+    assert sum(run.size for run in runs) == addresses.size, "a grant of addresses of no pool"
     assert all(run.owner == owner for run in runs), "a grant of somebody else's addresses"
     return Ring.of(_lifted(runs, receiver, owner))
 
@@ -89,13 +89,13 @@ def new_owners(ring: Ring, gone: Collection[Peer], receivers: Sequence[Peer]) ->
         gone: The members that lose their addresses.
         receivers: At least one if these members own anything.
     """
-    whole = union(Range(run.start, run.stop) for run in ring if run.owner in gone)
+    whole = union(run.range for run in ring if run.owner in gone)
     if not whole:
         return []
     sizes = dict.fromkeys(sorted(receivers), 0)
     for run in ring:
         if run.owner in sizes:
-            sizes[run.owner] += run.stop - run.start
+            sizes[run.owner] += run.size
     share = -(-(sum(addresses.size for addresses in whole) + sum(sizes.values())) // len(sizes))
     turns = cycle(sorted(sizes, key=lambda receiver: (sizes[receiver], receiver)))
     given: list[tuple[Range, Peer]] = []

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, pairwise
 from typing import NamedTuple, TypeAlias
 
-from ring.address import Range
+from ring.address import Range, union
 
 CHUNK_RUNS_MAX = 256
 """
@@ -55,6 +55,16 @@ class Run(NamedTuple):
     token: Token
     owner: Peer
     author: Peer
+
+    @property
+    def range(self) -> Range:
+        """The addresses of this run."""
+        return Range(self.start, self.stop)
+
+    @property
+    def size(self) -> int:
+        """The number of its addresses."""
+        return self.stop - self.start
 
     def clipped(self, start: int, stop: int) -> Run:
         """The part of this run in `[start, stop)`, which must not be empty."""
@@ -272,6 +282,10 @@ class Ring:
     def owned_by(self, peer: Peer) -> Iterator[Run]:
         """The runs that a peer owns, in order; linear in all runs."""
         return (run for run in self if run.owner == peer)
+
+    def ranges_of(self, peer: Peer) -> tuple[Range, ...]:
+        """The addresses that a peer owns: sorted, touching ranges joined. Linear in all runs."""
+        return union(run.range for run in self.owned_by(peer))
 
     def overlaid(self, runs: Sequence[Run]) -> Overlaid:
         """

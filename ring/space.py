@@ -200,16 +200,10 @@ class Space:
         Also returns when their cooldown would end.
         """
         for at, addresses in self._cooling.values():
-            for piece in (
-                [addresses]
-                if not within
-                else [both for allowed in within if (both := addresses.meet(allowed))]
-            ):
-                start = -(-piece.start // size) * size
-                if start + size <= piece.stop:
-                    block = Range(start, start + size)
-                    self._take_cooling(block)
-                    return at, block
+            pieces = [both for allowed in within or (addresses,) if (both := addresses.meet(allowed))]
+            if (block := _first_block(size, pieces)) is not None:
+                self._take_cooling(block)
+                return at, block
         return None
 
     def resume_cooldown(self, span: Range, until: float) -> None:

@@ -54,7 +54,7 @@ class Prober:
         for verdict in self.probe.verdicts(self.now):
             change = self.members.hear(verdict, self.now)
             if change is None:
-                self.probe.confirm(verdict.peer.name, verdict.accuser, self.now)
+                self.probe.suspicions.confirm(verdict.peer.name, verdict.accuser, self.now)
             else:
                 self.probe.note(change, self.now, verdict.accuser)
         return self.probe.pings(DIGEST, self.now)

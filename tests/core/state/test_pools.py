@@ -10,7 +10,10 @@ from weaveipam.core.gossip.seal import OVERHEAD_BYTES
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.messages.membership import Ping
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Pool, PoolRange, Preallocation, RingId
+from weaveipam.core.requests.resolve import resolve
 from weaveipam.core.state.pools import Pools, PoolSlice
 
 V4 = RingId("default", Family.V4)
@@ -100,11 +103,14 @@ def test_parts_keep_the_order_asked_for() -> None:
     """Without named pools, they are sorted by name."""
     pools = Pools((RED, BLUE), 0)
 
-    assert ("red", "blue") == tuple(
-        pool_slice.pool for pool_slice in pools.slices("default", ("red", "blue"), Family.V4)
-    )
-    assert ("blue", "red") == tuple(pool_slice.pool for pool_slice in pools.slices("default", (), Family.V4))
-    assert ("blue",) == tuple(pool_slice.pool for pool_slice in pools.slices("default", (), Family.V6))
+    def order(family: Family, *names: str) -> tuple[str, ...]:
+        queries = resolve(Allocate("key", wants=(Want(family, names),)), pools)
+        assert not isinstance(queries, Refusal)
+        return tuple(pool_slice.pool for pool_slice in queries[0].slices)
+
+    assert ("red", "blue") == order(Family.V4, "red", "blue")
+    assert ("blue", "red") == order(Family.V4)
+    assert ("blue",) == order(Family.V6)
 
 
 def test_removed_addresses_are_not_allocated() -> None:

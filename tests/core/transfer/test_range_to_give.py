@@ -18,7 +18,7 @@ def space_of(*free: Range) -> PoolSpace:
     """A pool of 128 addresses, of which some are free here."""
     pool_space = PoolSpace((Range(0, 128),), 30.0)
     for addresses in free:
-        pool_space.gain(addresses)
+        pool_space.space.add(addresses)
     return pool_space
 
 
@@ -56,7 +56,7 @@ def test_refills_get_nothing_from_a_home_range() -> None:
 def test_blocks_are_divided_only_if_none_is_free() -> None:
     """An owner first gives its whole blocks, and then half of what it has left."""
     pool_space = PoolSpace((Range(0, 128),), 30.0, block=32)
-    pool_space.gain(Range(24, 96))
+    pool_space.space.add(Range(24, 96))
     given = [take_donation(pool_space, asking(Need.FREE), (), 4) for _ in range(3)]
 
     assert [Range(64, 96), Range(32, 64), Range(28, 32)] == given
@@ -65,7 +65,7 @@ def test_blocks_are_divided_only_if_none_is_free() -> None:
 def test_an_owner_keeps_its_last_block_for_itself() -> None:
     """It gives this block only to a client that waits, so that it can allocate while it is cut off."""
     pool_space = PoolSpace((Range(0, 128),), 30.0, block=32)
-    pool_space.gain(Range(32, 64))
+    pool_space.space.add(Range(32, 64))
     refill, waiting = (SpaceRequest(1, "blue", V4, (), 32, need) for need in (Need.REFILL, Need.FREE))
 
     assert take_donation(pool_space, refill, (), 4) is None

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Self, TypeAlias
 
-from ring.address import Range, union
+from ring.address import union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.core.decisions.names import EndedNames
 from weaveipam.core.protocol.codec import WIRE_VERSION, digest_key, run_digests
@@ -350,7 +350,7 @@ def statements_about(
     found = []
     for ring in sorted(ranges.keys() | known.keys()):
         runs = known.get(ring, EMPTY)
-        theirs = [Range(run.start, run.stop) for run in runs if run.owner in fenced or run.author in fenced]
+        theirs = [run.range for run in runs if run.owner in fenced or run.author in fenced]
         parts = union((*ranges.get(ring, ()), *theirs))
         inside = tuple(run for part in parts for run in runs.within(part))
         if inside:

@@ -10,14 +10,13 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from ring.address import Range
 from ring.ring import EMPTY, Peer
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.protocol.decisions import MAJORITY_SINCE, RingRanges
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.extent import merge_spans, subtract_spans
-from weaveipam.core.state.neighbours import Neighbours, is_present
+from weaveipam.core.state.neighbours import Neighbours, is_present, reachable
 from weaveipam.core.state.settings import AllocationSettings
 
 UNCONFIRMED_PAUSE_MAX = 256
@@ -66,9 +65,9 @@ class Attendance:
         """Whether an identity seems to run."""
         return identity == self._acceptor.me or is_present(identity, self._neighbours)
 
-    def present(self) -> set[Peer]:
+    def present(self) -> frozenset[Peer]:
         """This member, and all that seem to run."""
-        return {self._acceptor.me, *(member.peer for member in self._neighbours.alive())}
+        return reachable(self._acceptor.me, self._neighbours)
 
     def absent(self) -> frozenset[Peer]:
         """
@@ -140,5 +139,5 @@ class Attendance:
         for span in spans:
             ring = self._acceptor.rings.get(span.ring, EMPTY)
             for run in (run for addresses in span.ranges for run in ring.within(addresses)):
-                found.setdefault(run.owner, []).append(RingRanges(span.ring, (Range(run.start, run.stop),)))
+                found.setdefault(run.owner, []).append(RingRanges(span.ring, (run.range,)))
         return found

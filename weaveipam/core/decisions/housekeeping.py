@@ -127,12 +127,8 @@ class Housekeeping:
             return DecisionRequest()
         is_mixed = self._attendance.is_mixed
         is_due = finishes or bool(left) or self._lacks_electors(state, present, first=first)
-        if (
-            is_due
-            and state.config.by_majority
-            and not is_mixed
-            and RULES.is_majority(state.electors, present)
-        ):
+        has_majority = state.config.by_majority and RULES.is_majority(state.electors, present)
+        if is_due and has_majority and not is_mixed:
             return DecisionRequest(removes=left)
         is_due = is_due or (first and bool(state.config.closed)) or self._changes_rules(present, first=first)
         return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
@@ -164,7 +160,7 @@ class Housekeeping:
             return True
         return first and len(state.electors - state.fenced) < elector_count(len(able))
 
-    def _changes_rules(self, present: set[Peer], *, first: bool) -> bool:
+    def _changes_rules(self, present: frozenset[Peer], *, first: bool) -> bool:
         """Whether this member must propose that a majority decides from now on, or all members again."""
         state, older = self._acceptor.state, self._attendance.older()
         if not state.config.by_majority:

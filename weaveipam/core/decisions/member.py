@@ -33,7 +33,7 @@ from weaveipam.core.protocol.messages.voting import (
     Promise,
     RemovalNotice,
 )
-from weaveipam.core.protocol.records import Left, Record, RecordKey
+from weaveipam.core.protocol.records import Left, Record
 from weaveipam.core.protocol.requests.membership import DecisionProgress
 from weaveipam.core.protocol.values import Birth
 from weaveipam.core.rules import RULES
@@ -82,10 +82,6 @@ class DecisionMember:
         self.proposer.housekeeping.start(now)
         if not self.acceptor.state.admitted:
             self.admission.start(now)
-
-    def identity_keys(self) -> tuple[RecordKey, ...]:
-        """Keys of the records to delete when this daemon takes a new identity."""
-        return self.acceptor.state.identity_keys()
 
     @property
     def admitted(self) -> bool:
@@ -160,8 +156,7 @@ class DecisionMember:
         self.proposer.avoid_as_electors(names, now)
         if not self._readiness.serving or self.proposer.busy:
             return []
-        present = {self._me, *(member.peer for member in self._neighbours.alive())}
-        leaving = electors_to_replace(names, self.acceptor.state, present)
+        leaving = electors_to_replace(names, self.acceptor.state, self.proposer.attendance.present())
         return self.proposer.replace_electors(leaving, now) if leaving else []
 
     def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:

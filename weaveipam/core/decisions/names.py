@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ring.address import Range, subtract
 from ring.ring import EMPTY, Peer, Ring, Run, Token
 from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRanges
-from weaveipam.core.protocol.values import NAMES, Allocation, Pool, RingId, RingRuns
+from weaveipam.core.protocol.values import NAMES, Allocation, Pool, RingId, RingRuns, by_ring
 from weaveipam.core.state.extent import merge_spans
 
 
@@ -32,13 +32,11 @@ def unused_names(
 
     The donor of a name address is its author until the grant arrives, and the receiver states it anew.
     """
-    used: dict[RingId, list[Range]] = {}
-    for record in records:
-        used.setdefault(record.ring, []).append(record.address)
+    used = by_ring(record.place for record in records)
     found = []
     for span in space:
         runs = (run for part in span.ranges for run in rings.get(span.ring, EMPTY).within(part))
-        theirs = [Range(run.start, run.stop) for run in runs if run.owner in owners or run.author in owners]
+        theirs = [run.range for run in runs if run.owner in owners or run.author in owners]
         found.append(RingRanges(span.ring, subtract(theirs, used.get(span.ring, ()))))
     return merge_spans(found)
 
@@ -57,7 +55,7 @@ def orphaned(
 
     def is_taken(ring: RingId, addresses: Range) -> bool:
         runs = rings.get(ring, EMPTY).within(addresses)
-        return sum(run.stop - run.start for run in runs if run.owner in removed) == addresses.size
+        return sum(run.size for run in runs if run.owner in removed) == addresses.size
 
     allocations = (record.kept for record in records if record.kept is not None)
     return tuple(kept for kept in allocations if all(is_taken(*addresses) for addresses in kept.ranges))

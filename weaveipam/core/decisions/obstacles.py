@@ -21,7 +21,7 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.neighbours import Neighbours, display_name, is_present
+from weaveipam.core.state.neighbours import Neighbours, display_name, is_present, reachable
 
 TAINT = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 """The controller removes the daemon of a Kubernetes node that has this taint."""
@@ -83,7 +83,7 @@ def removal_command(gone: Collection[Peer], state: AcceptorState, neighbours: Ne
     fenced = state.fenced.union(gone, left)
     if RULES.electors_suffice(fenced, state.electors):
         return command
-    present = {state.me, *(neighbour.peer for neighbour in neighbours.alive())}
+    present = reachable(state.me, neighbours)
     survivors = {peer.name for peer in present - fenced - state.config.former_peers}
     return f"{command} --survivors {shlex.quote(','.join(sorted(survivors)))}"
 

@@ -318,13 +318,9 @@ class Proposer:
     def _only_frees(self, now: float) -> bool:
         """Whether the ballot has no other purpose than to take the addresses of closed members."""
         proposal, state = self.proposal, self._acceptor.state
-        if (
-            proposal is None
-            or not state.config.closed
-            or proposal.fenced
-            or proposal.votes
-            or state.withholds
-        ):
+        if proposal is None or proposal.fenced or proposal.votes:
+            return False
+        if not state.config.closed or state.withholds:
             return False
         request = proposal.request
         is_needed = request.changes_pools or request.retired or request.away or request.names_of

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from ring.address import Range, union
+from ring.address import union
 from ring.changes import take_over
 from ring.merge import merge
 from ring.ring import EMPTY, Peer, Ring, Run, Token
@@ -89,7 +89,7 @@ def owned_by(owners: Collection[Peer], rings: Mapping[RingId, Ring]) -> tuple[Ri
     """The addresses that some members own."""
     spans = []
     for ring in sorted(rings):
-        ranges = union(Range(run.start, run.stop) for run in rings[ring] if run.owner in owners)
+        ranges = union(run.range for run in rings[ring] if run.owner in owners)
         if ranges:
             spans.append(RingRanges(ring, ranges))
     return tuple(spans)

@@ -128,7 +128,7 @@ class Gossip:
         self._stall_s = 0.0
         """The longest stall that was not reported yet."""
         self._stall_reported_at = now - STALL_REPORT_INTERVAL_S
-        self._repaired_at = now - settings.reconcile_interval_s
+        self._reconciled_at = now - settings.reconcile_interval_s
         self._name_reported_at = now - NAME_REPORT_INTERVAL_S
         self._corrected_at: dict[str, float] = {}
         """When a member was last sent the rumour about itself, by name."""
@@ -298,10 +298,8 @@ class Gossip:
         if endpoint == before.endpoint:
             return []
         self.members.move(endpoint, refute=self.duplicates.serving)
-        self.member_digest.note(MemberChange(before, self.members.me))
-        self._rumours.add(self.members.me.rumour())
         report = Report.info("endpoint-changed", was=str(before.endpoint), endpoint=str(endpoint))
-        return [report, *self._tell_some()]
+        return [report, *self._spread_own_change(before)]
 
     def leave(self, now: float) -> list[Effect]:
         """
@@ -311,13 +309,13 @@ class Gossip:
         """
         before = self.members.me
         self.members.leave(now)
-        self.member_digest.note(MemberChange(before, self.members.me))
-        self._rumours.add(self.members.me.rumour())
-        return [*self._tell_some()]
+        return [*self._spread_own_change(before)]
 
-    def _tell_some(self) -> list[Tell]:
-        """Send this daemon's own rumour to some members at once."""
+    def _spread_own_change(self, before: Member) -> list[Tell]:
+        """Spread the new entry of this daemon, and send it to some members at once."""
         alive, rumour = self.members.alive(), self.members.me.rumour()
+        self.member_digest.note(MemberChange(before, self.members.me))
+        self._rumours.add(rumour)
         chosen = self._rng.sample(alive, min(LEAVE_NOTICES, len(alive)))
         return [Tell(member.endpoint, rumour) for member in chosen]
 
@@ -346,7 +344,7 @@ class Gossip:
         weakened = self._weakened(rumour)
         effects = self._apply(weakened, now, bulk=bulk)
         if weakened is not rumour:
-            self._probe.expire_soon(rumour.peer.name, now)
+            self._probe.suspicions.expire_soon(rumour.peer.name, now)
         return [*effects]
 
     def _receive_rumour_of_self(
@@ -440,7 +438,7 @@ class Gossip:
         suspicion = (rumour.peer, rumour.state, rumour.refutation)
         if known is None or (known.peer, known.state, known.refutation) != suspicion:
             return
-        if self._probe.confirm(rumour.peer.name, rumour.accuser, now):
+        if self._probe.suspicions.confirm(rumour.peer.name, rumour.accuser, now):
             self._rumours.add(replace(known.rumour(), accuser=rumour.accuser))
 
     @property
@@ -490,9 +488,12 @@ class Gossip:
 
         Only the member that was pinged begins: its first digests travel on the ack.
         """
-        if fingerprint == digest.fingerprint or now < self._repaired_at + self._settings.reconcile_interval_s:
+        if (
+            fingerprint == digest.fingerprint
+            or now < self._reconciled_at + self._settings.reconcile_interval_s
+        ):
             return []
-        self._repaired_at = now
+        self._reconciled_at = now
         return [Reconcile(header.sender, header.endpoint)]
 
     def _name_in_use(self, other: Peer, endpoint: Endpoint, now: float) -> list[Tell | Report]:

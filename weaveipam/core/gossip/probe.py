@@ -118,7 +118,7 @@ class FailureDetector:
         packets.
         """
         self._pending: _Pending | None = None
-        self._suspicions = Suspicions(settings)
+        self.suspicions = Suspicions(settings)
         self._accused: dict[str, int] = {}
         """
         Suspects that this daemon has accused itself. It pings them in each round, so that they can refute.
@@ -166,9 +166,9 @@ class FailureDetector:
         """
         name, state = change.after.peer.name, change.after.state
         if state is MemberState.SUSPECT:
-            self._suspicions.begin(name, accuser, 1 + self._members.alive_count, now)
+            self.suspicions.begin(name, accuser, 1 + self._members.alive_count, now)
         else:
-            self._suspicions.end(name)
+            self.suspicions.end(name)
             self._accused.pop(name, None)
         if change.after.present and name not in self._in_order:
             self._place(name)
@@ -181,14 +181,6 @@ class FailureDetector:
             and change.before.state is MemberState.DEAD
         ):
             self._note_healing(now)
-
-    def confirm(self, name: str, accuser: str, now: float) -> bool:
-        """Count another accuser of a suspect. Returns whether that is new, and so worth spreading."""
-        return self._suspicions.confirm(name, accuser, now)
-
-    def expire_soon(self, name: str, now: float) -> None:
-        """Shorten a suspicion to the least time, as another member has declared the suspect dead already."""
-        self._suspicions.expire_soon(name, now)
 
     def ping_soon(self, name: str, now: float) -> None:
         """Ping this member as soon as possible, besides the member of the round."""
@@ -205,13 +197,13 @@ class FailureDetector:
         if stall_s <= self._settings.probe_timeout_s:
             return 0.0
         self._pending = None
-        self._suspicions.postpone(stall_s, now)
+        self.suspicions.postpone(stall_s, now)
         return stall_s
 
     def verdicts(self, now: float) -> list[Rumour]:
         """Rumours about members whose deadlines have passed: suspect or dead."""
         rumours = []
-        for name in self._suspicions.due(now, ill=self._health > 0):
+        for name in self.suspicions.due(now, ill=self._health > 0):
             member = self._members.get(name)
             if member is not None:
                 rumours.append(Rumour(member.peer, member.endpoint, MemberState.DEAD, member.refutation))
@@ -331,7 +323,7 @@ class FailureDetector:
         """The next deadline of a round or a suspicion."""
         pending = self._pending
         pending_at = math.inf if pending is None else min(pending.ask_at, pending.fail_at)
-        return min(self._round_at, pending_at, self._suspicions.wake_at)
+        return min(self._round_at, pending_at, self.suspicions.wake_at)
 
     def _interval_s(self) -> float:
         """Seconds until the next round."""

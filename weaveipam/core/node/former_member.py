@@ -17,7 +17,7 @@ from ring.ring import Peer
 from weaveipam import __version__
 from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.node.node import Node
-from weaveipam.core.protocol.effects import Durability, Effect, Level, Persist, Reply, Report, Restart
+from weaveipam.core.protocol.effects import Durability, Effect, Persist, Reply, Report, Restart
 from weaveipam.core.protocol.records import Admitted, Left, Record
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import (
@@ -83,7 +83,7 @@ class FormerMember:
         if self._is_reported:
             return ()
         self._is_reported = True
-        return (Report(Level.INFO, "stays-out", (("detail", WHY),)),)
+        return (Report.info("stays-out", detail=WHY),)
 
     def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
         """Nothing: peers know that it has left."""
@@ -103,16 +103,14 @@ class FormerMember:
         return (
             # `used`: an operator wants this member, so it may get addresses at once.
             Persist((Left(self._left, used=True),), (), Durability.HOST),
-            Report(Level.INFO, "joins-again"),
+            Report.info("joins-again"),
             Reply(request_id, self._status("joining", "the daemon was told to join its cluster again")),
             Restart(self._security.ring),
         )
 
     def _answer(self, request: Request) -> Answer:
         match request:
-            case GetStatus():
-                return self._status("left", WHAT_HELPS)
-            case _ if isinstance(request, Setting):  # the node reads it anew
+            case _ if isinstance(request, GetStatus | Setting):  # the next node reads the settings anew
                 return self._status("left", WHAT_HELPS)
             case GetLeaveProgress() | Leave():
                 return LeaveProgress(self._left, "left", "", (), 0, 0, (), (), ())

@@ -8,7 +8,7 @@ from ring.ring import Peer
 from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.forming import new_identity
 from weaveipam.core.gossip.packet_security import PacketSecurity
-from weaveipam.core.protocol.effects import Effect, Level, Persist, Report, Restart, Stop, TakeNewIdentity
+from weaveipam.core.protocol.effects import Effect, Persist, Report, Restart, Stop, TakeNewIdentity
 from weaveipam.core.protocol.records import Left, RecordKey
 from weaveipam.core.requests.allocator import Allocator
 
@@ -61,17 +61,16 @@ class IdentityChange:
             return (Restart(self._security.ring) if self._stays_out else why,)
         known = (self._me,) if why.later is None else (self._me, why.later)
         identity = new_identity.next_identity(known, self._rng)
-        fields = (("was", str(self._me)), ("life", str(identity)), ("why", why.why))
         records = self._records()
         returned, reports = self._allocator.giver.end_grants()
         return (
             *self._allocator.clients.refuse_waiting(new_identity.NEW_IDENTITY_DETAIL),
             new_identity.take_identity(identity, records, returned, self._machine),
             *reports,
-            Report(Level.ERROR, "next-life", fields),
+            Report.error("next-life", was=str(self._me), life=str(identity), why=why.why),
             Restart(self._security.ring),
         )
 
     def _records(self) -> tuple[RecordKey, ...]:
         """Records that mean nothing to another identity."""
-        return (*self._allocator.identity_records(), *self._decisions.identity_keys())
+        return (*self._allocator.identity_records(), *self._decisions.acceptor.state.identity_keys())

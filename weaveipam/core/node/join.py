@@ -16,7 +16,7 @@ from weaveipam.core.node.decision_follower import DecisionFollower
 from weaveipam.core.node.packets import Packets
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.effects import Durability, Level, Persist, Report, Step, TakeNewIdentity
+from weaveipam.core.protocol.effects import Durability, Persist, Report, Step, TakeNewIdentity
 from weaveipam.core.protocol.messages import UNFORMED, Header, Message
 from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
 from weaveipam.core.protocol.records import Born
@@ -100,11 +100,11 @@ class Joiner:
             return [*self._formation.receive_reply(header, reply, now), *self.try_to_form(now)]
         if not is_sound(reply.birth):
             why = "it describes a cluster that cannot exist"
-            return [Report(Level.WARNING, "bad-packet", (("source", str(header.endpoint)), ("why", why)))]
+            return [Report.warning("bad-packet", source=str(header.endpoint), why=why)]
         before, why = self._formation.refused, self._formation.check_name(reply, now)
         if why:
-            fields = (("detail", why), ("seen_by", str(header.sender)))
-            return [Report(Level.ERROR, "name-in-use", fields)] if why != before else []
+            report = Report.error("name-in-use", detail=why, seen_by=str(header.sender))
+            return [report] if why != before else []
         if not self._formation.may_join(reply):
             return []
         if reply.earlier is not None and reply.earlier > self._me:
@@ -112,10 +112,8 @@ class Joiner:
         return [*self._formation.compare_init(header, reply), *self._join(header, reply.birth, now)]
 
     def _is_name_in_use(self, header: Header) -> bool:
-        member = self._gossip.members.get(header.sender.name)
-        if self.birth is None or member is None or member.peer == header.sender:
-            return False
-        return member.present and member.endpoint != header.endpoint
+        holder = self._gossip.duplicates.holder(header)
+        return self.birth is not None and holder is not None and holder.peer != header.sender
 
     def _join(self, header: Header, birth: Birth, now: float) -> list[Step]:
         """Enter the cluster of a member. This node may have belonged to it before."""
@@ -131,13 +129,12 @@ class Joiner:
         if self._settings.pools and self._settings.pools != birth.pools:
             names = ", ".join(pool.name for pool in birth.pools) or "none"
             detail = f"the cluster's pools are used instead of the configured ones: {names}"
-            steps.append(Report(Level.WARNING, "pools-differ", (("detail", detail),)))
+            steps.append(Report.warning("pools-differ", detail=detail))
         self._bind(birth)
         self._startup.begin(now)
         steps += [Persist((Born(birth),), (), Durability.HOST), *self._decisions.join(birth, now)]
         names = ",".join(seed.name for seed in birth.seeds)
-        fields = (("cluster", self.cluster_id.hex()), ("seeds", names))
-        steps.append(Report(Level.INFO, "cluster-joined", fields))
+        steps.append(Report.info("cluster-joined", cluster=self.cluster_id.hex(), seeds=names))
         # Without this, the addresses of the other founders would seem unreachable at first.
         for header in self._formation.heard_seeds(birth):
             steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))

@@ -176,9 +176,7 @@ class Node:
     ) -> Node:
         """The node whose records are in a store, in any order. Call `wake` at once."""
         records = tuple(records)
-        few = [
-            record for record in records if not isinstance(record, Leased)
-        ]  # there may be a million leases
+        few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         machine = next((record.machine for record in few if isinstance(record, Identity)), None)
         node = cls(identity, settings, rng, now, gossip, machine)
         node._formation.restore(few)

@@ -49,7 +49,7 @@ from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit
-from weaveipam.core.state.neighbours import display_name, with_advice
+from weaveipam.core.state.neighbours import as_identity, display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
 SENTENCES_MAX = 100
@@ -268,7 +268,7 @@ class Queries:
         return [] if member.peer in (*removed, *fenced) else [member.peer]
 
     def _reachable(self) -> frozenset[Peer]:
-        return frozenset((self._me, *(member.peer for member in self._gossip.members.alive())))
+        return reachable(self._me, self._gossip.members)
 
     def _owners(self) -> set[Peer]:
         return {peer for peer, size in self._local.rings.sizes().items() if size}
@@ -340,13 +340,8 @@ class Queries:
         known = self._allocator.serving and not self._startup.newcomer
         state, moves = self._state(now)[0], self._gossip.members.moves
         borrowed = self._allocator.reclaimer.foreign_in_use()
-        older = tuple(
-            sorted(
-                peer.name
-                for peer in self._decisions.acceptor.speaking_before(WIRE_VERSION)
-                if (member := self._gossip.members.get(peer.name)) is not None and member.peer == peer
-            )
-        )
+        speakers = self._decisions.acceptor.speaking_before(WIRE_VERSION)
+        older = tuple(sorted(peer.name for peer in speakers if as_identity(peer, self._gossip.members)))
         return self._routing.answer(query, self._local, borrowed, state, moves, known=known, older=older)
 
     def _host_of(self, name: str) -> str | None:

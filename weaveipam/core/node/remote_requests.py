@@ -22,7 +22,7 @@ from typing import TypeAlias
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from weaveipam.core.gossip.members import Member, Members
+from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.effects import Reply, Step, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.remote import RemoteAnswer, RemoteMessage, RemoteRequest
@@ -44,6 +44,7 @@ from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
+from weaveipam.core.state.neighbours import as_identity, is_present
 
 REPEAT_S = 0.25
 """Seconds until a request without an answer is repeated. Doubles each time."""
@@ -120,7 +121,7 @@ class RemoteRequests:
         steps = self._send(inquiry, targets, now)
         if inquiry.follows and _names_in(inquiry.request) is not None:
             inquiry.seek_at = now + REPEAT_S
-            if not all(map(self._present, inquiry.open.values())):
+            if not all(map(self._is_present, inquiry.open.values())):
                 steps += self._seek(inquiry, now)
         return [*steps, *self._finish(inquiry, now)]
 
@@ -240,7 +241,7 @@ class RemoteRequests:
         silent, found = set(inquiry.open.values()), {}
         for run in self._local.rings[ring].within(addresses):
             holder, middle = self._local.current_holder(run), (run.start + run.stop) // 2
-            is_spare = run.stop - run.start > 1 and self._present(holder) is None
+            is_spare = run.size > 1 and not self._is_present(holder)
             if holder in silent and (addresses.size == 1 or is_spare):
                 found[holder] = (ring, Range(middle, middle + 1))
         return list(found.values())
@@ -263,8 +264,8 @@ class RemoteRequests:
 
     def _tell(self, number: int, peer: Peer, request: MemberRequest) -> list[Step]:
         """The message to a member; nothing if it seems to be gone."""
-        member = self._present(peer)
-        if member is None:
+        member = as_identity(peer, self._members)
+        if member is None or not member.present:
             return []
         match request:
             case GetAllocations():
@@ -275,9 +276,8 @@ class RemoteRequests:
                 message = RemoteRequest(number, report=request)
         return [Tell(member.endpoint, message)]
 
-    def _present(self, peer: Peer) -> Member | None:
-        member = self._members.get(peer.name)
-        return member if member is not None and member.peer == peer and member.present else None
+    def _is_present(self, peer: Peer) -> bool:
+        return is_present(peer, self._members)
 
     def _add(self, inquiry: _Inquiry, peer: Peer, content: MemberReply, now: float) -> list[Step]:
         """Store an answer, and ask the members that it names."""
@@ -290,7 +290,7 @@ class RemoteRequests:
     def _finish(self, inquiry: _Inquiry, now: float) -> list[Step]:
         """Answer the client, if all members that seem to run have answered, or its time is over."""
         is_open = inquiry.awaits_decision and bool(inquiry.open)
-        if now < inquiry.deadline and (is_open or any(map(self._present, inquiry.open.values()))):
+        if now < inquiry.deadline and (is_open or any(map(self._is_present, inquiry.open.values()))):
             return []
         if self._inquiries.pop(inquiry.request_id, None) is None:
             return []
@@ -299,7 +299,7 @@ class RemoteRequests:
         return [Reply(inquiry.request_id, MemberAnswers(answers, silent))]
 
     def _all_silent(self, peers: Collection[Peer], now: float) -> tuple[SilentMember, ...]:
-        gone = {peer for peer in peers if self._present(peer) is None}
+        gone = {peer for peer in peers if not self._is_present(peer)}
         advice = self._local.advise(gone) if gone else ""
         return tuple(self._silent(peer, advice if peer in gone else "", now) for peer in sorted(peers))
 

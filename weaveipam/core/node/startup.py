@@ -17,7 +17,7 @@ from weaveipam.core.forming.rollback import WITNESSES_ASKED
 from weaveipam.core.gossip.duplicates import ANY_QUERY
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.node.anti_entropy import AntiEntropy
-from weaveipam.core.protocol.effects import Level, Report, Step, Tell
+from weaveipam.core.protocol.effects import Report, Step, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import (
     MemberShare,
@@ -132,7 +132,7 @@ class Startup:
         if not any([self._allocator.local.rings.audit(), self._gossip.audit()]):
             return []
         detail = "statements in memory are not what they were; what members know will be compared with them"
-        return [Report(Level.ERROR, "memory-damaged", (("detail", detail),))]
+        return [Report.error("memory-damaged", detail=detail)]
 
     @property
     def _serve_at(self) -> float:
@@ -142,8 +142,8 @@ class Startup:
         """Handle a comparison of knowledge, or a question about the store of a member that starts."""
         duplicates = self._gossip.duplicates
         match message:
-            case Sync() if (rival := duplicates.holder(header)) is not None:
-                return duplicates.refuse(header, rival, message.asked, serves=message.serves)
+            case Sync() if (holder := duplicates.holder(header)) is not None:
+                return duplicates.refuse(header, holder, message.asked, serves=message.serves)
             case TableDigest() | Sync() | RingShare() | MemberShare():
                 return self._anti_entropy.receive(header, message, now, is_newcomer=self._has_joined)
             case Synced():
@@ -194,7 +194,7 @@ class Startup:
         if self._formation.endpoints():
             who = "member" if self._synced_at == math.inf else "witness of its mark"
             detail = f"no {who} answered; serving from what this daemon owned when it stopped"
-            steps.insert(0, Report(Level.WARNING, "serving-alone", (("detail", detail),)))
+            steps.insert(0, Report.warning("serving-alone", detail=detail))
         return steps
 
     def _join_again(self, now: float) -> list[Step]:

@@ -484,7 +484,6 @@ SCHEMA = Schema()
 WIRE = Wire(SCHEMA)
 encode_message = WIRE.own.encode_message
 encoded_size = WIRE.own.encoded_size
-encode_header = WIRE.own.encode_header
 encode_packet = WIRE.own.encode_packet
 encode_content = WIRE.own.encode_content
 decode_packet = WIRE.decode_packet

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ring.address import Range, union
 from ring.merge import merge
 from ring.ring import EMPTY, Peer, Ring, Token
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Birth, Pool, RingId, RingRuns
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Birth, Pool, RingId, RingRuns, by_ring
 
 ELECTORS_MAX = 7
 """
@@ -190,10 +190,11 @@ def _within(statements: Iterable[RingRuns], pools: Sequence[Pool]) -> tuple[Ring
     rings: dict[RingId, Ring] = {}
     for statement in statements:
         rings[statement.ring] = merge(rings.get(statement.ring, EMPTY), Ring.of(statement.runs)).ring
-    ranges: dict[RingId, list[Range]] = {}
-    for pool in pools if rings else ():
-        for part in pool.ranges:
-            ranges.setdefault(RingId(pool.network, part.family), []).append(part.range)
+    if not rings:
+        return ()
+    ranges = by_ring(
+        (RingId(pool.network, part.family), part.range) for pool in pools for part in pool.ranges
+    )
     inside = (
         RingRuns(ring, tuple(run for part in union(ranges.get(ring, ())) for run in rings[ring].within(part)))
         for ring in sorted(rings)

@@ -149,7 +149,7 @@ _RULES: Mapping[type, Callable[..., bool]] = {
     records.Frozen: lambda ring, addresses, mine=None, theirs=None, _stage=0: _inside(
         ring.family, [part for part in (addresses, mine, theirs) if part is not None]
     ),
-    records.PendingGrant: lambda _grant, _heir, ring, given, *_: _inside(ring.family, given),
+    records.PendingGrant: lambda _grant, _receiver, ring, given, *_: _inside(ring.family, given),
 }
 """Conditions on several fields of a class together, which get the fields in their order."""
 
@@ -406,7 +406,7 @@ def codec_of(of: type, style: Style = FULL) -> Codec:
     unsaid = [name for name in names[len(kept) :] if f"{of.__name__}.{name}" in style.needed]
     if unsaid:
         codec = _refusing(of, codec, {name: defaults[name] for name in unsaid})
-    return _remembering(of, codec) if of in _SHARED else codec
+    return _cached(of, codec) if of in _SHARED else codec
 
 
 def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: Sequence[str] = ()) -> Codec:
@@ -502,7 +502,7 @@ def _builder(of: type) -> Callable[..., Any]:
     return lru_cache(_SHARED_MAX)(of) if of in _SHARED else of
 
 
-def _remembering(of: type, codec: Codec) -> Codec:
+def _cached(of: type, codec: Codec) -> Codec:
     """The same codec with a cache: for encoding, and for decoding if the class is in `_FLAT`."""
     encode = lru_cache(_SHARED_MAX, typed=True)(codec.encode)
     if of not in _FLAT:

@@ -9,7 +9,6 @@ encryption, like any other change of keys. Blank lines and text after `#` are ig
 from __future__ import annotations
 
 import base64
-import binascii
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
@@ -79,8 +78,8 @@ def parse_key(text: str) -> Key:
         return PLAIN
     try:
         secret = base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
-        raise ConfigError("expected a key in base64, or the word plain") from None
+    except ValueError:
+        secret = b""
     if not secret:
         raise ConfigError("expected a key in base64, or the word plain")
     return Key(secret)

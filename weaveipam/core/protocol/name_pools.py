@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from hashlib import blake2b
 
 from ring.address import Family, Range, format_range, parse_range
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES, Pool, PoolRange
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES, Pool, PoolRange, RingId
 
 _AUTOMATIC = "weaveipam-names"
 
@@ -61,3 +61,8 @@ def range_in_words(family: Family, addresses: Range) -> str:
     if not NAMES.covers(addresses):
         return format_range(family, addresses)
     return "a name" if addresses.size == 1 else "a share of the names"
+
+
+def ranges_in_words(ranges: Iterable[tuple[RingId, Range]]) -> str:
+    """As `range_in_words`, for several ranges, separated by commas."""
+    return ", ".join(range_in_words(ring.family, addresses) for ring, addresses in ranges)

@@ -184,7 +184,7 @@ def _way_out(prefixes: Collection[Prefix], new: Prefix) -> str:
         free = _free(host.range, holes, new.range)
         if free is not None:
             return f"{format_range(new.family, free)} in {host} is free"
-    length = new.family.bits - new.range.size.bit_length() + 1
+    length = new.family.prefix_length(new.range.size)
     return f"add {_any_of(PARENTS[new.kind])} with room for a /{length} first"
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from ring.address import Family, Range, meeting
 from ring.ring import Peer, Run
@@ -44,6 +44,17 @@ class RingId(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.network}/v{int(self.family)}"
+
+
+_T = TypeVar("_T")
+
+
+def by_ring(pairs: Iterable[tuple[RingId, _T]]) -> dict[RingId, list[_T]]:
+    """Group values by their ring. Rings and values keep their order."""
+    found: dict[RingId, list[_T]] = {}
+    for ring, value in pairs:
+        found.setdefault(ring, []).append(value)
+    return found
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.forming.new_identity import lost_statement
 from weaveipam.core.forming.rollback import RollbackWitness
-from weaveipam.core.protocol.effects import Level, Persist, Reply, Report, Step, TakeNewIdentity, Tell
+from weaveipam.core.protocol.effects import Persist, Reply, Report, Step, TakeNewIdentity, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.membership import FreeHint
@@ -54,7 +54,7 @@ from weaveipam.core.state.sticky_names import is_name_address, name_place
 from weaveipam.core.transfer.cordon import Cordon
 from weaveipam.core.transfer.donor_choice import DonorChoice
 from weaveipam.core.transfer.gateway_claims import GatewayClaims
-from weaveipam.core.transfer.give import Giver, persisted
+from weaveipam.core.transfer.give import Giver
 from weaveipam.core.transfer.grant_contents import accept_contents, is_accepted_whole, is_withheld, parts_of
 from weaveipam.core.transfer.leave import WHY_LEAVING, Leaver
 from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
@@ -142,7 +142,7 @@ class Allocator:
         return self._begin(now) if self.serving else []
 
     def _begin(self, now: float) -> list[Step]:
-        ready = [Report(Level.INFO, "ready")] if self.readiness.admitted else []
+        ready = [Report.info("ready")] if self.readiness.admitted else []
         return [*ready, *self._retry_all(now)]
 
     def follow_pools(self, now: float) -> list[Step]:
@@ -245,7 +245,7 @@ class Allocator:
             return []
         trusted = self.local.trusted(ownership)
         if trusted is None:
-            return [Report(Level.WARNING, "bad-statement", (("ring", str(ownership.ring)),))]
+            return [Report.warning("bad-statement", ring=str(ownership.ring))]
         change = self.local.merge(ownership.ring, trusted)
         unknown = lost_statement(self.local.me, change)
         if unknown is not None:
@@ -263,7 +263,7 @@ class Allocator:
                 self.local.cordons.has(run.author, now) for run in trusted.within(addresses)
             ):
                 self.local.start_cooldown(ownership.ring, addresses, now)
-        steps = [*persisted(change), *self._arriving.heard(change, now)]
+        steps = [*change.writes, *self._arriving.heard(change, now)]
         return [*steps, *self._announce(change, now), *self._retry(now, [change])]
 
     def _announce(self, change: RingChange, now: float) -> list[Step]:
@@ -334,7 +334,7 @@ class Allocator:
         changes = [
             self.local.merge(part.ring, ring) for part, ring in zip(parts, trusted, strict=True) if ring
         ]
-        steps = [step for change in changes for step in persisted(change)]
+        steps = [step for change in changes for step in change.writes]
         for part in parts:
             self._arriving.granted(header.sender, part.ring, part.runs)
         steps += accept_contents(self.local, grant, header.sender.name, changes, now)

@@ -16,7 +16,7 @@ from functools import partial
 from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.forming.rollback import RollbackWitness
-from weaveipam.core.protocol.effects import Level, Reply, Report, Step
+from weaveipam.core.protocol.effects import Reply, Report, Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Collect, Release, Released
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
@@ -165,12 +165,8 @@ class ClientRequests:
             return []
         steps = self._lease_manager.release((*over, *lost), now)
         for allocation in over:
-            fields = (
-                ("key", allocation.key),
-                ("network", allocation.network),
-                ("addresses", text_of(allocation)),
-            )
-            steps.append(Report(Level.INFO, "lease-expired", fields))
+            key, network, text = allocation.key, allocation.network, text_of(allocation)
+            steps.append(Report.info("lease-expired", key=key, network=network, addresses=text))
         self._giver.defragment_timer.start(now)
         return [*steps, *self.retry(now)]
 
@@ -511,7 +507,7 @@ class ClientRequests:
         """
         ring = self._local.rings[query.ring]
         return any(
-            sum(run.stop - run.start for run in ring.within(addresses)) < addresses.size
+            sum(run.size for run in ring.within(addresses)) < addresses.size
             for addresses in query.matching(self._local.pools)
         )
 

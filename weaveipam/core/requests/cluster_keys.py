@@ -12,9 +12,9 @@ from collections.abc import Iterable
 
 from ring.ring import Peer
 from weaveipam.core.forming.rollback import RollbackWitness
-from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.effects import Reply, Step
 from weaveipam.core.protocol.messages import Header
-from weaveipam.core.protocol.messages.transfer import RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.protocol.messages.transfer import RefusalReason, SpaceRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.values import Allocation
@@ -24,7 +24,7 @@ from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.sticky_names import name_address, requested_allocation, sticky_name_of
-from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.give import Giver, refuse
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
 
 
@@ -54,9 +54,7 @@ class ClusterKeys:
         one of its addresses by now, the allocation ends, and the member makes a new one.
         """
         allocation = requested_allocation(self._local, request)
-        not_ready: list[Step] = [
-            Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.NOT_READY))
-        ]
+        not_ready = refuse(header, request, RefusalReason.NOT_READY)
         if allocation is None and self._is_allocating(request):
             return not_ready
         if allocation is None or not allocation.cluster_wide:
@@ -94,20 +92,18 @@ class ClusterKeys:
             if persist is not None:
                 self._rollback.note_allocation(now)
                 steps.append(persist)
-        return [*steps, Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.TAKEN, allocation))]
+        return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
     def answered(self, asking: Iterable[WaitingClient], allocation: Allocation, holder: Peer) -> list[Reply]:
         """Answer the clients for which a member was asked, and has told the allocation of their key."""
         replies: list[Reply] = []
         for client in asking:
             request = client.request
-            if not request.cluster_wide or (request.network, request.key) != (
-                allocation.network,
-                allocation.key,
-            ):
-                continue
-            self._waiting.drop(client.request_id)
-            replies.append(Reply(client.request_id, _answer(request, allocation, holder, self._local.pools)))
+            has_key = (request.network, request.key) == (allocation.network, allocation.key)
+            if request.cluster_wide and has_key:
+                self._waiting.drop(client.request_id)
+                answer = _answer(request, allocation, holder, self._local.pools)
+                replies.append(Reply(client.request_id, answer))
         return replies
 
 

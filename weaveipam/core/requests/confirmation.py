@@ -53,7 +53,7 @@ class Confirmation:
             return OwnerAnswer.LOST  # its name may have others by now, or the same ones elsewhere
         loans = self._local.foreign.loans_of(allocation, self._local.rings)
         answers = {self._of_owner(loan, owner) for loan, owner in loans}
-        answers |= {self._of_rest(allocation, address, loans) for address in allocation.addresses}
+        answers |= {self._of_remainder(allocation, address, loans) for address in allocation.addresses}
         return max(answers)
 
     def ask(self, now: float) -> None:
@@ -89,7 +89,7 @@ class Confirmation:
             return OwnerAnswer.CONFIRMED if known else OwnerAnswer.AWAITED
         return OwnerAnswer.UNREACHABLE if gone else OwnerAnswer.AWAITED
 
-    def _of_rest(
+    def _of_remainder(
         self, allocation: Allocation, assigned: Assigned, loans: Sequence[tuple[Loan, Peer]]
     ) -> OwnerAnswer:
         """The same for the rest of a block: the addresses whose owner is this daemon, or not known."""

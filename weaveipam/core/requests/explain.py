@@ -249,7 +249,7 @@ def _why_unreachable(local: LocalState, query: AddressQuery, reachable: Collecti
         for run in local.rings[query.ring].within(addresses):
             holder = local.current_holder(run)
             if holder not in reachable:
-                away[holder] += run.stop - run.start
+                away[holder] += run.size
     if not away:
         return ""
     owners = sorted(away, key=lambda owner: (-away[owner], owner))

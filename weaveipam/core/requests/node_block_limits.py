@@ -114,7 +114,7 @@ class NodeBlockLimits:
         subnet = self._subnet(PoolSlice(assigned.pool, ring))
         if subnet is None:
             return assigned
-        length = ring.family.bits - block_size(self._local.pools[assigned.pool], ring.family).bit_length() + 1
+        length = ring.family.prefix_length(block_size(self._local.pools[assigned.pool], ring.family))
         return assigned._replace(prefix_length=length, gateway=subnet.gateway)
 
     def _subnet(self, pool_slice: PoolSlice) -> PodSubnet | None:
@@ -143,8 +143,7 @@ class NodeBlockLimits:
         pool = self._local.pools[pool_slice.pool]
         if pool.pod_cidr:
             return self._why_not_assigned(pool, pool_slice.ring)
-        size = block_size(pool, family)
-        length = family.bits - size.bit_length() + 1
+        length = family.prefix_length(block_size(pool, family))
         detail = (
             f"pool {pool_slice.pool} has no /{length} left for this node: each one belongs to another node, "
             "or its owner is unreachable. Remove nodes that are gone for good, or add a range to the pool."
@@ -170,7 +169,7 @@ class NodeBlockLimits:
             return Refusal(Reason.INVALID, detail)
         if block.size != (size := block_size(pool, family)):
             detail = (
-                f"{text}, the podCIDR of this node, is no /{family.bits - size.bit_length() + 1}, as "
+                f"{text}, the podCIDR of this node, is no /{family.prefix_length(size)}, as "
                 f"per_node of pool {pool.name} says. Set per_node to the prefix length of your podCIDRs."
             )
             return Refusal(Reason.INVALID, detail)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from ring.address import Family, Range, format_range, meeting
 from weaveipam.core.protocol.keys import CLUSTER, KEPT
@@ -29,6 +30,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.pool_choice import TO_LIST, candidates, has_selectors, in_no_pool, why_unserved
 from weaveipam.core.requests.prefix_kinds import fitting
 from weaveipam.core.requests.query_cache import cache_key, cached
+from weaveipam.core.state.node_blocks import ranges_of
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.sticky_names import name_address
 
@@ -94,13 +96,10 @@ def resolve(
         return Refusal(Reason.INVALID, wrong)
     if not pools.names(request.network):
         return Refusal(Reason.NO_SUCH_POOL, _no_pools(request.network))
-    if any(
-        addresses.size == 1 for want in request.wants for addresses in want.within
-    ):  # seldom the same twice
-        return _resolved(request, pools, node_labels)
-    return cached(
-        pools, cache_key(request, pools, node_labels), lambda: _resolved(request, pools, node_labels)
-    )
+    compute = partial(_resolved, request, pools, node_labels)
+    if any(addresses.size == 1 for want in request.wants for addresses in want.within):
+        return compute()  # requests for one particular address are seldom the same twice
+    return cached(pools, cache_key(request, pools, node_labels), compute)
 
 
 def _resolved(
@@ -317,11 +316,10 @@ class _Choice:
             return Refusal(Reason.INVALID, detail)
         name = next(name for name in self.names if self.pools.has_family(name, ring.family))
         left = index
-        for addresses in self.pools[name].ranges:
-            if addresses.family is ring.family:
-                if 0 <= left < addresses.range.size:
-                    return (Range(addresses.range.start + left, addresses.range.start + left + 1),)
-                left -= addresses.range.size
+        for addresses in ranges_of(self.pools[name], ring.family):
+            if 0 <= left < addresses.size:
+                return (Range(addresses.start + left, addresses.start + left + 1),)
+            left -= addresses.size
         detail = (
             f"pool {name} has no address {index}: its IPv{int(ring.family)} addresses are "
             f"0 to {index - left - 1}"

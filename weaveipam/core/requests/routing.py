@@ -7,11 +7,13 @@ from dataclasses import replace
 from typing import TypeAlias
 
 from ring.address import Family, Range, meeting, union
+from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests.routing import ALL, GetRouting, MemberAddresses, RoutingView
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES, Loan, Pool, RingId
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Loan, Pool, RingId
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import TO_LIST
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.node_blocks import ranges_of
 
 KEPT_MAX = 4
 """Answers in the cache. The clients of a node seldom ask for different pools."""
@@ -61,8 +63,8 @@ class Routing:
         before, view = self._kept.get(query, (None, None))
         if view is not None and basis == before:
             return view
-        fresh = self._view(query, local, borrowed, state) if known else _unknown(self._name, state)
-        fresh = replace(fresh, older=older)
+        unknown = RoutingView(self._name, state, False, (), (), ())
+        fresh = replace(self._view(query, local, borrowed, state) if known else unknown, older=older)
         if view is None and len(self._kept) >= KEPT_MAX:
             self._kept.clear()
         view = view if view == fresh else fresh
@@ -76,12 +78,7 @@ class Routing:
         owned: _Spaces = {self._name: []}
         lent: _Spaces = {}
         for ring in _RINGS:
-            whole = union(
-                addresses.range
-                for pool in pools
-                for addresses in pool.ranges
-                if addresses.family is ring.family
-            )
+            whole = union(addresses for pool in pools for addresses in ranges_of(pool, ring.family))
             _note_owners(local, ring, whole, owned)
             for lent_out in local.loans.of(ring):
                 for piece in meeting(whole, lent_out.loan.range):
@@ -95,10 +92,6 @@ class Routing:
             for name in sorted({**owned, **lent})
         )
         return RoutingView(self._name, state, True, pools, unrouted, members)
-
-
-def _unknown(name: str, state: str) -> RoutingView:
-    return RoutingView(name, state, False, (), (), ())
 
 
 def _chosen(query: GetRouting, pools: Sequence[Pool]) -> tuple[tuple[Pool, ...], tuple[tuple[str, str], ...]]:
@@ -124,7 +117,7 @@ def _why_unrouted(pool: Pool) -> str:
             f"pool {pool.name} is in network {pool.network}, and routes lead to the addresses of network "
             f"{DEFAULT_NETWORK} only, as both may have the same ones"
         )
-    if all(NAMES.covers(addresses.range) for addresses in pool.ranges):
+    if is_for_names(pool):
         return f"pool {pool.name} has addresses for names, which no interface ever has"
     return ""
 

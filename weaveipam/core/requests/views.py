@@ -149,7 +149,7 @@ def _pool_use(
 def _unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Collection[Peer]) -> int:
     """The number of addresses of a pool slice that unreachable members own."""
     return sum(
-        run.stop - run.start
+        run.size
         for addresses in local.pools.spaces[pool_slice].assignable
         for run in local.rings[pool_slice.ring].within(addresses)
         if local.current_holder(run) not in reachable

@@ -31,7 +31,7 @@ class ArrivingNames:
         local = self._local
         for ring, run in local.rings.owned():
             if run.start in NAMES and local.awaited([run]):
-                self._add(run.author, ring, [Range(run.start, run.stop)])
+                self._add(run.author, ring, [run.range])
         for donor, network in self._donors():
             for pool_slice, pool_space in local.pools.spaces.items():
                 if pool_slice.ring.network == network:
@@ -42,13 +42,13 @@ class ArrivingNames:
         """Note the addresses that this daemon has gained by gossip."""
         for gained in change.gained:
             for run in self._local.rings[change.ring].within(gained):
-                self._add(run.author, change.ring, [Range(run.start, run.stop)])
+                self._add(run.author, change.ring, [run.range])
         return self.prolong(now) if change.gained else []
 
     def granted(self, donor: Peer, ring: RingId, runs: Iterable[Run]) -> None:
         """The grant of some runs has arrived."""
         before = self._ungranted.pop((donor, ring), ())
-        if left := subtract(before, (Range(run.start, run.stop) for run in runs)):
+        if left := subtract(before, (run.range for run in runs)):
             self._ungranted[donor, ring] = left
 
     def prolong(self, now: float) -> list[Step]:

@@ -78,7 +78,7 @@ def _away(
 ) -> list[Problem]:
     away: dict[Peer, int] = {}
     for run in local.rings[ring]:
-        if run.owner not in reachable and (size := size_without_names(Range(run.start, run.stop))):
+        if run.owner not in reachable and (size := size_without_names(run.range)):
             away[run.owner] = away.get(run.owner, 0) + size
     usual = "it does not answer: start it again, or remove it if it is gone for good"
     return [
@@ -96,7 +96,7 @@ def _accounts(local: LocalState, pool_slice: PoolSlice, allocated: Sequence[Rang
     runs = [
         run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me
     ]
-    mine = subtract((Range(run.start, run.stop) for run in runs), local.awaited(runs))
+    mine = subtract((run.range for run in runs), local.awaited(runs))
     leased = _within(pool_space, allocated)
     withheld = (local.loans.ranges, local.cooldowns.withheld)
     kept = (

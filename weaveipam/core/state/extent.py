@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from ring.address import Range, meeting, subtract, union
 from ring.ring import EMPTY, Ring
 from weaveipam.core.protocol.decisions import RingRanges
-from weaveipam.core.protocol.values import Pool, RingId
+from weaveipam.core.protocol.values import Pool, RingId, by_ring
 from weaveipam.core.state.nesting import Nest, moved, nest
 
 
@@ -37,7 +37,7 @@ def without_owner(pools: Collection[Pool], known: Mapping[RingId, Ring]) -> tupl
     """The addresses of pools that have no owner in some rings; as `added_ranges`. Linear in the runs."""
     return _spans(
         {
-            ring: subtract(ranges, (Range(run.start, run.stop) for run in known.get(ring, EMPTY)))
+            ring: subtract(ranges, (run.range for run in known.get(ring, EMPTY)))
             for ring, ranges in _ranges(pools).items()
         }
     )
@@ -45,10 +45,8 @@ def without_owner(pools: Collection[Pool], known: Mapping[RingId, Ring]) -> tupl
 
 def merge_spans(spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
     """All these addresses, as `added_ranges`."""
-    ranges: dict[RingId, list[Range]] = {}
-    for span in spans:
-        ranges.setdefault(span.ring, []).extend(span.ranges)
-    return _spans({ring: union(all_) for ring, all_ in ranges.items()})
+    ranges = by_ring((span.ring, part) for span in spans for part in span.ranges)
+    return _spans({ring: union(parts) for ring, parts in ranges.items()})
 
 
 def subtract_spans(spans: Iterable[RingRanges], others: Iterable[RingRanges]) -> tuple[RingRanges, ...]:

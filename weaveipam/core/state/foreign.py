@@ -85,7 +85,7 @@ class ForeignAllocations:
             by: dict[Peer, list[Range]] = {}
             for run in rings[ring].within(addresses):
                 if run.owner != self._me:
-                    by.setdefault(run.owner, []).append(Range(run.start, run.stop))
+                    by.setdefault(run.owner, []).append(run.range)
             pieces = ((owner, piece) for owner, ranges in by.items() for piece in union(ranges))
             found += [(Loan(ring, piece, allocation.key), owner) for owner, piece in pieces]
         return found

@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
-from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Persist, Tell
 from weaveipam.core.protocol.messages.transfer import Grant
@@ -181,7 +180,7 @@ def _has_arrived(record: PendingGrant, rings: Rings) -> bool:
     return any(
         stated.token > run.token and stated.token.epoch > 0  # a decision begins with 0
         for ring, run in names or runs  # its other addresses are stated also without the grant
-        for stated in rings[ring].within(Range(run.start, run.stop))
+        for stated in rings[ring].within(run.range)
     )
 
 

@@ -107,12 +107,8 @@ class HomeRanges:
 
     def inside(self, ring: RingId) -> list[Range]:
         """All home ranges in a ring."""
-        return [
-            addresses
-            for pool_slice, ranges in self.own().items()
-            if pool_slice.ring == ring
-            for addresses in ranges
-        ]
+        own = self.own()
+        return [part for pool_slice in own if pool_slice.ring == ring for part in own[pool_slice]]
 
     def is_elsewhere(self, pool: str) -> bool:
         """Whether a pool is for one other node."""

@@ -18,7 +18,7 @@ from ring.changes import divide, grant
 from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.codec import digest_key
 from weaveipam.core.protocol.decisions import RingRanges
-from weaveipam.core.protocol.effects import Durability, Persist, Publish, Step
+from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.records import (
@@ -116,7 +116,7 @@ class LocalState:
         self.names = NameStore(record.name for record in records if isinstance(record, StoredName))
         self.departing = {record.peer: record.attempt for record in records if isinstance(record, Departing)}
         for ring, run in self.rings.owned():
-            self._coalescer.restore(ring, self.rings[ring], Range(run.start, run.stop), now)
+            self._coalescer.restore(ring, self.rings[ring], run.range, now)
         split = self._split(birth)
         for record in leased:
             self.leases.add(record.allocation, record.boot, record.containers)
@@ -141,17 +141,17 @@ class LocalState:
         steps: list[Step] = []
         for ring in self.pools.rings():
             domain = self.pools.domain(ring)
-            gaps = subtract(domain, (Range(run.start, run.stop) for run in self.rings[ring]))
+            gaps = subtract(domain, (run.range for run in self.rings[ring]))
             shares = Ring.of(run for addresses in domain for run in divide(addresses, birth.seeds))
             change = self.rings.merge(ring, Ring.of(run for gap in gaps for run in shares.within(gap)))
-            steps += [change.persist] if change.persist is not None else []
+            steps += change.writes
         return steps
 
     def _fill_spaces(self) -> None:
         """Fill the free space of new pools with what this daemon owns and nobody uses."""
         for ring, run in self.rings.owned():
             if not self._is_awaited(run):
-                self.pools.gain(ring, Range(run.start, run.stop))
+                self.pools.gain(ring, run.range)
         taken = [(ring, addresses) for ring, ranges in self.leases.taken().items() for addresses in ranges]
         for ring, addresses in taken:  # joined, as there may be a million leases
             self.pools.mark_used(ring, addresses)
@@ -306,11 +306,9 @@ class LocalState:
         """The allocations within some ranges: here, in unconfirmed grants, and of lent addresses."""
         yield from self.leases.uses(spans, self.grants.leases())
         for span in spans:
-            loans = (lent.loan for lent in self.loans.of(span.ring))
-            for loan in loans:
-                yield from (
-                    AddressUse(loan.key, span.ring, both) for both in meeting(span.ranges, loan.range)
-                )
+            for loan in (lent.loan for lent in self.loans.of(span.ring)):
+                for both in meeting(span.ranges, loan.range):
+                    yield AddressUse(loan.key, span.ring, both)
 
     def received(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
         """The addresses of some ranges that this daemon owns, and whose grants have arrived."""
@@ -340,12 +338,12 @@ class LocalState:
         before = self.rings[decided.ring]
         runs = (part for run in decided.runs for part in self.pools.clip(decided.ring, run))
         change = self.merge(decided.ring, Ring.of(runs))
-        mine = (Range(run.start, run.stop) for run in change.won if run.owner == run.author == self.me)
+        mine = (run.range for run in change.won if run.owner == run.author == self.me)
         for awaited in self.awaited(run for addresses in mine for run in before.within(addresses)):
             self.receive_awaited(decided.ring, awaited, now)  # its grant is void
         for gained in change.gained:
             for run in () if gained.start in NAMES else before.within(gained):
-                self.start_cooldown(decided.ring, Range(run.start, run.stop), now)
+                self.start_cooldown(decided.ring, run.range, now)
         return self._with_cooldowns(change)
 
     # Changes of ownership
@@ -400,7 +398,7 @@ class LocalState:
         change = self.rings.merge(ring, grant(self.rings[ring], addresses, self.me, self.me))
         assert change.persist is not None, "a higher epoch always changes the ring"
         self._coalescer.expect(ring, addresses, now)
-        return [change.persist, Publish(Ownership(ring, change.won))]
+        return [change.persist, *change.news]
 
     def has_received(self, ring: RingId, addresses: Range) -> bool:
         """Whether this daemon owns a whole range, and every grant of it has arrived."""
@@ -409,7 +407,7 @@ class LocalState:
     def _received(self, ring: RingId, addresses: Range) -> Iterator[Range]:
         for run in self.rings[ring].within(addresses):
             if run.owner == self.me and not self._is_awaited(run):
-                yield Range(run.start, run.stop)
+                yield run.range
 
     def awaited(self, runs: Iterable[Run]) -> list[Range]:
         """
@@ -418,7 +416,7 @@ class LocalState:
         A leaving daemon, or the owner of a sticky name, also grants allocations. So the addresses are not
         used before.
         """
-        return [Range(run.start, run.stop) for run in runs if self._is_awaited(run)]
+        return [run.range for run in runs if self._is_awaited(run)]
 
     def current_holder(self, run: Run) -> Peer:
         """The daemon that has the allocations of a run: the owner, or the donor until its grant arrives."""
@@ -457,12 +455,10 @@ class LocalState:
 
     def announce(self, change: RingChange, now: float) -> list[Step]:
         """Publish a change that is on disk, report lost addresses, and coalesce gained ones later."""
-        steps: list[Step] = [Publish(Ownership(change.ring, change.won))] if change.won else []
         lost = (part for part in change.lost if part.start not in NAMES)  # decisions take unused ones
-        steps += [report_lost(change.ring, part, self.rings, self.leases) for part in lost]
         for gained in change.gained:
             self._coalescer.expect(change.ring, gained, now)
-        return steps
+        return [*change.news, *(report_lost(change.ring, part, self.rings, self.leases) for part in lost)]
 
     def coalesce(self, now: float) -> list[Step]:
         """Join neighbouring runs of this daemon where it has gained some."""
@@ -473,10 +469,7 @@ class LocalState:
             joined = self._coalescer.joined(self.rings[ring], addresses)
             change = self.merge(ring, joined)
             assert not change.gained, "coalescing moves no address"
-            if change.persist is not None:
-                steps.append(change.persist)
-            if change.won:
-                steps.append(Publish(Ownership(ring, change.won)))
+            steps += [*change.writes, *change.news]
         return steps
 
     def _restatable(self, run: Run) -> bool:

@@ -68,6 +68,11 @@ def is_present(identity: Peer, neighbours: Neighbours) -> bool:
     return member is not None and member.present
 
 
+def reachable(me: Peer, neighbours: Neighbours) -> frozenset[Peer]:
+    """This daemon, and all members that seem to run."""
+    return frozenset((me, *(member.peer for member in neighbours.alive())))
+
+
 def display_name(identity: Peer, neighbours: Neighbours) -> str:
     """The name of a member for operators; `name#incarnation` if the name has a newer identity."""
     latest = neighbours.get(identity.name)

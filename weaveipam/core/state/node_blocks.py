@@ -139,5 +139,5 @@ def spare_blocks(
             if away:
                 last = ring.at(away[-1].start)
                 at = max(at, (last.stop if last else 0) // size * size)
-            elif sum(run.stop - run.start for run in runs) == size:
+            elif sum(run.size for run in runs) == size:
                 yield block

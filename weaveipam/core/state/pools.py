@@ -10,6 +10,7 @@ from ring.address import Family, Range, meeting, subtract, union
 from ring.ring import Run
 from ring.space import Space
 from weaveipam.core.protocol.messages.membership import FreeHint
+from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.values import NAMES, Assigned, Order, Pool, PoolRange, RingId
 from weaveipam.core.state.families import serving_all
 from weaveipam.core.state.nesting import nest
@@ -66,19 +67,6 @@ class PoolSpace:
 
         It gives none of them to a daemon whose name sorts later.
         """
-
-    def gain(self, addresses: Range) -> None:
-        """Own these addresses from now on. They are free."""
-        for piece in self.assignable_within(addresses):
-            self.space.add(piece)
-            self.owned += piece.size
-
-    def lose(self, addresses: Range) -> None:
-        """Own these addresses no longer. Allocated ones stay with their users."""
-        for piece in self.assignable_within(addresses):
-            self.space.remove(piece)
-            self.owned -= piece.size
-            self.in_surplus = True
 
     def assignable_within(self, addresses: Range) -> tuple[Range, ...]:
         """The assignable addresses of a range."""
@@ -183,22 +171,11 @@ class Pools:
             if addresses.start < run.stop and run.start < addresses.stop:
                 yield run.clipped(addresses.start, addresses.stop)
 
-    def slices(self, network: str, names: Sequence[str], family: Family) -> tuple[PoolSlice, ...]:
-        """The slices of pools for any address, of one family; all pools of the network if none is named."""
-        ring = RingId(network, family)
-        wanted = (PoolSlice(name, ring) for name in names or self.names(network))
-        return tuple(pool_slice for pool_slice in wanted if pool_slice in self.spaces)
-
     def slice_for(self, pool: str, ring: RingId, within: Sequence[Range]) -> PoolSlice:
         """The slice of a pool that serves a request for any address, or for those `within`."""
         kept = PoolSlice(pool, ring, reserved=True)
-        if (
-            within
-            and kept in self.spaces
-            and all(self.spaces[kept].covers(addresses) for addresses in within)
-        ):
-            return kept
-        return PoolSlice(pool, ring)
+        is_kept = within and kept in self.spaces and all(map(self.spaces[kept].covers, within))
+        return kept if is_kept else PoolSlice(pool, ring)
 
     def has_family(self, pool: str, family: Family) -> bool:
         """Whether a pool has ranges of a family."""
@@ -265,15 +242,17 @@ class Pools:
         )
 
     def gain(self, ring: RingId, addresses: Range) -> None:
-        """As `PoolSpace.gain`, for all pools."""
+        """Own these addresses from now on. They are free."""
         for pool_space, piece in self.spaces_in(ring, addresses):
-            pool_space.space.add(piece)  # faster than `PoolSpace.gain`: all of the piece is assignable
+            pool_space.space.add(piece)
             pool_space.owned += piece.size
 
     def lose(self, ring: RingId, addresses: Range) -> None:
-        """As `PoolSpace.lose`, for all pools."""
+        """Own these addresses no longer. Allocated ones stay with their users."""
         for pool_space, piece in self.spaces_in(ring, addresses):
-            pool_space.lose(piece)
+            pool_space.space.remove(piece)
+            pool_space.owned -= piece.size
+            pool_space.in_surplus = True
 
     def remove_free(self, ring: RingId, addresses: Range) -> None:
         """Remove the free and cooling addresses of a range. They are neither allocated nor transferred."""
@@ -314,7 +293,7 @@ class Pools:
         return tuple(chosen)
 
     def _add_pool(self, pool: Pool, cooldown_s: float) -> None:
-        if not all(NAMES.covers(addresses.range) for addresses in pool.ranges):
+        if not is_for_names(pool):
             self._names[pool.network] = (*self._names.get(pool.network, ()), pool.name)
         cooling_s = cooldown_s if pool.cooldown_s is None else float(pool.cooldown_s)
         for family in Family:

@@ -9,11 +9,11 @@ from ring.address import Range, subtract
 from ring.merge import TokenConflict, merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring, Run, Weight
 from weaveipam.core.protocol.codec import run_digests
-from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.effects import Durability, Persist, Publish, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.records import Owned, Record, RecordKey
-from weaveipam.core.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId, by_ring
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +31,16 @@ class RingChange:
     """Addresses with one token and two owners. The rules prevent this, so each is worth a report."""
     persist: Persist | None
     """Write this before you tell others of the change; None if nothing changed."""
+
+    @property
+    def writes(self) -> list[Step]:
+        """`persist` as a list of steps."""
+        return [] if self.persist is None else [self.persist]
+
+    @property
+    def news(self) -> list[Step]:
+        """The step that tells all members of the change; empty if nothing changed."""
+        return [Publish(Ownership(self.ring, self.won))] if self.won else []
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +103,7 @@ class Rings:
 
     def owns(self, ring: RingId, addresses: Range) -> bool:
         """Whether this daemon owns a whole range by the ring. See also `LocalState.has_received`."""
-        mine = (run.stop - run.start for run in self[ring].within(addresses) if run.owner == self._me)
+        mine = (run.size for run in self[ring].within(addresses) if run.owner == self._me)
         return sum(mine) == addresses.size
 
     def all(self) -> Mapping[RingId, Ring]:
@@ -102,10 +112,7 @@ class Rings:
 
     def restore(self, records: Iterable[Owned]) -> None:
         """Load the rings from the records of a store."""
-        runs: dict[RingId, list[Run]] = {}
-        for record in records:
-            runs.setdefault(record.ring, []).append(record.run)
-        for ring, stored in runs.items():
+        for ring, stored in by_ring((record.ring, record.run) for record in records).items():
             self._rings[ring] = Ring.of(stored)
             self._count(ring, (), self._rings[ring])
 
@@ -236,7 +243,7 @@ class Rings:
         sizes: dict[Peer, int] = {}
         for ring in self._rings.values():
             for run in ring:
-                sizes[run.owner] = sizes.get(run.owner, 0) + size_without_names(Range(run.start, run.stop))
+                sizes[run.owner] = sizes.get(run.owner, 0) + size_without_names(run.range)
         return sizes
 
     def _count(self, ring: RingId, removed: Iterable[Run], added: Iterable[Run]) -> None:
@@ -251,17 +258,13 @@ class Rings:
         gained: list[Range] = []
         lost: list[Range] = []
         for run in won:
-            was_mine = [
-                Range(old.start, old.stop)
-                for old in before.within(Range(run.start, run.stop))
-                if old.owner == self._me
-            ]
+            was_mine = [old.range for old in before.within(run.range) if old.owner == self._me]
             if run.owner != self._me:
                 lost += was_mine
             elif was_mine:
-                gained += subtract([Range(run.start, run.stop)], was_mine)
+                gained += subtract([run.range], was_mine)
             else:
-                gained.append(Range(run.start, run.stop))
+                gained.append(run.range)
         return tuple(gained), tuple(lost)
 
 

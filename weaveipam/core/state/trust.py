@@ -75,11 +75,11 @@ class TrustFilter:
         if any(run.token.epoch > EPOCH_MAX for run in ownership.runs):
             return None
         try:
-            return Ring.of(self._believed(ownership, pools))
+            return Ring.of(self._trusted_runs(ownership, pools))
         except ValueError:
             return None
 
-    def _believed(self, ownership: Ownership, pools: Pools) -> Iterator[Run]:
+    def _trusted_runs(self, ownership: Ownership, pools: Pools) -> Iterator[Run]:
         for run in ownership.runs:
             if RULES.trusts(run, self._fenced, self._generation_max):
                 yield from pools.clip(ownership.ring, run)

@@ -16,7 +16,7 @@ from enum import Enum, auto
 
 from ring.address import Range, format_range
 from ring.ring import Peer
-from weaveipam.core.protocol.effects import Level, Report, Step
+from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.messages.transfer import (
     PIECES_MAX,
     Grant,
@@ -155,10 +155,10 @@ class Assembly:
             self.outcome = AssemblyOutcome.FOUND
             text = format_range(self._search.query.pool_slice.ring.family, target.block)
             givers = ",".join(sorted({str(piece.owner) for piece in target.pieces}))
-            return [Report(Level.INFO, "block-assembled", (("range", text), ("peers", givers)))]
+            return [Report.info("block-assembled", range=text, peers=givers)]
         return requests or self._fail(target, "an owner is gone")
 
     def _fail(self, target: Candidate, why: str) -> list[Step]:
         self.outcome = AssemblyOutcome.MOVED
         text = format_range(self._search.query.pool_slice.ring.family, target.block)
-        return [Report(Level.INFO, "block-given-up", (("range", text), ("why", why)))]
+        return [Report.info("block-given-up", range=text, why=why)]

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from ring.address import Range, subtract, union
 from ring.changes import new_owners
 from ring.ring import Peer, Ring
-from weaveipam.core.protocol.values import Allocation, RingId
+from weaveipam.core.protocol.values import Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import can_move
 from weaveipam.core.transfer.defragment import own_blocks
@@ -40,12 +40,9 @@ def idle_names(local: LocalState) -> list[Allocation]:
 
 def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
     """The ranges to give away, in which nothing is in use; sorted. Rings without any are left out."""
-    movable: dict[RingId, list[Range]] = {}
-    for ring, addresses in transferable(local):
-        movable.setdefault(ring, []).append(addresses)
     taken = local.leases.taken()
     spare: dict[RingId, list[Range]] = {}
-    for ring, ranges in movable.items():
+    for ring, ranges in by_ring(transferable(local)).items():
         kept = union((*taken.get(ring, ()), *local.loans.ranges(ring), *_blocks(local, ring)))
         if found := _with_few_fragments(local.rings[ring], local.me, subtract(ranges, kept)):
             spare[ring] = found
@@ -87,7 +84,7 @@ def _with_few_fragments(ring: Ring, me: Peer, unused: Sequence[Range]) -> list[R
         beside = (ring.at(addresses.start - 1), ring.at(addresses.stop))
         return all(run is not None and run.owner == me for run in beside)
 
-    fragments = len(union(Range(run.start, run.stop) for run in ring.owned_by(me)))
+    fragments = len(ring.ranges_of(me))
     gaps = sorted(filter(divides, unused), key=lambda addresses: -addresses.size)
     kept = {gap for gap in gaps[max(0, FRAGMENTS_MAX - fragments) :] if gap.size < LARGE}
     return [addresses for addresses in unused if addresses not in kept]

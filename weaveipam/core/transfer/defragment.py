@@ -102,7 +102,7 @@ def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) 
         pinned = union((*home_ranges.inside(ring), *own_blocks(local, ring)))
         unused: list[Range] = []
         by_pool: defaultdict[str, list[tuple[int, int, Range]]] = defaultdict(list)
-        for addresses in union(Range(run.start, run.stop) for run in runs.owned_by(local.me)):
+        for addresses in runs.ranges_of(local.me):
             free = None if meeting(pinned, addresses) else _free_sizes(local, ring, addresses)
             if free is not None:
                 unused.append(addresses)
@@ -162,5 +162,5 @@ def _beside(island: Range, ring: Ring) -> list[Run]:
 
 def _receiver_of(island: Range, ring: Ring, there: Container[Peer]) -> Peer | None:
     """The owner of the larger range beside an island, who can join both. None if none is reachable."""
-    runs = [(run.stop - run.start, run.owner) for run in _beside(island, ring) if run.owner in there]
+    runs = [(run.size, run.owner) for run in _beside(island, ring) if run.owner in there]
     return max(runs)[1] if runs else None

@@ -15,7 +15,7 @@ from ring.ring import Peer, Ring
 from weaveipam.core.protocol.messages.transfer import Need
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.state.neighbours import Neighbours, reachable
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 
@@ -79,7 +79,7 @@ class DonorChoice:
 
     def reachable(self) -> frozenset[Peer]:
         """The members that seem to be reachable, and this daemon."""
-        return frozenset((self._local.me, *(neighbour.peer for neighbour in self._neighbours.alive())))
+        return reachable(self._local.me, self._neighbours)
 
     def _free_at(self, peer: Peer, query: SpaceQuery) -> int:
         """Roughly how many addresses of the pool a member has free, as it last reported."""

@@ -24,9 +24,9 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRefusal,
     SpaceRequest,
 )
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import ranges_in_words
 from weaveipam.core.protocol.records import Leased, PendingGrant, Record
-from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns
+from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns, by_ring
 from weaveipam.core.state import sticky_names
 from weaveipam.core.state.grants import UNSOLICITED, grant_message
 from weaveipam.core.state.home_ranges import HomeRanges
@@ -34,7 +34,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, as_identity, is_present
 from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
-from weaveipam.core.state.rings import RingChange, combine
+from weaveipam.core.state.rings import combine
 from weaveipam.core.transfer.defragment import GIFTS_MAX, DefragmentTimer, islands
 from weaveipam.core.transfer.grant_contents import (
     TransferredContents,
@@ -43,6 +43,7 @@ from weaveipam.core.transfer.grant_contents import (
     take_contents,
 )
 from weaveipam.core.transfer.leave_plan import RangeBundle
+from weaveipam.core.transfer.peer_requests import PeerMessage
 from weaveipam.core.transfer.range_to_give import take_donation, take_home_range
 
 
@@ -74,10 +75,7 @@ class Giver:
             request: The number of the receiver's request. `UNSOLICITED`: there was none.
             event: The log event.
         """
-        parts: dict[RingId, list[Range]] = {}
-        for ring, addresses in bundle.parts:
-            parts.setdefault(ring, []).append(addresses)
-        contents = take_contents(self._local, parts, bundle.receiver)
+        contents = take_contents(self._local, by_ring(bundle.parts), bundle.receiver)
         return self._send(contents, bundle.receiver, request, event, now)
 
     def _send(
@@ -97,10 +95,10 @@ class Giver:
             contents.cooling,
         )
         self.grants.add(record, request, now)
-        ranges = ", ".join(
-            range_in_words(change.ring.family, addresses)
+        ranges = ranges_in_words(
+            (change.ring, addresses)
             for change in contents.changes
-            for addresses in union(Range(run.start, run.stop) for run in change.won)
+            for addresses in union(run.range for run in change.won)
         )
         fields = (("peer", str(receiver)), ("range", ranges), ("leases", len(contents.leases)))
         return [
@@ -119,26 +117,26 @@ class Giver:
         if not self._local.readiness.serving or not known or not self.can_receive(header.sender):
             # A late packet may be from an old identity or a dead daemon, which would never use the grant.
             # A daemon that only seems dead asks again after it has refuted that.
-            return [Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.NOT_READY))]
+            return refuse(header, request, RefusalReason.NOT_READY)
         if self._local.pools[request.pool].per_node:  # given as whole blocks only
-            return [Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.NONE_FREE))]
+            return refuse(header, request, RefusalReason.NONE_FREE)
         pool_space = self._local.pools.spaces[pool_slice]
         if request.need is Need.LOOK:
             lowest = pool_space.space.lowest(request.size, request.within)
             if lowest is not None:
                 return [Tell(header.endpoint, PieceFindings(request.request, (lowest,)))]
-            return [Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.NONE_FREE))]
+            return refuse(header, request, RefusalReason.NONE_FREE)
         kept = sticky_names.grantable_allocation(self._local, request)
         if kept is not None:
             return self.move_name(kept, header.sender, now, request.request)
         shared = sticky_names.shared_allocation(self._local, request)
         if shared is not None:
-            return [Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.TAKEN, shared))]
+            return refuse(header, request, RefusalReason.TAKEN, shared)
         cooling_here = pool_space.space.cooling_ranges() if request.need is Need.COOLING else ()
         addresses = self._donate(pool_slice, request, header.sender)
         if addresses is None:
             reason = RefusalReason.TAKEN if self._all_in_use(request) else RefusalReason.NONE_FREE
-            return [Tell(header.endpoint, SpaceRefusal(request.request, reason))]
+            return refuse(header, request, reason)
         cooling = [
             CoolingRange(request.ring, both)
             for addresses_here in sorted(cooling_here)
@@ -219,7 +217,7 @@ class Giver:
     def survey(self, header: Header, survey: PieceSurvey) -> list[Step]:
         """Tell a peer that assembles a block which of the pieces are free here as a whole."""
         if not self._local.readiness.serving:
-            return [Tell(header.endpoint, SpaceRefusal(survey.request, RefusalReason.NOT_READY))]
+            return refuse(header, survey, RefusalReason.NOT_READY)
         pool_slice = PoolSlice(survey.pool, survey.ring)
         free = tuple(addresses for addresses in survey.pieces if self._is_free(pool_slice, addresses))
         return [Tell(header.endpoint, PieceFindings(survey.request, free))]
@@ -229,14 +227,14 @@ class Giver:
         if self.grants.answered(header.sender, request.request):
             return []
         if not self._local.readiness.serving or not self.can_receive(header.sender):
-            return [Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.NOT_READY))]
+            return refuse(header, request, RefusalReason.NOT_READY)
         pool_slice = PoolSlice(request.pool, request.ring)
         pool_space = self._local.pools.spaces.get(pool_slice)
         collecting = None if pool_space is None else pool_space.collecting
         mine = collecting is not None and collecting.meet(request.piece) and self._local.me < header.sender
         # Without the order of names, two daemons could swap pieces for ever.
         if mine or not self._is_free(pool_slice, request.piece, header.sender):
-            return [Tell(header.endpoint, SpaceRefusal(request.request, RefusalReason.NONE_FREE))]
+            return refuse(header, request, RefusalReason.NONE_FREE)
         # All loans in it are the sender's, or `_is_free` would have refused.
         lent = meeting(self._local.loans.ranges(pool_slice.ring), request.piece)
         cooling = [CoolingRange(pool_slice.ring, addresses) for addresses in lent]
@@ -336,6 +334,8 @@ class Giver:
         )
 
 
-def persisted(change: RingChange) -> list[Step]:
-    """The step that writes a ring change to disk. Nothing if nothing changed."""
-    return [] if change.persist is None else [change.persist]
+def refuse(
+    header: Header, request: PeerMessage, reason: RefusalReason, held: Allocation | None = None
+) -> list[Step]:
+    """Answer the request of a member with a refusal. `held` is as in `SpaceRefusal`."""
+    return [Tell(header.endpoint, SpaceRefusal(request.request, reason, held))]

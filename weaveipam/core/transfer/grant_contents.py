@@ -18,11 +18,11 @@ from dataclasses import dataclass, replace
 from ring.address import Range, meeting, subtract, union
 from ring.changes import grant
 from ring.ring import Peer, Ring, Run
-from weaveipam.core.protocol.effects import Durability, Level, Persist, Publish, Report, Step
+from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.keys import shared_key
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.transfer import Grant
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import ranges_in_words
 from weaveipam.core.protocol.records import Departing, Leased, Record
 from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId
 from weaveipam.core.state.local_state import LocalState
@@ -50,16 +50,10 @@ def take_contents(
     cooling: list[CoolingRange] = []
     for ring, ranges in parts.items():
         for addresses in ranges:
-            leases.update(
-                {
-                    (allocation.network, allocation.key): allocation
-                    for allocation in local.leases.within(ring, addresses)
-                }
-            )
+            for allocation in local.leases.within(ring, addresses):
+                leases[allocation.network, allocation.key] = allocation
             for pool_space, piece in local.pools.spaces_in(ring, addresses):
-                cooling += [
-                    CoolingRange(ring, addresses) for addresses in pool_space.space.cooling_within(piece)
-                ]
+                cooling += [CoolingRange(ring, part) for part in pool_space.space.cooling_within(piece)]
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
             local.pools.lose(ring, addresses)
         changes.append(_restate(local, ring, ranges, receiver))
@@ -81,7 +75,7 @@ def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
     changes = []
     for ring in local.pools.rings() if peer not in local.departing else ():
         runs = [run for run in local.rings[ring].owned_by(local.me) if run.author == peer]
-        given = (Range(run.start, run.stop) for run in runs)
+        given = (run.range for run in runs)
         changes.append(_restate(local, ring, subtract(given, local.awaited(runs)), local.me))
     local.departing[peer] = attempt
     return _commit(changes, Persist((Departing(peer, attempt),), (), Durability.HOST))
@@ -109,23 +103,20 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
 def _commit(changes: Sequence[RingChange], *others: Persist | None) -> list[Step]:
     """One commit of ring changes and other records. The changes are published after it."""
     writes = [write for write in (*(change.persist for change in changes), *others) if write is not None]
-    news = (Publish(Ownership(change.ring, change.won)) for change in changes if change.won)
+    news = (step for change in changes for step in change.news)
     return [replace(combine(*writes), durability=Durability.HOST), *news] if writes else []
 
 
 def parts_of(message: Grant) -> list[Ownership]:
     """The ownership statements of a grant, one for each ring."""
-    return [
-        Ownership(message.ring, message.runs),
-        *(Ownership(ring_part.ring, ring_part.runs) for ring_part in message.also),
-    ]
+    others = (Ownership(part.ring, part.runs) for part in message.also)
+    return [Ownership(message.ring, message.runs), *others]
 
 
-def is_accepted_whole(parts: Sequence[Ownership], believed: Sequence[Ring | None]) -> bool:
+def is_accepted_whole(parts: Sequence[Ownership], trusted: Sequence[Ring | None]) -> bool:
     """Whether this daemon accepts all statements of a grant."""
-    return sum(run.stop - run.start for ring in believed if ring for run in ring) == sum(
-        run.stop - run.start for part in parts for run in part.runs
-    )
+    granted = sum(run.size for part in parts for run in part.runs)
+    return sum(run.size for ring in trusted if ring for run in ring) == granted
 
 
 def is_withheld(local: LocalState, message: Grant) -> bool:
@@ -193,12 +184,7 @@ def _restate(local: LocalState, ring: RingId, ranges: Iterable[Range], owner: Pe
 
 def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
     """The awaited ranges of a grant, found piece by piece, as this ring may have joined the runs."""
-    pieces = [
-        piece
-        for run in runs
-        for piece in local.rings[ring].within(Range(run.start, run.stop))
-        if piece[2:] == run[2:]
-    ]
+    pieces = [piece for run in runs for piece in local.rings[ring].within(run.range) if piece[2:] == run[2:]]
     return local.awaited(pieces)
 
 
@@ -219,8 +205,7 @@ def _receive_lease(
 
 def report_name_lost(allocation: Allocation) -> Report:
     """Report that a sticky name has lost its addresses."""
-    fields = (("name", allocation.name), ("range", _text(allocation.ranges)))
-    return Report(Level.WARNING, "name-lost", fields)
+    return Report.warning("name-lost", name=allocation.name, range=ranges_in_words(allocation.ranges))
 
 
 def keep_lease(
@@ -229,12 +214,11 @@ def keep_lease(
     """Keep an allocation that another daemon had. If its key is in use here, it gets another one."""
     ranges = allocation.ranges
     if any(local.leases.within(ring, addresses) for ring, addresses in ranges):
-        text = _text(ranges)
+        text = ranges_in_words(ranges)
         detail = (
             f"{text} is in use twice: by key {allocation.key}, transferred from {donor}, and by a key here"
         )
-        fields = (("range", text), ("detail", detail))
-        return None, [Report(Level.ERROR, "address-in-use-twice", fields)]
+        return None, [Report.error("address-in-use-twice", range=text, detail=detail)]
     key = allocation.key
     while local.leases.get(allocation.network, key) is not None:
         key = renamed_key(key, donor)
@@ -243,13 +227,9 @@ def keep_lease(
     if kept == allocation:
         return kept, []
     detail = f"{donor} transferred key {allocation.key}, which is in use here. The new key is {key}"
-    return kept, [Report(Level.WARNING, "key-renamed", (("key", key), ("detail", detail)))]
+    return kept, [Report.warning("key-renamed", key=key, detail=detail)]
 
 
 def renamed_key(key: str, donor: str) -> str:
     """The new key of a transferred allocation whose key is in use here."""
     return f"{key} of {donor}"
-
-
-def _text(ranges: Sequence[tuple[RingId, Range]]) -> str:
-    return ", ".join(range_in_words(ring.family, addresses) for ring, addresses in ranges)

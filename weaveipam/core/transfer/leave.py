@@ -24,7 +24,6 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import (
     Durability,
     FinishLeave,
-    Level,
     Persist,
     Reply,
     Report,
@@ -160,7 +159,7 @@ class Leaver:
         self._accepts, self._done_since, self._wake_at = {}, math.inf, now
         steps: list[Step] = [Persist((Leaving(self._attempt),), (), Durability.HOST)]
         detail = "this daemon leaves the cluster: it allocates nothing, and transfers its ranges"
-        steps.append(Report(Level.INFO, "leaving", (("detail", detail),)))
+        steps.append(Report.info("leaving", detail=detail))
         own = [lease for lease in self._local.leases if is_of_node(lease.key, self._local.me.name)]
         steps += LeaseManager(self._local).release(own, now)
         return [*steps, *self.wake(now), Reply(request_id, self.departure())]
@@ -174,7 +173,7 @@ class Leaver:
         if self.leaving:
             self.leaving, self._wake_at = False, math.inf
             steps.append(Persist((Leaving(self._attempt, stays=True),), (), Durability.HOST))
-            steps.append(Report(Level.INFO, "staying"))
+            steps.append(Report.info("staying"))
             for neighbour in self._neighbours.alive():
                 steps += self._tell_staying(neighbour.peer, neighbour.endpoint, self._attempt)
         return [*steps, Reply(request_id, self.departure())]
@@ -304,7 +303,7 @@ class Leaver:
         self.left = True
         self._wake_at, self._stop_at = now, now + self._local.settings.leave_pause_s
         detail = "other members have all ranges of this daemon. It ends now"
-        return [FinishLeave(), Report(Level.INFO, "left", (("detail", detail),))]
+        return [FinishLeave(), Report.info("left", detail=detail)]
 
     def _members(self) -> list[Peer]:
         return [

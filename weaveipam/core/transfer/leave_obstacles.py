@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ring.address import Range, format_range, union
+from ring.address import Range, format_range
 from weaveipam.core.protocol.keys import is_of_node
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import ranges_in_words
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.foreign import is_owned_here
 from weaveipam.core.state.local_state import LocalState
@@ -18,11 +18,7 @@ SHOWN_MAX = 10
 
 def owned(local: LocalState) -> list[tuple[RingId, Range]]:
     """The ranges that this daemon still owns."""
-    return [
-        (ring, addresses)
-        for ring in local.pools.rings()
-        for addresses in union(Range(run.start, run.stop) for run in local.rings[ring].owned_by(local.me))
-    ]
+    return [(ring, part) for ring in local.pools.rings() for part in local.rings[ring].ranges_of(local.me)]
 
 
 def obstacles(local: LocalState) -> list[Allocation]:
@@ -63,7 +59,7 @@ def why_not_give(local: LocalState) -> str:
     waits = why_not_end(local)
     if waits or transferable(local):
         return waits
-    ranges = ", ".join(range_in_words(ring.family, addresses) for ring, addresses in owned(local)[:SHOWN_MAX])
+    ranges = ranges_in_words(owned(local)[:SHOWN_MAX])
     return f"{ranges} cannot be transferred yet: grants of other members for it have not arrived"
 
 

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from ring.address import Range, meeting, subtract, union
 from ring.changes import new_owners
 from ring.ring import Peer
-from weaveipam.core.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId, by_ring
 from weaveipam.core.state.leases import ranges_held
 from weaveipam.core.state.local_state import LocalState
 
@@ -41,11 +41,10 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     for ring in local.pools.rings():
         runs = tuple(local.rings[ring].owned_by(local.me))
         pinned = union((*local.awaited(runs), *local.cooldowns.withheld(ring)))
-        owned = union(Range(run.start, run.stop) for run in runs)
         allocated = ranges_held(ring, local.leases)
         found += [
             (ring, addresses)
-            for addresses in subtract(owned, pinned)
+            for addresses in subtract((run.range for run in runs), pinned)
             if _is_accounted_for(local, ring, addresses, allocated)
         ]
     return found
@@ -88,10 +87,7 @@ def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[RangeB
 
 def _contain_whole_leases(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:
     """Whether all keys with several addresses have all of them in some bundles."""
-    ranges: dict[RingId, list[Range]] = {}
-    for bundle in bundles:
-        for ring, addresses in bundle.parts:
-            ranges.setdefault(ring, []).append(addresses)
+    ranges = by_ring(part for bundle in bundles for part in bundle.parts)
     return all(
         meeting(ranges.get(ring, ()), addresses) == (addresses,)
         for lease in local.leases

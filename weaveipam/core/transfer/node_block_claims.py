@@ -16,15 +16,14 @@ from random import Random
 
 from ring.address import Family, Range, format_range
 from ring.ring import Ring
-from weaveipam.core.protocol.effects import Level, Report, Step
+from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.messages.transfer import Grant, RefusalReason, SpaceRefusal
 from weaveipam.core.state.home_ranges import selects_node
 from weaveipam.core.state.leases import ranges_held
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.state.neighbours import Neighbours, reachable
 from weaveipam.core.state.node_blocks import block_of, block_size, blocks_of, claim, ranges_of, spare_blocks
 from weaveipam.core.state.pools import Pools, PoolSlice
-from weaveipam.core.state.rings import RingChange
 from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
@@ -181,12 +180,8 @@ class NodeBlockClaims:
 
     def _restore(self, pool_slice: PoolSlice, now: float) -> list[Step]:
         """Use the block that this node had before a restart, or take a new one."""
-        block = block_of(
-            self._local.me,
-            self._local.rings[pool_slice.ring],
-            self._areas(pool_slice),
-            self._parts[pool_slice],
-        )
+        ring, areas = self._local.rings[pool_slice.ring], self._areas(pool_slice)
+        block = block_of(self._local.me, ring, areas, self._parts[pool_slice])
         if block is None or not self._may_have(pool_slice, block):
             return self._take(pool_slice, now)
         self.blocks[pool_slice] = block
@@ -224,7 +219,7 @@ class NodeBlockClaims:
         self._local.pools.spaces[pool_slice].collecting = None
         self.blocks[pool_slice] = target
         text = format_range(pool_slice.ring.family, target)
-        taken = Report(Level.INFO, "block-taken", (("pool", pool_slice.pool), ("range", text)))
+        taken = Report.info("block-taken", pool=pool_slice.pool, range=text)
         return [*self._state(pool_slice, target, now), taken]
 
     def _choose(self, pool_slice: PoolSlice, now: float) -> Range | None:
@@ -238,7 +233,7 @@ class NodeBlockClaims:
         ring, size = self._local.rings[pool_slice.ring], self._parts[pool_slice]
         areas = self._areas(pool_slice)
         have = blocks_of(ring, areas, size)
-        there = {self._local.me, *(neighbour.peer for neighbour in self._neighbours.alive())}
+        there = reachable(self._local.me, self._neighbours)
         self._skipped = {key: until for key, until in self._skipped.items() if until > now}
         skipped = [block for place, block in self._skipped if place == pool_slice]
         if self._local.pools[pool_slice.pool].pod_cidr:
@@ -274,6 +269,5 @@ class NodeBlockClaims:
 
     def _state(self, pool_slice: PoolSlice, block: Range, now: float) -> list[Step]:
         delta = claim(self._local.rings[pool_slice.ring], self._areas(pool_slice), block, self._local.me)
-        change: RingChange = self._local.merge(pool_slice.ring, delta)
-        persist = [] if change.persist is None else [change.persist]
-        return [*persist, *self._local.announce(change, now)]
+        change = self._local.merge(pool_slice.ring, delta)
+        return [*change.writes, *self._local.announce(change, now)]

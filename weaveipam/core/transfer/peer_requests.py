@@ -28,7 +28,7 @@ from weaveipam.core.state.neighbours import Neighbours, as_identity
 from weaveipam.core.transfer.block_candidates import pieces_of
 from weaveipam.core.transfer.space_query import SpaceQuery
 
-Request: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
+PeerMessage: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
 PeerAnswer: TypeAlias = Grant | PieceFindings | SpaceRefusal
 
 
@@ -47,7 +47,7 @@ class PeerRequest:
     query: SpaceQuery
     """The query that the request serves."""
     peer: Peer
-    message: Request
+    message: PeerMessage
     repeats_left: int
     wake_at: float
     """Seconds on the monotonic clock: when to repeat the request, or to give up."""
@@ -80,7 +80,7 @@ class PeerRequests:
         requester: Requester,
         query: SpaceQuery,
         owner: Peer,
-        message: Request,
+        message: PeerMessage,
         now: float,
         tries: int | None = None,
     ) -> list[Step]:
@@ -117,13 +117,8 @@ class PeerRequests:
         piece = next((piece for piece in pieces if piece.owner != me), None)
         if piece is None:
             return None
-        return self.ask(
-            requester,
-            query,
-            piece.owner,
-            PieceRequest(0, pool_slice.pool, pool_slice.ring, piece.addresses),
-            now,
-        )
+        request = PieceRequest(0, pool_slice.pool, pool_slice.ring, piece.addresses)
+        return self.ask(requester, query, piece.owner, request, now)
 
     def receive(self, sender: Peer, answer: PeerAnswer, now: float) -> list[Step]:
         """Handle an answer. Late and repeated answers, and those of other members, are ignored."""

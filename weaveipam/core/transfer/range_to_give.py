@@ -80,4 +80,4 @@ def take_home_range(
 def _owned(ring: Ring, ranges: Sequence[Range], peer: Peer) -> int:
     """How many addresses of some ranges a peer owns."""
     runs = (run for addresses in ranges for run in ring.within(addresses))
-    return sum(run.stop - run.start for run in runs if run.owner == peer)
+    return sum(run.size for run in runs if run.owner == peer)

@@ -24,7 +24,7 @@ from typing import TypeAlias
 
 from ring.address import Range, meeting
 from ring.ring import Peer
-from weaveipam.core.protocol.effects import Level, Report, Step, Tell
+from weaveipam.core.protocol.effects import Report, Step, Tell
 from weaveipam.core.protocol.keys import is_shared
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
@@ -36,7 +36,7 @@ from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, as_identity
 from weaveipam.core.state.sticky_names import can_move
-from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.give import Giver, refuse
 from weaveipam.core.transfer.grant_contents import renamed_key
 
 _Wanted: TypeAlias = tuple[Loan, Peer]
@@ -196,7 +196,7 @@ class Reclaimer:
             Lent(loan, header.sender, request.request), allocation, now + self._local.settings.loan_s
         )
         reason = RefusalReason.NOT_READY if allocation is None else RefusalReason.TAKEN
-        return [*steps, Tell(header.endpoint, SpaceRefusal(request.request, reason, allocation))]
+        return [*steps, *refuse(header, request, reason, allocation)]
 
     def _prolong_loans(self, now: float) -> None:
         """Keep what daemons have reserved that are down: they cannot renew it, and their pods still run."""
@@ -249,4 +249,4 @@ def describe_conflict(found: UsedTwice) -> str:
 def _report_twice(loan: Loan, user: KeyHolder, other: KeyHolder) -> Report:
     detail = describe_conflict(UsedTwice(loan.ring, loan.range, user, other))
     text = range_in_words(loan.ring.family, loan.range)
-    return Report(Level.ERROR, "address-in-use-twice", (("range", text), ("detail", detail)))
+    return Report.error("address-in-use-twice", range=text, detail=detail)

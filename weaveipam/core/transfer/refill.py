@@ -47,9 +47,8 @@ class Refiller:
 
     def queries(self, pool_slice: PoolSlice) -> list[SpaceQuery]:
         """The queries for one pool slice; none if it has enough."""
-        if (
-            pool_slice.reserved or not self._leaver.wants_ranges
-        ):  # reserved addresses are asked for one by one
+        # Reserved addresses are asked for one by one.
+        if pool_slice.reserved or not self._leaver.wants_ranges:
             return []
         queries = [SpaceQuery(pool_slice, (), 1)] if self._is_low(pool_slice) else []
         home = self._home_ranges.of(pool_slice)

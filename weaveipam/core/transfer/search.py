@@ -104,11 +104,7 @@ class Searches:
         """The pools changed: end the searches in removed ones."""
         for query in [*self._searches, *self._sequential]:
             if query.pool_slice not in self._local.pools.spaces:
-                self._end(query)
-
-    def cancel(self, query: SpaceQuery) -> None:
-        """End the search for a query, whose addresses may have another owner. Try its clients again."""
-        self._end(query)
+                self.cancel(query)
 
     # Beginning
 
@@ -118,7 +114,7 @@ class Searches:
             return []
         known = self._searches.get(query)
         if self._sequential.should_ask(query, known):
-            self._end(query)
+            self.cancel(query)
             return self._ask_lower(query, now)
         if known is not None and known.need is not Need.REFILL:
             return []
@@ -140,7 +136,7 @@ class Searches:
         needed = dict.fromkeys(self._refiller.all_queries())
         for query, search in list(self._searches.items()):
             if search.need is Need.REFILL and query not in needed:
-                self._end(query)
+                self.cancel(query)
         return self._refill(needed, now)
 
     def _refill(self, queries: Iterable[SpaceQuery], now: float) -> list[Step]:
@@ -181,7 +177,7 @@ class Searches:
             self._to_retry[query] = None
             search.came, search.resume_at = True, now
             return []
-        self._end(query)
+        self.cancel(query)
         return self._refill(self._refiller.queries(query.pool_slice), now)
 
     def wake(self, now: float) -> list[Step]:
@@ -195,10 +191,10 @@ class Searches:
         query = search.query
         search.resume_at = math.inf
         if search.need is not Need.REFILL and not self._waiting.awaits(query):
-            self._end(query)
+            self.cancel(query)
             return self._refill(self._refiller.queries(query.pool_slice), now)
         if search.came:  # clients that still wait got nothing of the grant
-            self._end(query)
+            self.cancel(query)
             return self.start(query, now)
         moves = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
         if search.moves < 0:
@@ -242,7 +238,7 @@ class Searches:
             return steps
         self._assemblies.pop(search.query).end()
         if assembly.outcome is AssemblyOutcome.FOUND:
-            self._end(search.query)
+            self.cancel(search.query)
             self._note_lowest(search.query)
             self._to_retry[search.query] = None
         elif assembly.outcome is AssemblyOutcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
@@ -292,8 +288,8 @@ class Searches:
             pause_s = self._local.settings.refill_pause_s * 2**doublings * (0.5 + self._rng.random() / 2)
             search.again(now + pause_s)
 
-    def _end(self, query: SpaceQuery) -> None:
-        """Drop all that is under way for a query."""
+    def cancel(self, query: SpaceQuery) -> None:
+        """End the search for a query, with its block assembly and its unanswered requests."""
         self._searches.pop(query, None)
         self._sequential.end(query)
         if query in self._assemblies:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -64,6 +65,15 @@ def name_of(found: Object) -> str:
     return f"{found.get('kind')} {table(found, 'metadata').get('name', 'without a name')}"
 
 
+@contextmanager
+def errors_of(item: Object) -> Iterator[None]:
+    """Put the kind and name of an object before the message of each `FormatError` in this context."""
+    try:
+        yield
+    except FormatError as error:
+        raise FormatError(f"{name_of(item)}: {error}") from None
+
+
 class SpecKeys(NamedTuple):
     """The keys in `spec` of one kind of object."""
 
@@ -85,15 +95,13 @@ def sorted_by_kind(
     found: dict[str, list[Object]] = {kind: [] for kind in kinds}
     unknown: set[str] = set()
     for item in objects:
-        try:
+        with errors_of(item):
             if _is_among(item, versions, kinds):
                 kind, spec = item["kind"], item.get("spec")
                 keys = unknown_keys(item, ("spec", "metadata"), ("apiVersion", "kind", "status"))
                 inner = unknown_keys(spec, *kinds[kind]) if isinstance(spec, Mapping) else ()
                 unknown.update(f"{short(key)} in {kind}" for key in (*keys, *inner))
                 found[kind].append(item)
-        except FormatError as error:
-            raise FormatError(f"{name_of(item)}: {error}") from None
     return found, {"ignored_keys": ", ".join(sorted(unknown))} if unknown else {}
 
 

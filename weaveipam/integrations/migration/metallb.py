@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_range, parse_range
@@ -16,6 +15,7 @@ from weaveipam.core.protocol.selectors import Selector
 from weaveipam.integrations.migration.cluster import (
     Object,
     SpecKeys,
+    errors_of,
     items,
     name_of,
     sorted_by_kind,
@@ -107,12 +107,12 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
     gaps = list(_other_objects(objects))
     advertisements = []
     for item in (*_by_name(found[LAYER_2]).values(), *_by_name(found[BGP]).values()):
-        with _about(item):
+        with errors_of(item):
             advertisements.append(_advertisement(item))
             gaps += _advertisement_gaps(item, pools)
     tables = []
     for name, item in pools.items():
-        with _about(item):
+        with errors_of(item):
             labels = table(table(item, "metadata"), "labels")
             labels = {key: label_text(value) for key, value in labels.items()}
             own = [each for each in advertisements if each.covers(name, labels)]
@@ -121,20 +121,11 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
     return Conversion(tables, list(dict.fromkeys(gaps)), facts)
 
 
-@contextmanager
-def _about(item: Object) -> Iterator[None]:
-    """Names an object in the errors of this context."""
-    try:
-        yield
-    except FormatError as error:
-        raise FormatError(f"{name_of(item)}: {error}") from None
-
-
 def _by_name(objects: Iterable[Object]) -> dict[str, Object]:
     """Objects of one kind, sorted. Several files may have the same one."""
     found: dict[str, Object] = {}
     for item in objects:
-        with _about(item):
+        with errors_of(item):
             name = label_text(table(item, "metadata").get("name"))
             if not name:
                 raise FormatError("metadata.name is missing")

@@ -1,8 +1,8 @@
 """
 The changes of a ring: by an owner, and by a decision.
 
-Each function returns the change as a small ring. Its author merges it like everybody else, after writing it
-to disk.
+Each function returns the change as a small ring. Its author merges it as all other daemons do, after writing
+it to disk.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def take_over(ring: Ring, removed: Collection[Peer], receivers: Sequence[Peer], 
 
 def new_owners(ring: Ring, gone: Collection[Peer], receivers: Sequence[Peer]) -> list[tuple[Range, Peer]]:
     """
-    Who should get the addresses of members that are removed or leave, by address.
+    The new owner of each range of members that are removed or leave, sorted by address.
 
     A range goes to the owner of a neighbouring one, if it is no larger than what a receiver owns on average
     afterwards. Larger ranges are divided at multiples of a power of two. Receivers with few addresses come

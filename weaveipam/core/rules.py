@@ -181,7 +181,7 @@ class Rules:
 
     def may_admit(self, vote: Vote | None) -> bool:
         """
-        `enrols`: an elector admits nobody between its acceptance and the end of the decision.
+        `enrols`: an elector admits no member between its acceptance and the end of the decision.
 
         The decision would not know the new member.
         """

@@ -1,1 +1,1 @@
-"""What all members agree on: removals, admissions, and changes of pools.  A form of Paxos."""
+"""Decisions of the members, with a form of Paxos: removals, admissions, and changes of pools."""

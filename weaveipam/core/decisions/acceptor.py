@@ -54,7 +54,7 @@ RunsDigest: TypeAlias = Callable[[RingRuns], int]
 
 @dataclass(frozen=True, slots=True)
 class AcceptorState:
-    """What one member has stored about decisions."""
+    """The stored state of one member's acceptor. Immutable: each change returns the next state."""
 
     me: Peer
     config: ClusterConfig
@@ -124,7 +124,8 @@ class AcceptorState:
         """
         Addresses that this member does not give out now: those it promised, and those its vote removes.
 
-        If an address of a vote could be in use, nobody could tell whether all others have accepted it.
+        If an address of a vote could be in use, a proposer could not tell whether all others have accepted
+        it.
         """
         if self.vote is None:
             return self.withholds
@@ -342,7 +343,7 @@ def statements_about(
     known: Known, fenced: Collection[Peer], spans: Iterable[RingRanges]
 ) -> tuple[RingRuns, ...]:
     """
-    All that is known of some addresses, and of those that fenced members own or have made statements about.
+    The known runs within `spans`, and those that fenced members own or have stated; by ring.
 
     Cost: linear in the runs of all rings.
     """
@@ -366,7 +367,7 @@ def promise_reply(
     uses: Iterable[AddressUse] = (),
     foreign_uses: tuple[RingRanges, ...] = (),
 ) -> Promise:
-    """The answer of a member that has promised, with all that it knows about the addresses in question."""
+    """The `Promise` of a member, with its statements about the addresses that the ballot concerns."""
     statements = statements_about(known, {*request.fenced, *state.config.closed}, request.spans)
     same = sum(map(digest, statements)) % TOTALS == request.digest
     elector = state.me in state.config.electors
@@ -398,17 +399,17 @@ class Acceptor:
         """When each member was last heard, and its highest wire version."""
 
     def restore(self, birth: Birth, records: Sequence[Record]) -> None:
-        """Go on with the state that is on disk."""
+        """Load the state from the records of the store."""
         self._key = digest_key(birth)
         self._set_state(AcceptorState.restore(self.me, birth, records))
 
     @property
     def rings(self) -> Known:
-        """All rings."""
+        """All rings of this daemon, by id."""
         return self._local.rings.all()
 
     def save(self, state: AcceptorState, now: float) -> list[Persist]:
-        """Take the next state.  The write comes before any message that depends on it."""
+        """Switch to a new state. Perform the returned write before any message that depends on it."""
         persist = self._change_state(state, now)
         return [persist] if persist.put or persist.delete else []
 
@@ -469,7 +470,7 @@ class Acceptor:
         return {peer for peer, (_, speaks) in self._heard.items() if speaks < wire_version}
 
     def heard_lately(self, peers: Collection[Peer], now: float) -> list[Peer]:
-        """Those of some members that this one has heard within `recently_heard_s`, sorted."""
+        """Those of `peers` that have sent a packet within `recently_heard_s`, sorted."""
         since = now - self._settings.recently_heard_s
         return sorted(peer for peer in peers if self.heard_at(peer) > since)
 

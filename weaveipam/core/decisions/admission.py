@@ -1,4 +1,4 @@
-"""How a new daemon is admitted: it asks each elector, until a majority of them has admitted it."""
+"""Gets a new daemon admitted: it asks each elector, until a majority has put it on the roster."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Admission:
         self._settings = settings
         self._neighbours = neighbours
         self._number = -1
-        """How many decisions were made when these electors answered.  The next one may change them."""
+        """The number of decisions when `admitted_by` answered. The next decision may change the electors."""
         self.admitted_by: frozenset[Peer] = frozenset()
         self.wake_at = math.inf
         """Seconds on the monotonic clock: when to ask again."""
@@ -27,7 +27,7 @@ class Admission:
         """The identity of this daemon that has left before this one, see `AdmissionRequest.earlier`."""
 
     def start(self, now: float) -> None:
-        """Begin to ask."""
+        """Ask the electors from the next `wake` on."""
         self.wake_at = now
 
     def wake(self, state: AcceptorState, now: float) -> list[Tell]:
@@ -53,7 +53,7 @@ class Admission:
             self.admitted_by |= {elector}
 
     def why(self, state: AcceptorState, advise: Advise) -> str:
-        """Which electors have not answered, and what to do."""
+        """A sentence that names the electors which have not answered, with advice."""
         silent = state.electors - self.admitted_by
         names = ", ".join(display_name(elector, self._neighbours) for elector in sorted(silent))
         waits = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"

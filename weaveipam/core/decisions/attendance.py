@@ -1,5 +1,5 @@
 """
-Which members can take part in a decision now.
+Tracks which members can take part in a decision now.
 
 All of this comes from gossip, and may be wrong.  It decides when to begin a ballot and how long to wait, but
 never what a decision may take.
@@ -33,7 +33,7 @@ class Attendance:
         self._asked: frozenset[Peer] = frozenset()
         """The members of the last ballot.  Only electors know all members before they have asked."""
         self._silent_since: dict[Peer, float] = {}
-        """Those that did not promise.  Gossip needs some more seconds to find out that they are away."""
+        """Since when each of them has not promised. Gossip needs longer to find out that it is away."""
         self._unconfirmed: tuple[RingRanges, ...] = ()
         """Addresses that recent ballots could not take, as no member that promised has them."""
         self._unconfirmed_by: frozenset[Peer] = frozenset()
@@ -42,7 +42,7 @@ class Attendance:
         self._unconfirmed_until = -math.inf
 
     def note(self, proposal: Proposal, now: float) -> None:
-        """Note who has promised, when the proposer stops waiting."""
+        """Record the members that have not promised. Call it when the proposer stops waiting for them."""
         self._asked = proposal.quorum
         silent = proposal.quorum - proposal.promised
         self._silent_since = {member: self._silent_since.get(member, now) for member in silent}
@@ -80,7 +80,7 @@ class Attendance:
         return members - state.fenced - state.config.former_peers - self.present()
 
     def missing_electors(self) -> frozenset[Peer]:
-        """The absent electors, if a majority decides and the others are none; otherwise empty."""
+        """The absent electors, if a majority must decide and the present ones are too few; else empty."""
         state = self._acceptor.state
         present = frozenset(filter(self.is_present, state.electors))
         is_lost = state.config.by_majority and not RULES.is_majority(state.electors, present)
@@ -102,7 +102,7 @@ class Attendance:
         return bool(self.older())
 
     def older(self) -> set[Peer]:
-        """The present members of such a release."""
+        """The present members whose release needs all members for each decision."""
         former = self._acceptor.state.config.former_peers
         return set(filter(self.is_present, self._acceptor.speaking_before(MAJORITY_SINCE) - former))
 
@@ -112,7 +112,7 @@ class Attendance:
         """
         The absent members for which changes wait outside of a ballot, each with the addresses it may own.
 
-        Empty if all members must answer anyway.  A change that this member has accepted waits for nobody.
+        Empty if all members must answer anyway.  A change that this member has accepted does not wait.
         """
         state = self._acceptor.state
         command = None if state.vote is None else state.vote.command

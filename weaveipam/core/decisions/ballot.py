@@ -39,7 +39,7 @@ DIVIDED_RANGES_MAX = 64
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DecisionRequest:
-    """What an operator, a client or `Housekeeping` wants to be decided."""
+    """The changes that an operator, a client or `Housekeeping` asks the members to decide."""
 
     removes: frozenset[Peer] = frozenset()
     forced: frozenset[Peer] = frozenset()
@@ -82,7 +82,7 @@ class DecisionRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proposal:
-    """What the proposer of one ballot knows."""
+    """The state of one ballot at its proposer. Immutable: each change returns the next state."""
 
     state: AcceptorState
     """The proposer's own state when the ballot began."""
@@ -102,25 +102,25 @@ class Proposal:
     quorum: frozenset[Peer]
     """All members that remain, as far as they are known."""
     asked: int = 1
-    """How often the proposer has asked for promises in this ballot."""
+    """The number of `Prepare` rounds in this ballot so far."""
     promised: frozenset[Peer] = frozenset()
-    """Members that have promised since it asked last."""
+    """Members that have promised in the current round."""
     heard: frozenset[tuple[Peer, Peer]] = frozenset()
-    """Those of them that have just heard from a member to remove, each with that member."""
+    """Pairs of a member that has promised, and a member to remove that it has just heard from."""
     owned: frozenset[tuple[Peer, RingRanges]] = frozenset()
-    """The addresses of `vacates` that each of them owns."""
+    """Pairs of a member that has promised, and the addresses of `vacates` that it owns."""
     differs: bool = False
     """Whether a promise contained statements that the proposer did not know."""
     votes: tuple[Vote, ...] = ()
-    """What members have accepted in earlier ballots."""
+    """The proposals that members have accepted in earlier ballots."""
     vacates: tuple[RingRanges, ...] = ()
     """Addresses that members promise not to give out."""
     votes_failed: bool = False
     """Whether it is certain that none of the votes is decided."""
     uses: dict[Peer, tuple[AddressUse, ...]] = field(default_factory=dict)
-    """Which of `vacates` are in use, by member."""
+    """The addresses of `vacates` that are in use, by member."""
     foreign_uses: dict[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
-    """Which of `spans` are allocated at members that do not own them."""
+    """The addresses of `spans` that are allocated at members which do not own them, by member."""
     asks_names: bool = False
     """Whether the members are asked for the names in use."""
     listed: tuple[tuple[NameRecord, ...], ...] = ()
@@ -177,7 +177,7 @@ class Proposal:
         return replace(self, quorum=self.quorum.union(survivors) - self.gone)
 
     def withholding_later(self) -> Proposal:
-        """Ask members to withhold addresses only when a majority has promised, as only a decision ends it."""
+        """Leave `vacates` out of the first round, if a majority decides: only a decision ends withholding."""
         return replace(self, vacates=()) if self.state.config.by_majority else self
 
     @property
@@ -201,7 +201,7 @@ class Proposal:
         return self.ignored.union(self.state.config.removed_peers)
 
     def prepare(self, digest: RunsDigest) -> Prepare:
-        """The request for promises."""
+        """The `Prepare` message of the current round."""
         statements = statements_about(self.known, self.ignored, self.spans)
         return Prepare(
             self.number,
@@ -302,7 +302,7 @@ class Proposal:
     # Reasons to ask for promises again, in the same ballot
 
     def with_next_question(self, rules: Rules = RULES) -> Proposal | None:
-        """The ballot with what the members must be asked next; None if their promises say enough."""
+        """The ballot with another round of `Prepare`; None if the promises suffice to choose a command."""
         more = self.with_more_spans() if self._frees(rules) else None
         if more is not None or self.state.config.by_majority:
             # Members withhold until the decision, so an earlier proposal needs no new promises.
@@ -311,7 +311,7 @@ class Proposal:
         return self.with_vacated_of_vote(rules) or self.without_failed_vote(rules)
 
     def with_more_spans(self) -> Proposal | None:
-        """Ask also about addresses that fenced members own by what was learned; None if there are none."""
+        """The next round, if the promises show further addresses of removed members; otherwise None."""
         spans = owned_by(self.gone, self.known)
         if not subtract_spans(spans, self.spans):
             return None
@@ -342,7 +342,7 @@ class Proposal:
         return replace(self.again(), votes_failed=True)
 
     def again(self) -> Proposal:
-        """Ask all members for their promises once more."""
+        """The ballot with another round of `Prepare`. Earlier promises no longer count."""
         nobody: frozenset[Any] = frozenset()
         return replace(
             self,
@@ -358,12 +358,12 @@ class Proposal:
     # The proposal
 
     def is_blocked(self, rules: Rules = RULES) -> bool:
-        """Whether the proposal would remove addresses from pools that are in use."""
+        """Whether the proposal would remove addresses from pools while they are in use."""
         repeats = self.state.config.by_majority and self._vote(rules) is not None
         return not repeats and not rules.may_vacate(in_use=bool(self.uses))
 
     def lacks_owners(self, rules: Rules = RULES) -> bool:
-        """Whether it would remove addresses from pools that a member may own which has not promised."""
+        """Whether it would remove addresses from pools whose possible owner has not promised."""
         if self._vote(rules) is not None or self.all_promised(rules):
             return False
         return not rules.owners_suffice(subtract_spans(self.vacates, self.withheld))
@@ -378,7 +378,7 @@ class Proposal:
         """
         Ask for the names in use; None if the decision does not depend on them, or they are known.
 
-        New names wait from then on, so this is the last question.
+        New names wait from then on, so the proposer asks this last.
         """
         if self.asks_names or self.request.mixed or not self.request.name_space:
             return None
@@ -465,7 +465,7 @@ class Proposal:
         )
 
     def _next_electors(self) -> tuple[Peer, ...]:
-        """Electors that have not promised stay, unless the others would be no majority."""
+        """The electors after the decision. Silent ones stay, unless the others would be no majority."""
         current, request, answering = self.state.electors, self.request, self.asked_to_accept
         members, away = answering | (current - self.fenced), request.away - answering
         chosen = choose_electors(current, members, request.retired, request.leaving_soon, away)

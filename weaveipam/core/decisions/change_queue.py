@@ -35,7 +35,7 @@ class _QueuedChange:
     _last: tuple[ClusterConfig, DecisionRequest | Refusal | None] | None = None
 
     def request(self, config: ClusterConfig) -> DecisionRequest | Refusal | None:
-        """The result of `request_for`.  It is kept, as that looks at every pool."""
+        """The result of `request_for`. It is cached, as that function looks at every pool."""
         if self._last is None or self._last[0] is not config:
             self._last = config, request_for(self.change, config)
         return self._last[1]
@@ -75,7 +75,7 @@ class ChangeQueue:
         self._queue = [queued for queued in self._queue if queued.request_id != request_id]
 
     def request(self, config: ClusterConfig) -> DecisionRequest:
-        """What to decide for the first change.  It is empty if there is nothing to decide."""
+        """The request for the first change. It is empty if there is nothing to decide."""
         request = self._queue[0].request(config) if self._queue else None
         return request if isinstance(request, DecisionRequest) else DecisionRequest()
 
@@ -93,7 +93,7 @@ class ChangeQueue:
         return False
 
     def requests(self, config: ClusterConfig) -> list[DecisionRequest]:
-        """The request for a decision for each change."""
+        """The `DecisionRequest` of each change that is possible and not made yet."""
         requests = (queued.request(config) for queued in self._queue)
         return [request for request in requests if isinstance(request, DecisionRequest)]
 

@@ -1,5 +1,5 @@
 """
-Which members are electors, the few that admit new members.
+Chooses the electors: the few members that admit new ones, and whose majority decides.
 
 A decision chooses them among the members that take part in it.
 """

@@ -1,12 +1,12 @@
 """
 Decisions that no client asks for: unfinished ballots and removals, members that have left, and electors.
 
-Any member may finish a ballot that another one began.  So that mostly one of them does, each waits until it
-has seen the same unfinished ballot several times:
+Any member may finish a ballot that another one began. To keep several from doing so at once, each waits until
+it has seen the same unfinished ballot several times:
 
 - the proposer itself, after a restart: once;
 - the first elector that is present, or every member if the proposer is gone: twice;
-- all others: six times, as maybe nobody else knows of that ballot.
+- all others: six times, in case they are the only ones that know of that ballot.
 
 A member that has left needs no operator.  The first elector proposes its removal, or another elector later.
 If a daemon takes a new identity seconds after it left, maybe no elector has heard that it left.  So the new
@@ -46,7 +46,7 @@ LOOK_AFTER_JOIN = 0.2
 
 
 class Housekeeping:
-    """What this member proposes without a request."""
+    """Finds the decisions that this member should propose on its own. Each periodic check is a *look*."""
 
     def __init__(
         self,
@@ -67,11 +67,11 @@ class Housekeeping:
         self.own_earlier: Peer | None = None
         """The identity of this daemon that left last, by its own disk."""
         self.replaced: dict[str, Peer] = {}
-        """By name the identity that left last, by the word of its successor on the same disk."""
+        """By name, the identity that left last. The next identity on the same disk has reported it."""
         self._seen: tuple[int, Ballot | None, Ballot | None] | None = None
-        """The unfinished ballot at the last look."""
+        """The unfinished ballot at the last look: number of decisions, promised and accepted ballot."""
         self._looks = 0
-        """How often in a row it was the same."""
+        """The number of successive looks that found it unchanged."""
         self._looks_at_left = 0
         """How often in a row there was a member that has left and is not removed."""
         self._looks_at_away: dict[Peer, int] = {}
@@ -101,11 +101,11 @@ class Housekeeping:
 
     def look(self, *, busy: bool) -> DecisionRequest | None:
         """
-        What to propose now; None if there is nothing.
+        The request to propose now; None if there is nothing to decide.
 
-        Mostly only if enough members seem to be present.  Otherwise the ballot would wait for them, and
-        delay new members.  The proposer of an unfinished ballot goes on in any case, as it would without its
-        restart.
+        Most requests are returned only if enough members seem to be present. Otherwise the ballot would wait
+        for them, and delay new members. The proposer of an unfinished ballot goes on in any case, as it would
+        without its restart.
 
         Args:
             busy: Whether this member proposes something already, and can finish that.
@@ -134,7 +134,7 @@ class Housekeeping:
         return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
 
     def restart_count(self) -> None:
-        """Begin to count again, as the proposer is still active: it may wait until addresses are released."""
+        """Reset the count of looks at an unfinished ballot. Call it when its proposer is heard."""
         self._looks = 0
 
     def _count(self, state: AcceptorState) -> None:
@@ -178,7 +178,7 @@ class Housekeeping:
         return left if first or self._looks_at_left >= LOOKS_OF_ANYBODY else frozenset()
 
     def left(self, members: Collection[Peer]) -> frozenset[Peer]:
-        """Those of some members that have left by their own word, and own nothing."""
+        """Those of `members` that have announced that they left, and own no addresses."""
         left = [member for member in members if self._has_left(member)]
         owners = self._attendance.owners() if left else ()
         return frozenset(peer for peer in left if peer not in owners)

@@ -71,7 +71,7 @@ class DecisionMember:
         self.admission = Admission(settings, neighbours)
         self.proposer = Proposer(self.acceptor, settings, neighbours, rng)
         self._told_at = -math.inf
-        """When a removed daemon last got a notice."""
+        """When the last `RemovalNotice` was sent."""
         self._promised_at = -math.inf
 
     def restore(self, birth: Birth, records: Sequence[Record], now: float) -> None:
@@ -94,7 +94,7 @@ class DecisionMember:
         Whether this member must not leave the cluster yet.
 
         It may have accepted an incomplete decision, or the other electors could not decide without it.
-        Or its earlier identity is not removed yet: with two of them, nobody would remove the first one.
+        Or its earlier identity is not removed yet: with two of them, no member would remove the first one.
         """
         state = self.acceptor.state
         needed = state.vote is not None or self._is_needed_as_elector()
@@ -179,7 +179,7 @@ class DecisionMember:
     # Messages
 
     def heard(self, header: Header, now: float) -> list[Step]:
-        """Note that a packet came from a daemon, and notify the daemon if it was removed."""
+        """Note a packet of a daemon. A removed one gets a `RemovalNotice`, at a limited rate."""
         self.acceptor.hear(header.sender, now, header.speaks)
         if not self._local.trust.is_excluded(header.sender) or now < self._told_at + NOTICE_INTERVAL_S:
             return []

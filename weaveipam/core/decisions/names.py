@@ -51,7 +51,7 @@ def given_to(owner: Peer, spans: Iterable[RingRanges], generation: int) -> Itera
 def orphaned(
     records: Iterable[NameRecord], rings: Mapping[RingId, Ring], removed: Collection[Peer]
 ) -> tuple[Allocation, ...]:
-    """The allocations of sticky names of which removed members own all addresses."""
+    """The allocations of sticky names whose addresses all belong to removed members."""
 
     def is_taken(ring: RingId, addresses: Range) -> bool:
         runs = rings.get(ring, EMPTY).within(addresses)
@@ -71,7 +71,7 @@ def keepers(kept: Iterable[Allocation], members: Sequence[Peer]) -> dict[Peer, t
 
 
 class EndedNames:
-    """Tells which records the decisions up to a configuration have made obsolete."""
+    """A predicate for the records of names that are obsolete after the decisions of a configuration."""
 
     def __init__(self, config: ClusterConfig) -> None:
         self._space = {span.ring: span.ranges for span in name_space(config.pools)}

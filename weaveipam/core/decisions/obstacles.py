@@ -1,5 +1,5 @@
 """
-What keeps members from deciding, in sentences for operators, with the command that helps.
+Sentences for operators: why the members cannot decide, and which command helps.
 
 Decisions and new daemons need a majority of the electors, and addresses can be taken only with the answer of
 each identity that may own them.
@@ -48,13 +48,13 @@ def objection(member: Peer, declined: Declined, *, is_older: bool = False) -> st
 
 
 def has_heard(member: Peer, running: Iterable[Peer]) -> str:
-    """That a member delays a removal, as it has heard from the daemons to remove."""
+    """A sentence about a member that delays a removal, as it has heard from the daemons to remove."""
     named = ", ".join(peer.name for peer in running)
     return f"{member.name} has heard from {named} just now, and is asked again until it agrees"
 
 
 def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Neighbours) -> str:
-    """Which addresses a change of pools cannot take because their owners are away; empty if none."""
+    """A sentence for each absent owner, with the addresses that a change waits for; empty if none."""
     sentences = []
     for owner in sorted(owners):
         ranges = [range_in_words(span.ring.family, part) for span in owners[owner] for part in span.ranges]
@@ -63,7 +63,7 @@ def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Neighbo
 
 
 def ask_for_survivors(known: Collection[str]) -> str:
-    """That an operator must name all members that remain; `known` are the names of those that seem to."""
+    """A sentence that asks the operator for `--survivors`. `known` are the names to suggest."""
     ask = "half of the electors or more are to be removed, so name all remaining daemons with --survivors"
     return f"{ask}; this one knows {','.join(sorted(known)) or 'none'}"
 
@@ -111,17 +111,17 @@ def unremoved(identities: Collection[Peer], state: AcceptorState, neighbours: Ne
 
 @dataclass(frozen=True, slots=True)
 class RemovalAdvisor:
-    """The choices of an operator about identities that do not answer, at one moment."""
+    """Tells an operator what to do about identities that do not answer, as of one moment."""
 
     silent: frozenset[Peer]
-    """All that are `unremoved`.  A removal waits for each of them, so a command must name them all."""
+    """The result of `unremoved`. A removal waits for each of them, so a command must name them all."""
     state: AcceptorState
     neighbours: Neighbours
     on_kubernetes: bool = False
 
     def advice(self, about: Collection[Peer]) -> str:
         """
-        Each way out, for a message that has named some identities; empty if these all answer.
+        The operator's choices about the identities `about`; empty if they all answer.
 
         It begins in lower case, and ends with the command that removes them.
         """

@@ -37,7 +37,7 @@ PROBLEMS_SHOWN = 3
 
 
 def clashes(pools: Collection[Pool]) -> list[str]:
-    """What is wrong with the pools of a cluster, a sentence for each problem."""
+    """A sentence for each problem of a cluster's pools: same names, no ranges, wrong nesting, overlaps."""
     names = sorted(pool.name for pool in pools)
     found = [f"there are two pools named {name}" for name, other in pairwise(names) if name == other]
     found += [f"pool {pool.name} has no ranges" for pool in pools if not pool.ranges]
@@ -47,7 +47,7 @@ def clashes(pools: Collection[Pool]) -> list[str]:
 
 def exceeded_limit(pools: Collection[Pool], before: Collection[Pool] = ()) -> str:
     """
-    Which limit these pools exceed, in a sentence; empty if they exceed none.
+    A sentence about the limit that these pools exceed; empty if they exceed none.
 
     A cluster of an earlier release may have more than the limit.  It can change its pools, but not add to
     them.
@@ -66,7 +66,7 @@ def exceeded_limit(pools: Collection[Pool], before: Collection[Pool] = ()) -> st
 
 def _overlaps(pools: Iterable[Pool]) -> list[str]:
     """
-    Which pools overlap that must not, a sentence for each pair; the first `OVERLAPS_MAX`.
+    A sentence for each pair of pools that overlap and must not; at most `OVERLAPS_MAX`.
 
     Cost: n log n in the ranges, and linear in the overlapping pairs.
     """
@@ -100,7 +100,7 @@ def _overlaps(pools: Iterable[Pool]) -> list[str]:
 
 
 def _misplaced(pools: Collection[Pool]) -> list[str]:
-    """What is wrong with single pools that have a kind, or else with their nesting."""
+    """A sentence for each invalid pool with a kind. If all are valid: for each wrong nesting."""
     found: list[str] = []
     placed: dict[str, list[Prefix]] = {}
     for pool in pools:
@@ -118,7 +118,7 @@ def _misplaced(pools: Collection[Pool]) -> list[str]:
 
 def request_for(change: Change, config: ClusterConfig) -> DecisionRequest | Refusal | None:
     """
-    What to decide for a change; a refusal if it is impossible; None if it is already made.
+    The request that makes a change. A refusal: the change is impossible. None: it is made already.
 
     Args:
         change: The request of a client.

@@ -1,5 +1,5 @@
 """
-The proposer of this daemon: it asks all members to decide something, and repeats that until they have.
+Runs ballots: it asks all members to decide a request, and repeats that until they have.
 
 It has at most one ballot under way.  If a member objects, it begins another ballot, or leaves the decision to
 the other proposer.
@@ -47,7 +47,7 @@ LEAVING_SOON_S = 30.0
 
 
 class Proposer:
-    """Proposes what operators, clients and `Housekeeping` request."""
+    """Gets the requests of operators, clients and `Housekeeping` decided, one ballot at a time."""
 
     def __init__(
         self, acceptor: Acceptor, settings: AllocationSettings, neighbours: Neighbours, rng: Random
@@ -57,12 +57,12 @@ class Proposer:
         self._neighbours = neighbours
         self._rng = rng
         self.request: DecisionRequest | None = None
-        """What to decide before the changes of clients; None if there is nothing."""
+        """A request that goes before the changes of clients, such as a removal; None if there is none."""
         self.proposal: Proposal | None = None
         """The ballot under way."""
         self.changes = ChangeQueue()
         self._also_fenced: frozenset[Peer] = frozenset()
-        """Members that others, who objected, know to be removed too."""
+        """Further members to fence, which others have named in their objections."""
         self._round = 0
         """The highest round of a ballot that this proposer knows."""
         self._tries = 0
@@ -76,7 +76,7 @@ class Proposer:
         self.housekeeping = Housekeeping(acceptor, settings, neighbours, self.attendance, rng)
         self.progress = Progress(acceptor, self.attendance, self.changes, neighbours)
         self._is_housekeeping = False
-        """Whether `request` came from `housekeeping`, so that any other member can do it."""
+        """Whether `request` came from `housekeeping`. Then any other member can propose it instead."""
         self._leaving_soon: frozenset[str] = frozenset()
         self._leaving_soon_until = -math.inf
 
@@ -192,7 +192,7 @@ class Proposer:
 
     def _withdraw(self, first: int | None, now: float) -> list[Step]:
         """
-        Decide something else, if the ballot is for the change `first` and no client waits for it any more.
+        Begin another ballot, if the current one is for the change `first`, and that has left the queue.
 
         Members give out the addresses that this change would remove only after the next decision.
         """
@@ -289,7 +289,7 @@ class Proposer:
         return [member for member in found if member is not None]
 
     def promised(self, header: Header, promise: Promise, now: float) -> list[Step]:
-        """A member has promised to take part."""
+        """Handle the `Promise` of a member."""
         if self.proposal is None:
             return []
         before = self.proposal
@@ -333,7 +333,7 @@ class Proposer:
     # Phase 2: acceptances
 
     def _go_on(self, now: float) -> list[Step]:
-        """Ask all members to accept, if enough have promised and nothing needs another question."""
+        """Once enough members have promised, ask them for further promises, or to accept the command."""
         proposal = self.proposal
         if proposal is None or not proposal.is_promised() or proposal.survivors_problem():
             return []
@@ -365,7 +365,7 @@ class Proposer:
         return [*steps, *self._ask(self.proposal.awaited), *self._finish(now)]
 
     def _wait_for_users(self, now: float) -> list[Step]:
-        """Addresses to remove from a pool are in use: ask again later, or refuse the change."""
+        """Handle addresses that a pool would lose and are in use: ask again later, or refuse the change."""
         assert self.proposal is not None, "members have named the uses in a ballot"
         if self.changes.drains:
             self._again_at = now + self._settings.repeat_s * 2**REPEAT_DOUBLINGS_MAX
@@ -374,7 +374,7 @@ class Proposer:
         return self._refuse_change(Refusal(Reason.IN_USE, detail), now)
 
     def accepted(self, sender: Peer, accepted: Accepted, now: float) -> list[Step]:
-        """A member has accepted."""
+        """Handle the `Accepted` of a member, and complete the decision if enough have accepted."""
         proposal = self.proposal
         if proposal is None or (accepted.number, accepted.ballot) != (proposal.number, proposal.ballot):
             return []
@@ -394,7 +394,7 @@ class Proposer:
         return [*steps, *(Tell(member.endpoint, decided) for member in others)]
 
     def completed(self, now: float) -> list[Step]:
-        """A decision is complete, in any ballot: answer its clients, and go on with the next request."""
+        """Answer clients and schedule the next request. Call it after a decision of any proposer."""
         state = self._acceptor.state
         removed, former = state.config.removed_peers, state.config.former_peers
         self.proposal = None
@@ -412,7 +412,7 @@ class Proposer:
     # Objections
 
     def declined(self, header: Header, declined: Declined, now: float) -> list[Step]:
-        """A member takes no part in the ballot."""
+        """Handle the objection of a member: wait, tell it of decisions, or begin another ballot."""
         proposal = self.proposal
         if proposal is None or (declined.number, declined.ballot) != (proposal.number, proposal.ballot):
             return []
@@ -483,7 +483,7 @@ class Proposer:
         return steps
 
     def _repeat(self, proposal: Proposal, now: float) -> list[Step]:
-        """Ask again for what the ballot lacks."""
+        """Repeat the messages that have no answer yet, or begin a new round or ballot if that is needed."""
         me, command = self._acceptor.me, proposal.command
         if (proposal.is_blocked() and proposal.is_promised()) or (command is None and me in proposal.awaited):
             self.proposal = proposal.again()  # an answer may be another one by now

@@ -1,5 +1,5 @@
 """
-What happens to the addresses of removed members: a decision gives them to the members that remain.
+Gives the addresses of removed members to the members that remain, as part of a decision.
 
 - An address that a pod or container of a remaining member still uses goes to that member.
 - The addresses of a sticky name go to one member, which keeps them for the name.
@@ -73,7 +73,7 @@ def with_lost_owners(
     rings: Mapping[RingId, Ring], pools: Collection[Pool], removed: Collection[Peer]
 ) -> dict[RingId, Ring]:
     """
-    The rings, with a removed member as the owner of all addresses whose owner nobody knows.
+    The rings, with a removed member as the owner of all addresses that have no known owner.
 
     If no remaining member knows the owner, all members that knew it are gone.
     """

@@ -1,9 +1,8 @@
 """
 Forming a cluster with `consensus=N`: the daemon that gets the votes of more than half of N forms it.
 
-The members of a cluster decide otherwise (see `weaveipam.core.decisions`).  Here nobody
-knows who the N daemons are, and some may be down.  They only have to choose one daemon, which needs no
-ballots:
+The members of a cluster decide otherwise (see `weaveipam.core.decisions`). Here no daemon knows who the N
+daemons are, and some may be down. They only have to choose one daemon, which needs no ballots:
 
 - Each daemon votes for itself, or for another candidate.
 - A candidate that hears of another one with a lower name votes for that one, and is no candidate any more.

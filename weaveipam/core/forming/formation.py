@@ -1,5 +1,5 @@
 """
-How a daemon forms a cluster, or finds one.
+Forms a cluster, or finds one to join.
 
 A daemon that belongs to no cluster asks all endpoints that it knows.  If a member answers, it joins.
 Otherwise the first of the `seeds` forms a cluster, or the daemon that wins the election of `consensus`.
@@ -48,7 +48,7 @@ class InitOptions:
 
 
 class Formation:
-    """What a daemon does before it belongs to a cluster, and how it answers others that belong to none."""
+    """Finds or forms a cluster for this daemon, and answers other daemons that have none yet."""
 
     def __init__(
         self, me: Peer, options: InitOptions, settings: AllocationSettings, rng: Random, now: float
@@ -87,7 +87,7 @@ class Formation:
         """When a member last said so."""
 
     def restore(self, records: Iterable[Record]) -> None:
-        """Take over the known identities and the vote that are on disk."""
+        """Load the known identities and the vote from the records of the store."""
         for record in records:
             match record:
                 case KnownPeer():
@@ -134,7 +134,7 @@ class Formation:
         self._options = replace(self._options, endpoint=endpoint)
 
     def stop(self, birth: Birth) -> None:
-        """Ask nobody any more, as the daemon belongs to a cluster now."""
+        """Stop asking for a cluster, as the daemon belongs to one now."""
         self._inquire_at = math.inf
         self._founder = birth.seeds[0].name if len(birth.seeds) == 1 else ""
 
@@ -150,10 +150,10 @@ class Formation:
 
     def endpoints_to_greet(self, listening: frozenset[Endpoint]) -> set[Endpoint]:
         """
-        Where members could be that do not know of this cluster: mostly none, otherwise one of `endpoints`.
+        Endpoints at which members may run that do not know this cluster; at most one random endpoint.
 
-        Also the endpoint of a daemon that formed this cluster alone.  If it lost its disk, it would form
-        another cluster.
+        Now and then also the endpoint of a daemon that formed this cluster alone. If it lost its disk, it
+        would form another cluster.
 
         Args:
             listening: The endpoints of all members.
@@ -213,7 +213,7 @@ class Formation:
         return [*reports, self.reply(header, birth, in_use=False)] if reports else []
 
     def reply(self, asker: Header, birth: Birth | None, *, in_use: bool, back: bool = False) -> Tell:
-        """What this daemon tells another one about itself and its cluster."""
+        """The `InquiryReply` for another daemon, with the options, the vote and the cluster of this one."""
         seeds, consensus = self._options.init
         earlier = self.known.latest_other(asker.sender)
         vote = self._election.vote if consensus else None
@@ -334,7 +334,7 @@ class Formation:
         return self._options.init in {Init((self._me.name,)), Init(consensus=1)}
 
     def decide(self, now: float) -> Birth | None:
-        """The new cluster, if this daemon may form one now."""
+        """The birth of a new cluster, if this daemon may form one now; otherwise None."""
         if self._is_first:
             return self._seeds.new_birth()
         if self._forms_alone and (now < self._alone_at or self.refused):

@@ -1,7 +1,7 @@
 """
 The identities of other daemons that this one has met.
 
-They are on disk before this daemon answers.  A daemon that lost its disk has forgotten whether it formed a
+They are on disk before this daemon answers.  A daemon that lost its disk no longer knows whether it formed a
 cluster, or for which daemon it voted.  The others tell it that it had an earlier identity.
 """
 

@@ -1,5 +1,5 @@
 """
-How a daemon takes a new identity.
+Gives a daemon a new identity.
 
 It must do so if it was removed, if its disk went back in time, or if another daemon runs with a copy of its
 disk: others may own its addresses by now.  The new identity owns nothing at first.  It keeps what does not

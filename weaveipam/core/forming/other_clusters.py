@@ -15,7 +15,7 @@ REPORT_INTERVAL_S = 60.0
 LASTS_S = 60.0
 """Seconds for which a cluster is shown after its last packet.  There is mostly one every few seconds."""
 CLUSTERS_MAX = 8
-"""Clusters that are shown.  On an open network, anybody can invent more."""
+"""Clusters that are shown.  On an open network, forged packets can name any number."""
 
 
 class OtherClusters:
@@ -64,7 +64,7 @@ class OtherClusters:
         return [report]
 
     def conflicts(self, now: float) -> tuple[str, ...]:
-        """What to do about each other cluster that is still heard, sorted."""
+        """A sentence with advice for each other cluster that still sends packets, sorted."""
         return tuple(sorted(advice for _, advice in self._shown(now).values()))
 
     def _shown(self, now: float) -> dict[bytes, tuple[float, str]]:

@@ -1,4 +1,4 @@
-"""What other daemons that belong to no cluster have said about themselves."""
+"""The other daemons that belong to no cluster, with the options and votes that they have reported."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ NOT_TO_FORM = Init()
 
 @dataclass(slots=True)
 class OtherDaemon:
-    """What another daemon has said about itself."""
+    """Another daemon without a cluster, as it has described itself."""
 
     header: Header
     init: Init

@@ -83,7 +83,7 @@ class RollbackWitness:
         return self._mark
 
     def restore(self, records: Iterable[RollbackMark], now: float) -> None:
-        """Take over the marks that are on disk."""
+        """Load the marks from the records of the store."""
         self._noted = {record.peer.name: record for record in records}
         mine = self._noted.pop(self._me.name, None)
         self.confirmed = mine is None or mine.peer != self._me  # there is nothing to confirm
@@ -152,7 +152,7 @@ class RollbackWitness:
 
     def receive_reply(self, header: Header, reply: WitnessReply, *, serving: bool) -> list[TakeNewIdentity]:
         """
-        A member says which mark it has stored.
+        Handle the mark that a witness has stored. Returns `TakeNewIdentity` if this disk is outdated.
 
         If it knows a later identity, that matters only until this daemon serves.  Otherwise two daemons with
         the same name would replace each other for ever.

@@ -20,7 +20,7 @@ BIRTH_NONCE_BYTES = 16
 
 
 class Seeds:
-    """The part of this daemon.  If it is not the first seed, it only waits."""
+    """Decides when the first seed may form the cluster. At other daemons it only waits."""
 
     def __init__(
         self, me: Peer, init: Init, pools: tuple[Pool, ...], others: OtherDaemons, rng: Random

@@ -123,7 +123,7 @@ class DuplicateIdentity:
         return math.inf if self.unsure else max(self._refused.values(), default=-math.inf)
 
     def note_admission(self, header: Header) -> None:
-        """A member has admitted this daemon, so it knows no duplicate."""
+        """Note that a member has answered this daemon's `Sync` or mark, and so knows no duplicate."""
         self._refused.pop(header.sender, None)
         self.unsure = False
 
@@ -178,7 +178,7 @@ class DuplicateIdentity:
         return self._report("name-in-use", notice.endpoint, self.why, now) if notice.proved else []
 
     def _wait(self, endpoint: Endpoint, now: float) -> list[Step]:
-        """Neither serves: as long as both are there neither does, unless a member knows which came first."""
+        """Handle a duplicate if neither process serves: both wait, unless a member knows which came first."""
         self._refused[self._members.me.peer] = now + HOLD_S
         self.why = (
             f"the daemon at {endpoint} runs with a copy of this disk, so neither of them serves clients. "
@@ -187,7 +187,7 @@ class DuplicateIdentity:
         return self._report("clone", endpoint, self.why, now)
 
     def _prove(self, endpoint: Endpoint, now: float, *, serves: bool) -> list[Step]:
-        """Another process with this identity runs at that endpoint."""
+        """Handle the proof that another process with this identity runs at an endpoint."""
         if not self.serving:
             return [TakeNewIdentity(f"the daemon at {endpoint} runs with a copy of this disk")]
         if serves:

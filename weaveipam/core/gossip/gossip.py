@@ -82,7 +82,7 @@ class Reconcile:
 
 
 Effect: TypeAlias = Tell | Report | Reconcile | TakeNewIdentity
-"""What `Gossip` may ask for. The node performs these in order."""
+"""The steps that `Gossip` returns. The node performs them in order."""
 
 
 class Gossip:
@@ -329,9 +329,8 @@ class Gossip:
             header: Of its packet.
             rumour: The rumour.
             now: Seconds on the monotonic clock.
-            bulk: Whether it is one of many at once. New names are then not spread. If they were, a new
-                daemon that
-                learns of a thousand members would tell all of them about each other.
+            bulk: Whether it is one of many at once. New names are then not spread. Otherwise a new daemon
+                that learns of a thousand members would tell all of them about each other.
         """
         if rumour.peer.name == self.members.me.peer.name:
             return self._receive_rumour_of_self(header, rumour, now)
@@ -397,7 +396,7 @@ class Gossip:
         The rumour. A death becomes a suspicion if this daemon does not even suspect the member.
 
         Every death follows a suspicion that all members were to hear. A member from the other side of a
-        partition considers everybody here dead, and they need time to refute that.
+        partition considers all members on this side dead, and they need time to refute that.
         """
         if rumour.state is not MemberState.DEAD:
             return rumour

@@ -1,7 +1,7 @@
 """
 The table of members, as anti-entropy compares it: entries at places, by a hash of the member's name.
 
-The table has only members that are alive or suspect. Each daemon forgets dead members at another time, so
+The table has only members that are alive or suspect. Each daemon drops dead members at another time, so
 comparing those would bring them back. Suspicions are left out, as they end sooner than they could be
 compared.
 
@@ -119,7 +119,7 @@ class MemberDigest:
 
     def lacking(self, share: MemberShare) -> MemberShare | None:
         """
-        What the sender of a share lacks itself; None if that is nothing. Call it after `receive_rumour`.
+        The rumours that the sender of a share lacks; None if there are none. Call `receive_rumour` first.
 
         That is every member about which this daemon knows better. If the sender asks, it is also every member
         that it did not name. Dead members are sent as suspects: after a partition heals this daemon
@@ -160,7 +160,7 @@ class MemberDigest:
 
 
 def _facts(member: Member) -> tuple[Peer, Endpoint, int]:
-    """What two daemons must agree on."""
+    """The fields of a member that anti-entropy compares."""
     return member.peer, member.endpoint, member.refutation
 
 

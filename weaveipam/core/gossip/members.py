@@ -20,8 +20,8 @@ SWIM has one rule that we do not have: there a death is final. Here a refutation
 two sides of a healed partition could not accept each other without new incarnations for all members.
 
 Dead members stay in the table for a while, so that late rumours do not bring them back. Two rules make sure
-that a cluster forgets them in the end. A daemon that only hears that an unknown member is dead does not
-spread that. And if a rumour says that a forgotten member is alive, that member is probed, does not answer,
+that a cluster drops them in the end. A daemon that only hears that an unknown member is dead does not
+spread that. And if a rumour says that a dropped member is alive, that member is probed, does not answer,
 and is soon dead again.
 """
 
@@ -57,7 +57,7 @@ HINTS_MAX = 128
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """What this daemon knows about a member."""
+    """An entry in the table of members."""
 
     peer: Peer
     endpoint: Endpoint
@@ -185,7 +185,7 @@ class Members:
         return tuple(member.rumour() for member in sorted(members, key=lambda member: member.peer))
 
     def hints_of(self, peer: Peer) -> tuple[FreeHint, ...]:
-        """What this identity last said it could give; empty if it said nothing."""
+        """The free space that an identity reported last; empty if it reported none."""
         member = self._others.get(peer.name)
         return self._hints.get(peer.name, ()) if member is not None and member.peer == peer else ()
 

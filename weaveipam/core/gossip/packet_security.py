@@ -1,5 +1,5 @@
 """
-Which packets are refused, what is reported about them, and which member uses which key.
+Reports refused packets, and tracks which member sends with which key.
 
 `seal` encrypts, and `replay` recognises repeated packets.
 """
@@ -55,7 +55,7 @@ class PacketSecurity(Seal):
         return not any(not key.secret for key in self.ring.keys)
 
     def refused(self, error: PeerError, source: Endpoint, now: float) -> tuple[Report | HangUp | Send, ...]:
-        """What to do about a packet that could not be opened or decoded."""
+        """The effects for a packet that could not be opened or decoded: report, hang up, maybe a notice."""
         event = error.event if isinstance(error, UnopenedError) else "bad-packet"
         report = Report(self._level(event, now), event, (("source", str(source)), ("why", str(error))))
         if event == "refused-by-peer":

@@ -62,12 +62,12 @@ MISSED_LOSSY = 0.19
 
 @dataclass(frozen=True, slots=True)
 class Digest:
-    """What a daemon sends about itself on every ping and ack."""
+    """The summary of a daemon's state that travels on each of its pings and acks."""
 
     fingerprint: int
     """64 bits over all shared state."""
     hints: tuple[FreeHint, ...] = ()
-    """What it could give to others; as much as fits into a datagram besides a ping."""
+    """Its free space by pool; as many pools as fit into a datagram besides a ping."""
 
 
 @dataclass(slots=True)
@@ -157,7 +157,7 @@ class FailureDetector:
 
     def note(self, change: MemberChange, now: float, accuser: str = "") -> None:
         """
-        Follow a change of another member.
+        Update suspicions and the order of probes after a change of another member.
 
         Args:
             change: The change.
@@ -281,7 +281,7 @@ class FailureDetector:
         return self._missed > MISSED_LOSSY
 
     def returned(self, now: float) -> None:
-        """Ping the members that this daemon has accused and dead ones, as it was cut off itself until now."""
+        """Ping accused and dead members soon. Call it when this daemon learns that it was cut off."""
         for name in self._accused:
             self.ping_soon(name, now)
         self._note_healing(now)
@@ -333,7 +333,7 @@ class FailureDetector:
         """
         The factor for rounds and time-outs.
 
-        Without other members it is 1, as nobody can be accused wrongly.
+        Without other members it is 1, as no member can be accused wrongly.
         """
         return 1 + self._health if self._members.alive_count else 1
 

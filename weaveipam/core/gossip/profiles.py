@@ -41,7 +41,7 @@ VERSION_MAX = 1 << 48
 """Higher versions are ignored, so that a wrong one cannot make the next one too large for a packet."""
 _PRINTS = 1 << 32
 _ENTRY_BYTES = 32
-"""What a profile adds to a packet besides its content, roughly."""
+"""Bytes that a profile adds to a packet besides its content, roughly."""
 
 
 class _Entry(NamedTuple):
@@ -59,14 +59,14 @@ class Profiles:
         self._rng = rng
         self._entries: dict[str, _Entry] = {}
         self._own: bytes | None = None
-        """What this process has published. None: nothing yet, so the profile of the last one stays."""
+        """The content that this process has published. None: none yet, so that of the last process stays."""
         self._prints: tuple[int, ...] | None = None
         """Of each part. None: not computed since the last change."""
         self._counted_until = -math.inf
         self._pushes = self._answered_bytes = 0
 
     def of(self, peer: Peer) -> bytes:
-        """What an identity has published, also if it is dead. Empty if that is not known."""
+        """The profile of an identity, also of a dead one. Empty if it is not known."""
         entry = self._entries.get(peer.name)
         return entry.profile.content if entry is not None and entry.profile.peer == peer else b""
 
@@ -85,7 +85,7 @@ class Profiles:
         return tells
 
     def summary(self, header: Header) -> list[Tell]:
-        """What travels with the ack to a member's ping."""
+        """The `ProfileSum` to send with the ack to a member's ping; empty if no profile is known."""
         return [Tell(header.endpoint, ProfileSum(self._sum()))] if self._entries else []
 
     def heard(self, header: Header) -> list[Tell]:
@@ -146,7 +146,7 @@ class Profiles:
         self._prints = None
 
     def _present(self) -> list[_Entry]:
-        """The entries of members that are alive or suspect. Drops those of forgotten identities."""
+        """The entries of members that are alive or suspect. Drops those of unknown identities."""
         present = []
         for name, entry in list(self._entries.items()):
             member = self._members.get(name)

@@ -14,7 +14,7 @@ If a whole table differs, as after a partition, an exchange follows only some of
 most of that anyway.
 
 Source: range-based set reconciliation (Meyer, arXiv 2212.13567), with sums of digests as fingerprints. We do
-not compare versions by author, as a hash trie would. Comparing the content also repairs differences that
+not compare versions by author, as a hash trie would. Comparing the content also removes differences that
 come from a bug or a flipped bit.
 """
 

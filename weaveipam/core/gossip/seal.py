@@ -36,7 +36,7 @@ NOTICE: Final = 0x82
 """
 First byte of a notice: the sender could not open a packet. A notice is not encrypted.
 
-The tag of the sender's key follows, or zeros. Anybody can forge a notice, so the receiver only reports it.
+The tag of the sender's key follows, or zeros. A notice can be forged, so the receiver only reports it.
 """
 NOTICE_BYTES: Final = 1 + KEY_ID_BYTES
 SESSION_BYTES: Final = 8

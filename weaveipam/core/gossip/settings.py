@@ -109,10 +109,11 @@ class GossipSettings:
     """
     remember_s: float = 86400.0
     """
-    Seconds for which a member stays in the table after it died or left. Dead ones are pinged now and then.
+    Seconds for which a member that is dead or has left stays in the table.
 
-    A lower value keeps the table smaller if names change often. If it is shorter than a partition, or than
-    the pause of a daemon, late rumours bring forgotten members back for half a minute.
+    Dead members are pinged now and then. A lower value keeps the table smaller if names change often. If it
+    is shorter than a partition, or than the pause of a daemon, late rumours bring dropped members back for
+    half a minute.
 
     Source: our own. Serf has 24 h (tombstone and reconnect time-outs).
     """
@@ -178,7 +179,7 @@ class GossipSettings:
     """
     Least seconds between two exchanges of anti-entropy that this daemon starts.
 
-    A lower value repairs differences faster, and sends more that is already on its way.
+    A lower value removes differences faster, and sends more that is already on its way.
 
     Source: our own.  memberlist's push/pull runs every 30 s, and more rarely in large clusters.
     """

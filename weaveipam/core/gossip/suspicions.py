@@ -101,9 +101,8 @@ class Suspicions:
 
         Args:
             now: Seconds on the monotonic clock.
-            ill: Whether this daemon may have missed refutations. Suspects then have the longest time-out,
-                and are
-                checked again after a round.
+            ill: Whether this daemon may have missed refutations. Suspects then have the longest time-out, and
+                are checked again after a round.
         """
         names = []
         while self.wake_at <= now:

@@ -1,5 +1,5 @@
 """
-Which wire version each peer supports, and the answer to packets of unsupported versions.
+Tracks the wire version of each peer, and answers packets of unsupported versions.
 
 Every packet names the highest version that its sender supports. It supports the one before as well. A
 daemon sends the version before its own until it knows that the receiver supports its own. What is stored
@@ -54,12 +54,10 @@ class Versions:
 
     def not_understood(self, header: Header, now: float) -> tuple[bool, list[Report]]:
         """
-        What to do about a packet of an unsupported version.
+        Decide how to handle a packet of an unsupported version.
 
-        Returns:
-            Whether to send the sender any packet, which tells it the versions of this daemon, and reports for
-                the log.
-            There is no answer if the two have no version in common.
+        Returns whether to answer, and reports for the log. Any packet tells the sender the versions of this
+        daemon. There is no answer if the two have no version in common.
         """
         self.heard(header)
         lowest, highest = self._wire.common.version, self._wire.own.version

@@ -46,13 +46,13 @@ class AntiEntropy:
 
     @property
     def fingerprint(self) -> int:
-        """64 bits over everything that members share: equal if they know the same."""
+        """A 64-bit hash of the rings, members and decisions. Members that know the same have the same."""
         rings, members = self._allocator.local.rings.fingerprint, self._gossip.member_digest.fingerprint
         return (rings + members + self._decisions.number * DECISION_WEIGHT) % TOTALS
 
     def follow(self, effects: Iterable[Effect]) -> list[Step]:
         """
-        The steps that gossip asks for. Where fingerprints differ, a comparison begins.
+        Turn the effects of gossip into steps. Each `Reconcile` becomes the start of a comparison.
 
         Call this before the next message is handled: only what earlier steps have stored may be sent.
         """
@@ -65,7 +65,7 @@ class AntiEntropy:
         return steps
 
     def begin(self, partner: Endpoint) -> list[Tell]:
-        """Find the differences to a member whose fingerprint differs."""
+        """The first messages of a comparison with a member whose fingerprint differs."""
         number = Tell(partner, Decided(self._decisions.number))
         return [number, *(Tell(partner, outline) for outline in reconcile.begin(self._tables()))]
 
@@ -77,11 +77,11 @@ class AntiEntropy:
         return [Tell(partner, sync, stream=True) for partner in partners]
 
     def answers(self, message: Synced) -> bool:
-        """Whether this answers a question of this process, not of one before a restart."""
+        """Whether a `Synced` answers a `Sync` of this process, and not of one before a restart."""
         return message.asked == self._gossip.duplicates.process
 
     def next_packet(self) -> None:
-        """Begin to count the answers to another packet."""
+        """Reset the limit on answers. Call it before the messages of each packet."""
         self._answered = 0
 
     def receive(
@@ -130,7 +130,7 @@ class AntiEntropy:
         return steps if lacking is None else [*steps, self._tell(header, lacking)]
 
     def _all_beyond(self, message: Sync) -> Iterator[reconcile.Share]:
-        """Everything in the parts that differ, and whole tables that the sender did not mention."""
+        """The entries that the sender of a `Sync` may lack: parts that differ, and tables it left out."""
         for outline in message.outlines:
             if self._enough():
                 return
@@ -152,7 +152,7 @@ class AntiEntropy:
 
     def _enough(self) -> bool:
         """
-        Whether a packet got more answers than one that asks for everything once.
+        Whether the current packet has got more answers than a full `Sync` would need.
 
         This caps the replies that one packet can trigger. A `Sync` that is cut off gets no `Synced`, and the
         next difference in fingerprints begins a comparison again.

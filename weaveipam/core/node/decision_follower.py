@@ -12,7 +12,7 @@ from weaveipam.core.requests.allocator import Allocator
 
 
 class DecisionFollower:
-    """Call `follow` after everything that may have completed a decision."""
+    """Applies decisions to the allocator. Call `follow` after each input that may complete one."""
 
     def __init__(self, decisions: DecisionMember, allocator: Allocator) -> None:
         self._decisions = decisions
@@ -30,7 +30,7 @@ class DecisionFollower:
         return self._local.join_cluster(birth)
 
     def restore(self, birth: Birth, records: Sequence[Record], now: float) -> list[Step]:
-        """Go on with the records of the store."""
+        """Load the decisions and allocations from the records of the store."""
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         self._begin(birth, few, now)
         steps = self._allocator.restore(birth, self._state.pools, records, now)

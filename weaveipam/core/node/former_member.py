@@ -39,13 +39,13 @@ WHAT_HELPS = "run `weaveipam join` to join again"
 WHY = f"this node has left the cluster: {WHAT_HELPS}"
 
 StateMachine: TypeAlias = "Node | FormerMember"
-"""What the daemon's driver calls."""
+"""The object that the daemon's driver calls with packets, requests and the time."""
 
 
 def restore(
     identity: Peer, settings: NodeSettings, rng: Random, records: Sequence[Record], now: float
 ) -> StateMachine:
-    """A node, or a daemon that stays out, from the records in its store. Arguments as in `Node.restore`."""
+    """Create a `Node` as `Node.restore` does, or a `FormerMember` if the daemon has left and stays out."""
     left = former_identity(records) if settings.stays_out else None
     if left is None:
         return Node.restore(identity, settings, rng, records, now)
@@ -75,7 +75,7 @@ class FormerMember:
 
     @property
     def wake_at(self) -> float:
-        """At once, and then never."""
+        """Minus infinity until the first `wake`, and infinity afterwards."""
         return math.inf if self._is_reported else -math.inf
 
     def wake(self, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as of a node
@@ -86,11 +86,11 @@ class FormerMember:
         return (Report.info("stays-out", detail=WHY),)
 
     def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
-        """Nothing: peers know that it has left."""
+        """Ignore a packet: the peers know that this daemon has left."""
         return ()
 
     def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
-        """Nothing: every request is answered at once."""
+        """Do nothing, as every request is answered at once."""
         return ()
 
     def request(self, request_id: int, request: Request, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above

@@ -1,4 +1,4 @@
-"""Ending an identity: the daemon has left its cluster, or must not go on with what its store says."""
+"""Replaces the identity of a daemon that has left, was removed, or has an outdated store."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class IdentityChange:
         """Whether the store belongs to the next identity already. Then this one must not write to it."""
 
     def leave(self) -> Persist:
-        """Give the store to the next identity. This one has left, and only says so to peers."""
+        """The write that gives the store to the next identity. This one only announces that it has left."""
         self.has_left = True
         identity = new_identity.next_identity((self._me,), self._rng)
         left = Left(self._me, stays_out=self._stays_out)
@@ -72,5 +72,5 @@ class IdentityChange:
         )
 
     def _records(self) -> tuple[RecordKey, ...]:
-        """Records that mean nothing to another identity."""
+        """The keys of the records that the next identity must not have."""
         return (*self._allocator.identity_records(), *self._decisions.acceptor.state.identity_keys())

@@ -1,5 +1,5 @@
 """
-Becoming a member of a cluster: what follows in all parts of a node once it forms a cluster or finds one.
+Prepares all parts of a node for its cluster, once the node has formed or found one.
 
 `Formation` decides which cluster that is.
 """
@@ -36,7 +36,7 @@ def init_options(settings: NodeSettings) -> InitOptions:
 
 
 class Joiner:
-    """Which cluster a node belongs to, and how it came to that."""
+    """Makes a node the member of a cluster, and knows which cluster that is."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class Joiner:
         return self.birth is not None and header.cluster_id == self.cluster_id
 
     def restore(self, birth: Birth, now: float) -> None:
-        """Belong to the cluster that is in the store."""
+        """Rejoin the cluster that is in the store, after a restart."""
         self._bind(birth)
         others = bool(self._formation.endpoints()) or len(birth.seeds) > 1
         self._startup.come_back(now, others=others)

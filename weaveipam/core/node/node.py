@@ -103,7 +103,7 @@ from weaveipam.core.transfer.conflicts import resolution
 from weaveipam.errors import PeerError
 
 MakeGossip: TypeAlias = Callable[..., Gossip]
-"""As `Gossip` itself. Measurements compare others with it."""
+"""Creates a `Gossip`, with the same arguments. Benchmarks pass other implementations."""
 
 
 class Node:
@@ -122,7 +122,7 @@ class Node:
     """
 
     _ANTI_ENTROPY: ClassVar[type[AntiEntropy]] = AntiEntropy
-    """Measurements compare others with it."""
+    """Benchmarks replace this class to measure another way of comparing."""
 
     def __init__(
         self,
@@ -162,7 +162,7 @@ class Node:
             me, allocator, decisions, security, rng, stays_out=settings.stays_out, machine=machine
         )
         self._restored: list[Step] = []
-        """What `restore` found to do, for the first `wake`."""
+        """The steps from `restore`. The first `wake` returns them."""
 
     @classmethod
     def restore(
@@ -174,7 +174,7 @@ class Node:
         now: float,
         gossip: MakeGossip = Gossip,
     ) -> Node:
-        """The node whose records are in a store, in any order. Call `wake` at once."""
+        """Create a node from the records of a store, in any order. Call `wake` at once."""
         records = tuple(records)
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         machine = next((record.machine for record in few if isinstance(record, Identity)), None)
@@ -189,7 +189,7 @@ class Node:
     # The four inputs
 
     def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:
-        """Handle bytes from the network. Any bytes may come: nothing is raised."""
+        """Handle a packet from the network. Invalid bytes cause a report, and never an exception."""
         try:
             header, messages, key = self._packets.read(packet)
         except codec.VersionError as error:
@@ -263,7 +263,7 @@ class Node:
         return self._effects([*steps, *self._follower.follow(now)])
 
     def wake(self, now: float) -> tuple[Effect, ...]:
-        """Do what is due at this time. An early call does no harm."""
+        """Do all work that is due by `now`. An early call does no harm."""
         steps, self._restored = self._restored, []
         if self._joiner.birth is None:
             steps += self._formation.wake(now)
@@ -322,7 +322,7 @@ class Node:
         return [*self._decisions.receive(header, message, now), *self._follower.follow(now)]
 
     def _hear_own_identity(self, header: Header, messages: Iterable[Message], now: float) -> list[Step]:
-        """An echo, or a daemon with a copy of this store: only find out which of the two."""
+        """Handle a packet with this daemon's own identity: an echo, or from a copy of its store."""
         steps = self._anti_entropy.follow(self._gossip.receive_header(header, now))
         for message in messages if header.cluster_id == self._joiner.cluster_id else ():
             if isinstance(message, PresenceQuery | PresenceReply):
@@ -386,7 +386,7 @@ class Node:
         return Digest(self._anti_entropy.fingerprint, self._allocator.hints())
 
     def _effects(self, steps: Sequence[Step]) -> tuple[Effect, ...]:
-        """The effects of some steps. Successive messages to one target share packets."""
+        """Turn steps into effects. Successive messages to one target share packets."""
         if not steps:
             return ()  # as most packets bring nothing new
         effects: list[Effect] = []
@@ -412,5 +412,5 @@ class Node:
 
 
 def _target(step: Step) -> tuple[Endpoint, bool] | None:
-    """Where a message goes, and whether on a stream. None: it is no message."""
+    """The endpoint of a message, and whether it needs a stream. None: the step is no message."""
     return (step.target, step.stream) if isinstance(step, Tell) else None

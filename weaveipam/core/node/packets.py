@@ -46,7 +46,7 @@ class Packets:
         self.introduce(UNFORMED)
 
     def introduce(self, cluster_id: bytes) -> None:
-        """Send packets as a member of this cluster from now on."""
+        """Put this cluster id into the header of all further packets."""
         self._cluster_id = cluster_id
         header = Header(cluster_id, self._me, self._endpoint, self._wire.own.version)
         self._heads = {
@@ -55,7 +55,7 @@ class Packets:
         self._formed = cluster_id != UNFORMED
 
     def move(self, endpoint: Endpoint) -> None:
-        """Tell others a new endpoint of this node from now on."""
+        """Put this endpoint into the header of all further packets."""
         self._endpoint = endpoint
         self.introduce(self._cluster_id)
 
@@ -74,7 +74,7 @@ class Packets:
         return header, messages, key
 
     def not_understood(self, header: Header, now: float) -> tuple[Report | Send, ...]:
-        """Answer a packet of an unsupported version."""
+        """The reports and the answer for a packet of an unsupported version."""
         answered, reports = self._versions.not_understood(header, now)
         return (*reports, *(self.sends(header.endpoint, ()) if answered else ()))
 
@@ -82,9 +82,8 @@ class Packets:
         """
         The packets for some messages to one target, in order. Without messages: an empty datagram.
 
-        A message that the older version cannot say is left out for a receiver that is known to be older. If
-        the receiver's version is not known, it goes in this daemon's version. It then shares no packet with
-        messages that an older receiver could read.
+        If the receiver is known to have the older version, messages that this version lacks are left out. If
+        its version is not known, such messages go in this daemon's version, in packets of their own.
 
         Args:
             target: The receiver.

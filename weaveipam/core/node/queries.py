@@ -81,7 +81,7 @@ class Queries:
         self._lister = AllocationLister(allocator.local)
         self._routing = Routing(self._me.name, self._host_of)
         self._meant: frozenset[Peer] = frozenset()
-        """The identities that the last request for a removal was about."""
+        """The identities that the last request for a removal named, without those removed before."""
         self.on_kubernetes = False
         """As in `NodeSettings`."""
 
@@ -90,8 +90,8 @@ class Queries:
         """Empty while the node belongs to no cluster."""
         return b"" if self._joiner.birth is None else self._joiner.cluster_id
 
-    def answer(self, query: Query, now: float) -> Answer:  # noqa: C901, PLR0912 - a case for each question
-        """The answer at this time."""
+    def answer(self, query: Query, now: float) -> Answer:  # noqa: C901, PLR0912 - a case for each query
+        """Answer a request from the present state of the node."""
         match query:
             case GetKeyring():
                 is_removed = self._local.trust.is_removed
@@ -140,7 +140,7 @@ class Queries:
         return Refusal(Reason.NOT_READY, self._state(now)[1])
 
     def advice(self, about: Collection[Peer]) -> str:
-        """Advice about some members; empty if they all answer."""
+        """Advice for an operator about members that do not answer; empty if all of `about` answer."""
         return self._advisor(about).advice(about) if about else ""
 
     def _advisor(self, more: Collection[Peer] = ()) -> RemovalAdvisor:

@@ -1,9 +1,9 @@
 """
-Requests that several members answer: where is an address or a pod, which allocations are there, release one.
+Sends a client's request to several members: to find, list or release allocations, or for reports.
 
 The daemon that a client asks is the *asker*. It sends the request to the members that may know more, repeats
 it until they answer, and answers the client when all have, or when the client's time is over. Members that
-have not answered by then are in the answer too, so that nobody takes it for complete.
+have not answered by then are in the answer too, so that the client sees that it is incomplete.
 
 A request for the addresses of names need not end with a silent owner. If the name is unused, a decision takes
 it from that owner (`requests.name_claims`), and the new owner answers.
@@ -61,7 +61,7 @@ AnswerHere: TypeAlias = Callable[[int, MemberRequest, float], list[Step]]
 
 @dataclass(slots=True)
 class _Inquiry:
-    """A client's request, until all members have answered."""
+    """A client's request that waits for the answers of members."""
 
     request_id: int
     request: MemberRequest
@@ -79,7 +79,7 @@ class _Inquiry:
     awaits_decision: bool = False
     """Whether a decision may still take names from a silent owner."""
     owners: set[Peer] = field(default_factory=set)
-    """Of the names, at the last check."""
+    """The owners of the names at the last check."""
 
 
 class RemoteRequests:
@@ -193,7 +193,7 @@ class RemoteRequests:
     # Details
 
     def _named(self, names: Iterable[str]) -> list[Peer] | Refusal:
-        """The identities of some members."""
+        """The identities of the members with these names, or a refusal if a name is unknown."""
         found: list[Peer] = []
         for name in dict.fromkeys(names):
             member = self._members.get(name)
@@ -219,7 +219,7 @@ class RemoteRequests:
         return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
 
     def _seek(self, inquiry: _Inquiry, now: float) -> list[Step]:
-        """Have unused names taken from silent owners. After that, ask all owners again."""
+        """Ask for a decision that takes unused names from silent owners. After it, ask the new owners."""
         steps: list[Step] = []
         owners = self._informed(inquiry.request)
         if inquiry.awaits_decision and set(owners) != inquiry.owners:
@@ -263,7 +263,7 @@ class RemoteRequests:
         return steps
 
     def _tell(self, number: int, peer: Peer, request: MemberRequest) -> list[Step]:
-        """The message to a member; nothing if it seems to be gone."""
+        """The request as a message to a member; empty if the member seems to be gone."""
         member = as_identity(peer, self._members)
         if member is None or not member.present:
             return []
@@ -317,7 +317,7 @@ class RemoteRequests:
         )
 
     def _here(self, request: MemberRequest, now: float) -> tuple[list[Step], MemberReply]:
-        """What to do for a request at this daemon, and its answer."""
+        """Perform a request at this daemon. Returns the steps without the `Reply`, and the answer."""
         steps = self._answer_here(HERE, request, now)
         answer = next(step.answer for step in steps if isinstance(step, Reply) and step.request_id == HERE)
         others = [step for step in steps if not (isinstance(step, Reply) and step.request_id == HERE)]
@@ -331,7 +331,7 @@ class RemoteRequests:
 
 
 def _names_in(request: MemberRequest) -> Place | None:
-    """The addresses that a request asks for, if all of them stand for names."""
+    """The ring and range that a request asks for, if all its addresses stand for names; else None."""
     place = request.place if isinstance(request, GetAllocations) else None
     return place if place is not None and place[0].family is Family.V6 and NAMES.covers(place[1]) else None
 

@@ -1,8 +1,8 @@
 """
-From the start of a member to its first answer to a client.
+Takes a member from its start to its first answer to a client.
 
 The node asks members for news since its last stop, and whether its store is the newest (`RollbackWitness`).
-It serves once both are answered. If nobody answers, a node that was a member before serves alone after
+It serves once both are answered. If no member answers, a node that was a member before serves alone after
 `sync_wait`. While it serves, this module goes on looking for members that it lost sight of.
 """
 
@@ -78,7 +78,7 @@ class Startup:
         self._uncalled: list[Endpoint] = []
         """Members to call next. Empty: begin again with all."""
         self._sync_pause_s = settings.inquiry_s
-        """Seconds until the next question. Grows, as a long answer may be on its way."""
+        """Seconds until the next `Sync`. Grows, as a long answer may be on its way."""
         self._synced_at = math.inf
         """When the first complete answer came."""
         self._audit_at = 0.0
@@ -89,12 +89,12 @@ class Startup:
         return self._has_joined and self._synced_at == math.inf
 
     def begin(self, now: float) -> None:
-        """Start after this node has joined or formed a cluster."""
+        """Schedule the first `Sync`. Call it when this node has joined or formed a cluster."""
         self._sync_at = now + self._settings.inquiry_s
 
     def come_back(self, now: float, *, others: bool) -> None:
         """
-        Start in a cluster that this node may have belonged to before.
+        Start in a cluster that this node may have belonged to before, and set when it serves alone.
 
         Without known others it still listens for a moment: some may have joined since its store was written.
         """
@@ -102,7 +102,7 @@ class Startup:
         self.alone_at = now + (self._settings.sync_wait_s if others else self._settings.listen_s)
 
     def ask_for_all(self, member: Endpoint) -> Sequence[Step]:
-        """Ask a member of the cluster that this node has just joined for everything."""
+        """Send a `Sync` to a member of the cluster that this node has just joined."""
         self._has_joined = True
         return self._anti_entropy.ask(member)
 
@@ -125,7 +125,7 @@ class Startup:
         return steps
 
     def _audit(self, now: float) -> list[Step]:
-        """Check some of the memory now and then. Has no timer: other timers call often enough."""
+        """Check some runs and members for damage in memory. It needs no timer, as the node wakes often."""
         if now < self._audit_at:
             return []
         self._audit_at = now + AUDIT_S
@@ -139,7 +139,7 @@ class Startup:
         return max(self.alone_at, self._gossip.duplicates.refused_until)
 
     def hear(self, header: Header, message: ReconcileMessage | WitnessMessage, now: float) -> Sequence[Step]:
-        """Handle a comparison of knowledge, or a question about the store of a member that starts."""
+        """Handle a message of anti-entropy, or one about the rollback mark of a daemon that starts."""
         duplicates = self._gossip.duplicates
         match message:
             case Sync() if (holder := duplicates.holder(header)) is not None:
@@ -161,7 +161,7 @@ class Startup:
                 return answer or self._serve_if_known(now)
 
     def _synced(self, header: Header, now: float) -> Sequence[Step]:
-        """A member has sent everything. Now this node only needs to know whether its store is the newest."""
+        """Handle the end of a member's answer to `Sync`. After it, only the rollback mark must be checked."""
         self._gossip.duplicates.note_admission(header)
         if self._synced_at == math.inf:
             self._synced_at = now

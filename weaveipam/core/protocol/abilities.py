@@ -1,5 +1,5 @@
 """
-What a node can do for the addresses of Services.
+The profile of a node: its interfaces, and which addresses of Services it can announce.
 
 `weaveipam routes` reports it to its daemon. The daemon adds what the labels of the node mean, and publishes
 it as its profile. Both use JSON, and a reader ignores the keys that it does not know.
@@ -37,7 +37,7 @@ class Link(NamedTuple):
 
     name: str
     addresses: tuple[IPv4Interface | IPv6Interface, ...] = ()
-    """The node's own. While the link is down, the last ones that it had."""
+    """The node's own addresses on it. While the link is down, the last ones that it had."""
     hardware: str = ""
     """Its Ethernet address. Empty if it does not use ARP."""
     state: LinkState = "up"
@@ -46,7 +46,7 @@ class Link(NamedTuple):
 
     @property
     def networks(self) -> tuple[Network, ...]:
-        """Those in which it has neighbours."""
+        """The networks in which the interface has neighbours: all but single addresses."""
         return tuple(own.network for own in self.addresses if own.network.prefixlen < own.max_prefixlen)
 
 
@@ -137,7 +137,7 @@ def _typed(kind: type[T], value: Any) -> T:
 
 
 def content_of(abilities: Abilities, bytes_max: int) -> bytes:
-    """A profile of at most this size. It loses further addresses of each network first, and then links."""
+    """Encode a profile in at most `bytes_max`. To fit, it loses extra addresses first, and then links."""
     conflicts = islice(abilities.conflicts.items(), TROUBLES_MAX)
     short = abilities._replace(
         conflicts={address: AddressConflict(conflict.hardware) for address, conflict in conflicts},

@@ -276,7 +276,7 @@ class Schema:
     needed: frozenset[str] = NEEDED
 
     def lacks(self, version: int) -> frozenset[str]:
-        """Names of what a version does not have, as in `SINCE`."""
+        """The names of the messages and fields that a version does not have, as in `SINCE`."""
         return frozenset(name for name, since in self.since.items() if since > version)
 
 
@@ -332,8 +332,7 @@ class Dialect:
         The content of a packet with these messages, in this order. It may be too long for a channel.
 
         Invariant: header and messages are within the limits of this module, and at most `MESSAGES_MAX`. If
-        not, a
-            ValueError says why.
+        not, a ValueError says why.
         """
         if len(messages) > MESSAGES_MAX:
             raise ValueError(f"more than {MESSAGES_MAX} messages")
@@ -552,7 +551,7 @@ def digest_key(birth: Birth) -> bytes:
     """
     The key of all digests in a cluster. It never changes.
 
-    Only members know the birth's nonce. So if packets are encrypted nobody else can construct two different
+    Only members know the birth's nonce. So if packets are encrypted no outsider can construct two different
     states with the same fingerprint.
     """
     return blake2b(_pack(_BIRTH.encode(birth)), digest_size=16, person=b"digests").digest()
@@ -587,4 +586,4 @@ HEADER_BYTES_MAX = len(
         Header(bytes(8), Peer("n" * NAME_BYTES_MAX, U64_MAX), Endpoint("h" * NAME_BYTES_MAX, 65535), 255), ()
     )
 )
-"""Bytes of what a packet without messages says, when names are as long as they may be."""
+"""The size of a packet's content without messages, if name and host are as long as allowed."""

@@ -1,5 +1,5 @@
 """
-Values of the decisions that members make together, and what decisions make of a cluster.
+The values of decisions, and the configuration of the cluster that results from them.
 
 Decisions are numbered from 1. `weaveipam.core.decisions` makes them, with Paxos.
 """
@@ -35,7 +35,7 @@ MAJORITY_SINCE = 3
 
 
 class Ballot(NamedTuple):
-    """The name of one attempt to decide. The highest one goes on."""
+    """Identifies one attempt to decide. Members follow the highest one."""
 
     fenced: int
     """The number of fenced members. An attempt that waits for fewer members has priority."""
@@ -55,13 +55,13 @@ class RingRanges:
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:
-    """That a sticky name or cluster-wide key is in use. A majority of the electors stores it."""
+    """The record of a sticky name or cluster-wide key in use. A majority of the electors stores it."""
 
     ring: RingId
     address: Range
     """The address that stands for the name."""
     token: Token
-    """That of this address when its owner sent the record. A later use of the name has a higher one."""
+    """The token of this address when its owner sent the record. A later use has a higher one."""
     kept: Allocation | None = None
     """The addresses of a sticky name, as they are kept while no container uses them."""
 
@@ -73,7 +73,7 @@ class NameRecord:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """What one decision changes."""
+    """The changes that one decision makes: the value that Paxos agrees on."""
 
     removes: tuple[Peer, ...]
     """Members to remove; sorted."""

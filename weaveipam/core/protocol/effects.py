@@ -32,7 +32,7 @@ class Channel(IntEnum):
 
 
 class Durability(IntEnum):
-    """What a `Persist` survives."""
+    """The kind of crash that a `Persist` survives."""
 
     PROCESS = 1
     """A crash of the daemon at any instruction, but not of the host."""
@@ -138,4 +138,4 @@ class FinishLeave:
 
 
 Step: TypeAlias = Persist | Reply | Report | Stop | Tell | Publish | TakeNewIdentity | FinishLeave
-"""What a part of a node may ask for. The node turns steps into effects, in order."""
+"""The result of a part of a node. The node turns steps into effects, in order."""

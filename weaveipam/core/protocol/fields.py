@@ -365,7 +365,7 @@ class UnsayableError(ValueError):
 
 
 class Style(NamedTuple):
-    """Which fields are written."""
+    """Selects the fields that a codec writes."""
 
     lacking: frozenset[str] = frozenset()
     """

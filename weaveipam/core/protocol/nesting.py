@@ -1,5 +1,5 @@
 """
-Pools that contain each other: which kind of prefix may be directly in which, and what to do instead.
+The rules for nested pools: which kind of prefix may be directly in which, with advice if not.
 
 A prefix is a CIDR with a purpose, its kind. Its parent is the longest other prefix that covers it. CIDRs
 are disjoint or contain each other, and never overlap in part. An address is a /32 or a /128. It has a kind

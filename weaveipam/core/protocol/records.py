@@ -34,7 +34,7 @@ class RecordKey(NamedTuple):
 
 
 class Single:
-    """A kind with a single record."""
+    """The base class for kinds of which a store has at most one record."""
 
     __slots__ = ()
     kind: ClassVar[str]
@@ -379,4 +379,4 @@ Record: TypeAlias = (
     | Left
     | Departing
 )
-"""Anything of which a disk holds some."""
+"""Any record in the store of a daemon."""

@@ -69,7 +69,7 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class Attributes:
-    """What a client gets with an address besides its gateway. The daemon only passes it on."""
+    """Network settings that a client gets with an address and its gateway. The daemon passes them on."""
 
     nameservers: tuple[str, ...] = ()
     """Addresses, in the order in which a resolver uses them."""
@@ -94,7 +94,7 @@ class Written(NamedTuple):
     """Sorted, disjoint, and inside the range. So is `reserve`."""
     reserve: tuple[Range, ...]
     default_gateway: bool
-    """Whether nobody named the gateway. Of several ranges on a link, the one that contains it says so."""
+    """Whether the gateway is the default one. Of several ranges on a link, that which contains it says so."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +125,7 @@ class PoolRange:
 
 
 def is_default(part: PoolRange) -> bool:
-    """Whether nobody named the gateway of a range. Such a gateway is reserved, and others are excluded."""
+    """Whether a range has the default gateway. That one is reserved, while a named one is excluded."""
     if part.gateway is None:
         return False
     if part.written is not None:
@@ -170,7 +170,7 @@ def text_labels(key: str, text: str) -> dict[str, str]:
 
 
 class Order(IntEnum):
-    """Which free address of a pool is allocated next."""
+    """The order in which the free addresses of a pool are allocated."""
 
     SPREAD = 0
     """The next free address that the daemon owns. It asks no peer."""

@@ -1,4 +1,4 @@
-"""Names and counts for people: some names of many, the one that a user probably meant, and rounded counts."""
+"""Helpers for messages: shortened lists of names, suggestions for misspelt names, and rounded counts."""
 
 from __future__ import annotations
 

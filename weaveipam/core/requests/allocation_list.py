@@ -25,7 +25,7 @@ class AllocationLister:
         self._local = local
         self._order: dict[str, list[str]] = {}
         """
-        All keys by network, sorted when a list began. So each page costs as much as it is long.
+        All keys by network, sorted at the first page. So the cost of a page depends only on its length.
 
         Allocations that were made since then may be missing in its later pages.
         """
@@ -66,7 +66,7 @@ class AllocationLister:
         return self._local.leases.with_labels((("pod", pod), ("namespace", namespace)), network)
 
     def _after(self, query: GetAllocations) -> Iterator[Allocation]:
-        """All allocations behind the last one of the page before."""
+        """All allocations after the last one of the previous page."""
         leases = self._local.leases
         if query.after is None or not self._order:
             self._order = leases.keys()

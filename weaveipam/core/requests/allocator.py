@@ -67,7 +67,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
 class Allocator:
-    """The allocations of one node, and its addresses in the rings."""
+    """The entry point for all requests and messages about the addresses of one node."""
 
     def __init__(
         self, me: Peer, settings: AllocationSettings, neighbours: Neighbours, rng: Random, process: int
@@ -110,13 +110,13 @@ class Allocator:
 
     @property
     def serving(self) -> bool:
-        """Whether requests are answered. Before, they wait."""
+        """Whether requests are answered. Until then, they wait."""
         return self.readiness.serving
 
     def restore(
         self, birth: Birth, pools: Iterable[Pool], records: Sequence[Record], now: float
     ) -> list[Step]:
-        """Go on with the records of the store. Grants without an acknowledgement are sent again."""
+        """Load the state from the records of the store. Unacknowledged grants are sent again."""
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         self.giver.grants.restore((record for record in few if isinstance(record, PendingGrant)), now)
         self.leaver.restore(few, now)
@@ -126,7 +126,7 @@ class Allocator:
         return steps
 
     def serve(self, now: float) -> list[Step]:
-        """Answer requests from now on."""
+        """Begin to answer requests, the waiting ones first."""
         self.readiness.serving = True
         self.giver.defragment_timer.start(now)
         if self.local.leases:  # the last process may have stopped before it counted the last one
@@ -136,7 +136,7 @@ class Allocator:
         return [*steps, *self._begin(now)]
 
     def admit(self, now: float) -> list[Step]:
-        """Ask members for addresses from now on."""
+        """Note that this daemon is admitted, and begin to ask members for addresses."""
         self.readiness.admitted = True
         self.reclaimer.ask_soon(now)
         return self._begin(now) if self.serving else []
@@ -152,7 +152,7 @@ class Allocator:
         return self._retry_all(now) if self.serving else []
 
     def follow_name_owners(self, now: float) -> list[Step]:
-        """A decision may have given names to other members: ask these, and no longer the former owners."""
+        """After a decision, search again for the names that clients wait for: owners may have changed."""
         queries = dict.fromkeys(client.query for client in self.waiting if name_place(client.request))
         for query in queries:
             if query is not None and is_name_address(query.within):
@@ -160,18 +160,18 @@ class Allocator:
         return [*self.clients.retry(now, queries), *self._retry(now)] if queries else []
 
     def follow_pod_cidrs(self, ranges: Iterable[tuple[Family, Range]], now: float) -> list[Step]:
-        """Take the blocks that Kubernetes has assigned to this node."""
+        """Set the `podCIDRs` of this node, and take them as its blocks."""
         self.local.pod_cidrs = dict(ranges)
         return self._retry_all(now) if self.serving else []
 
     def follow_labels(self, labels: Iterable[tuple[str, str]], now: float) -> list[Step]:
-        """Use the labels that this node has in Kubernetes now. Other pools may select it."""
+        """Set the labels of this node in Kubernetes, and try waiting requests again."""
         self.local.set_object_labels(labels)
         self.giver.defragment_timer.start(now)
         return self._retry_all(now) if self.serving else []
 
     def follow_cordon(self, now: float, *, cordoned: bool) -> list[Step]:
-        """Give free addresses away from now on, or refill again."""
+        """Begin or end a cordon. A cordoned daemon gives its free addresses away, and does not refill."""
         steps = self._cordon.change(now, cordoned=cordoned)
         return [*steps, *self._searches.refill_all(now)] if self.serving else steps
 
@@ -206,7 +206,7 @@ class Allocator:
         )
 
     def identity_records(self) -> tuple[RecordKey, ...]:
-        """The records that mean nothing to another identity of this daemon."""
+        """The keys of the records to delete when this daemon takes a new identity."""
         ours = (*self.local.identity_keys(), *self.giver.grants.keys(), *self.rollback.identity_keys())
         return (*ours, *self.leaver.identity_keys())
 
@@ -231,7 +231,7 @@ class Allocator:
         return self.clients.release(request_id, request, now)
 
     def leave(self, request_id: int, request: Leave | Stay, now: float) -> list[Step]:
-        """Begin to leave, and refuse waiting requests. Or stop leaving."""
+        """Handle `Leave`, which also refuses all waiting requests, or `Stay`, which cancels a leave."""
         if isinstance(request, Stay):
             return [*self.leaver.stay(request_id), *(self._searches.refill_all(now) if self.serving else ())]
         steps = self.leaver.leave(request_id, now)
@@ -240,7 +240,7 @@ class Allocator:
     # The peers' side
 
     def learn(self, ownership: Ownership, now: float) -> list[Step]:
-        """Learn who owns addresses, and publish what is new here."""
+        """Merge a member's statements about owners, and publish those that were new here."""
         if self.local.rings.knows(ownership):
             return []
         trusted = self.local.trusted(ownership)
@@ -353,14 +353,14 @@ class Allocator:
     def _hear_of_leaving(
         self, header: Header, notice: LeaveNotice | LeaveNoticeAck | LeaveCancelled, now: float
     ) -> list[Step]:
-        """A member leaves, stays after all, or knows that this one leaves."""
+        """Handle a message about the leave of a member, or of this daemon."""
         steps = self.leaver.hear(header, notice, now)
         if any(isinstance(step, Persist) for step in steps):
             self.rollback.note_allocation(now)  # a member that leaves relies on what is stored here
         return steps
 
     def _refused(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step]:
-        """An owner refuses: ask the next one. Its refusal can contain the allocation of a shared name."""
+        """Handle an owner's refusal, and ask the next one. It may contain the allocation of a name."""
         reclaimed = self.reclaimer.refused(header, refusal, now)
         if reclaimed is not None:
             return [*reclaimed, *self.clients.retry_unconfirmed(now)]
@@ -373,7 +373,7 @@ class Allocator:
         return [*steps, *self._peer_requests.receive(header.sender, refusal, now), *self._retry(now)]
 
     def hints(self) -> tuple[FreeHint, ...]:
-        """Roughly how many free addresses this node has."""
+        """The rough number of free addresses by pool, for gossip. Empty while this node can give none."""
         return self.local.pools.hints() if self.serving and not self.leaver.leaving else ()
 
     # Time

@@ -1,7 +1,7 @@
 """
 Answers requests for addresses: allocate, release, collect.
 
-A request gets everything that it asks for, or nothing. If this node has no matching address, the request
+A request gets all addresses that it asks for, or none. If this node has no matching address, the request
 waits while `Searches` asks other members. It is tried again whenever something may have helped, and refused
 at its deadline, or as soon as no member has a matching address.
 """
@@ -80,13 +80,13 @@ class ClientRequests:
         return self._attempt(waiting, now) if self._local.readiness.serving else self._wait(waiting)
 
     def retry(self, now: float, queries: Collection[SpaceQuery | None] | None = None) -> list[Step]:
-        """Try the requests again that wait for one of some queries. None: all requests."""
+        """Try the requests again that wait for one of `queries`. None: all waiting requests."""
         return self._retry(
             [client for client in self._waiting if queries is None or client.query in queries], now
         )
 
     def retry_unconfirmed(self, now: float) -> list[Step]:
-        """Try the requests again that wait for the answer of an owner: one has answered."""
+        """Try the requests again that wait for a confirmation by an owner or by the electors."""
         return self._retry([client for client in self._waiting if client.unconfirmed], now)
 
     def _retry(self, chosen: Iterable[WaitingClient], now: float) -> list[Step]:
@@ -136,14 +136,14 @@ class ClientRequests:
         return [*steps, *self._release(request_id, () if existing is None else (existing,), now)]
 
     def _why_elsewhere(self, ring: RingId, address: int) -> str:
-        """Which other node has an address. Empty: none has."""
+        """A sentence that names the other node which uses or owns an address. Empty: there is none."""
         for lent in self._local.loans.meeting(ring, Range(address, address + 1)):
             return f"key {lent.loan.key} has this address at {lent.holder.name}"
         run = self._local.rings[ring].at(address)
         return "" if run is None or run.owner == self._local.me else f"{run.owner.name} owns this address"
 
     def collect(self, request_id: int, request: Collect, now: float) -> list[Step]:
-        """Release all keys with a prefix, but for those to keep. Addresses that are kept for names stay."""
+        """Release all keys with a prefix, except those to keep. Addresses that are kept for names stay."""
         if request.boot:
             unused, steps = self._lease_manager.of_earlier_boots(
                 request.network, request.prefix, request.boot
@@ -182,7 +182,7 @@ class ClientRequests:
         ]
 
     def _end_wait(self, waiting: WaitingClient, now: float) -> list[Step]:
-        """Use what is here, or refuse the request."""
+        """At its deadline, try a request a last time with the addresses here, and otherwise refuse it."""
         search = None if waiting.query is None else self._searches.get(waiting.query)
         steps: list[Step] = []
         if self._local.readiness.serving:
@@ -235,7 +235,7 @@ class ClientRequests:
     # Allocating
 
     def _attempt(self, waiting: WaitingClient, now: float) -> list[Step]:
-        """Answer a request with what its key has, or with new addresses, or let it wait for some."""
+        """Answer a request with the allocation of its key, or with new addresses, or let it wait."""
         request, pools = waiting.request, self._local.pools
         existing = None if request.dry_run else shared_leases.existing_for(self._local.leases, request)
         if existing is not None and (answer := self._confirmation.of(existing)) is not OwnerAnswer.CONFIRMED:
@@ -362,7 +362,7 @@ class ClientRequests:
         self, queries: Sequence[AddressQuery], own: AddressQuery | Refusal | None, *, sticky: bool
     ) -> tuple[AddressQuery, ...] | Refusal | None:
         """
-        The queries, limited to pools that serve this node now. The query for a sticky name, `own`, is first.
+        Limit queries to the pools that serve this node now. `own`, the query for a name, comes first.
 
         None: this node has to wait for its block of a pool.
         """
@@ -517,7 +517,7 @@ class ClientRequests:
 
 
 def _alike(request: Allocate) -> Allocate:
-    """Equal for all requests that the same addresses would satisfy."""
+    """The request without its key, labels and times, so that requests for the same addresses are equal."""
     name = sticky_name_of(request)
     return replace(
         request,

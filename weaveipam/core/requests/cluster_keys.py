@@ -1,5 +1,5 @@
 """
-Keys that are unique in the cluster: each daemon answers with the same allocation.
+Cluster-wide keys, for which every daemon answers with the same allocation.
 
 Such a key is also a name (`state.sticky_names`), so one daemon at a time has it: the one that owns the
 address of the name. While this owner cannot be reached, requests for the key are refused, as it may be in use
@@ -95,7 +95,7 @@ class ClusterKeys:
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
     def answered(self, asking: Iterable[WaitingClient], allocation: Allocation, holder: Peer) -> list[Reply]:
-        """Answer the clients for which a member was asked, and has told the allocation of their key."""
+        """Answer the clients in `asking` with the allocation that `holder` has reported for their key."""
         replies: list[Reply] = []
         for client in asking:
             request = client.request

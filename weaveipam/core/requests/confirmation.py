@@ -1,12 +1,13 @@
 """
-Whether a key that repeats its request may go on using its addresses.
+Decides whether a key that repeats its request may go on using its addresses.
 
 A daemon that was removed and comes back still has its allocations, but others own the addresses, and may have
 given them to other keys. The daemon repeats an allocation only if it owns the addresses, or their owner
 confirms them.
 
-After a disk went back in time, the owner is an earlier identity of this daemon, and never answers. It gives
-the addresses to nobody else either, and this daemon reclaims them when it is removed. So they are confirmed.
+After a disk went back in time, the owner is an earlier identity of this daemon, and never answers. It cannot
+give the addresses to other keys either, and this daemon reclaims them when it is removed. So they are
+confirmed.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from weaveipam.core.transfer.reclaim import Reclaimer
 
 
 class OwnerAnswer(IntEnum):
-    """What the owners have said about the addresses of an allocation. The highest value counts."""
+    """The owners' verdict on the addresses of an allocation. Of several, the highest value counts."""
 
     CONFIRMED = auto()
     """The key may go on using them."""
@@ -46,7 +47,7 @@ class Confirmation:
         self._neighbours = neighbours
 
     def of(self, allocation: Allocation) -> OwnerAnswer:
-        """Whether a key may go on using its addresses. Takes constant time if this daemon owns them."""
+        """The owners' verdict on an allocation. Takes constant time if this daemon owns its addresses."""
         if not self._local.foreign.includes(allocation):
             return OwnerAnswer.CONFIRMED
         if allocation.waits:
@@ -76,7 +77,7 @@ class Confirmation:
         return Refusal(Reason.NOT_READY, detail)
 
     def _of_owner(self, loan: Loan, owner: Peer) -> OwnerAnswer:
-        """What the owner of an address has said, or whether it is reachable."""
+        """The verdict on a foreign address: its owner's answer, or else whether the owner is reachable."""
         if self._reclaimer.conflicting_key(loan, owner):
             return OwnerAnswer.LOST
         if self._reclaimer.may_use(loan, owner):
@@ -92,7 +93,7 @@ class Confirmation:
     def _of_remainder(
         self, allocation: Allocation, assigned: Assigned, loans: Sequence[tuple[Loan, Peer]]
     ) -> OwnerAnswer:
-        """The same for the rest of a block: the addresses whose owner is this daemon, or not known."""
+        """The verdict on the other addresses of a block: those whose owner is this daemon, or not known."""
         ring = RingId(allocation.network, assigned.family)
         rest = subtract([assigned.range], [loan.range for loan, _ in loans if loan.ring == ring])
         if all(self._local.has_received(ring, addresses) for addresses in rest):

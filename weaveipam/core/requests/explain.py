@@ -104,17 +104,17 @@ def _why_full(local: LocalState, query: AddressQuery) -> str:
 
 
 def _size(local: LocalState, query: AddressQuery) -> int:
-    """How many addresses would do."""
+    """The number of addresses that match a query, free or not."""
     return sum(addresses.size for addresses in query.matching(local.pools))
 
 
 def _verb(query: AddressQuery, singular: str, plural: str) -> str:
-    """The form that goes with `_places`."""
+    """The singular or the plural of a verb whose subject is `_places`."""
     return plural if len(query.within or query.slices) > 1 else singular
 
 
 def _places(query: AddressQuery) -> str:
-    """Where addresses are sought: the ranges that the request names, or else the pools."""
+    """The ranges that a query names, or else its pools, as the subject of a sentence."""
     texts = [range_in_words(query.ring.family, addresses) for addresses in query.within] or [
         pool_slice.pool for pool_slice in query.slices
     ]
@@ -123,7 +123,7 @@ def _places(query: AddressQuery) -> str:
 
 
 def why_closed(local: LocalState, query: AddressQuery) -> Refusal | None:
-    """Why no pool of a query may serve this node at all. None: one may."""
+    """The refusal if all pools of a query are disabled or at their `node_limit`; otherwise None."""
     pools = local.pools
     if any(local.can_allocate(query.size, pool_slice) for pool_slice in query.slices):
         return None
@@ -136,7 +136,7 @@ def why_closed(local: LocalState, query: AddressQuery) -> Refusal | None:
 
 
 def why_unused(local: LocalState, kept: Allocation) -> Refusal | None:
-    """Why this node may not use the addresses that are kept for a name. None: it may."""
+    """The refusal if the kept addresses of a name would exceed a `node_limit`; otherwise None."""
     sizes: Counter[str] = Counter()
     for assigned in kept.given:
         sizes[assigned.pool] += assigned.range.size
@@ -171,14 +171,14 @@ def _keeping(request: Allocate) -> str:
 
 
 def why_unstored(waiting: WaitingClient, electors: str) -> str:
-    """Why a request for a name has waited in vain for the electors; `electors` says for which."""
+    """The sentence for a name that the electors did not store in time. `electors` is its end."""
     return f"{_keeping(waiting.request)} {electors}."
 
 
 def why_away(
     local: LocalState, waiting: WaitingClient, keeper: Peer, reachable: Iterable[Peer], *, is_certain: bool
 ) -> str:
-    """Why a request for the addresses of a name has waited in vain for the daemon that keeps them."""
+    """The sentence for a name whose addresses are at `keeper`, which did not answer in time."""
     has = "has its addresses" if is_certain else "may be in use"
     where = f"{keeper.name}, which did not answer within {waiting.request.wait_s:g} s"
     if any(peer.name == keeper.name and peer > keeper for peer in reachable):
@@ -188,7 +188,7 @@ def why_away(
 
 
 def why_no_names(request: Allocate) -> str:
-    """Why the first request for a name in a network has waited in vain."""
+    """The sentence for the first name of a network, if its pool for names was not decided in time."""
     return (
         f"{_keeping(request)} is the first of its kind in network {request.network}, which needs a decision. "
         f"The members did not make it within {request.wait_s:g} s. Try again, or see which of them are away: "
@@ -219,7 +219,7 @@ def _in_one_block(ranges: Iterable[Range]) -> int:
 
 
 def _why_not_whole(query: AddressQuery, waiting: WaitingClient) -> str:
-    """How much was free of the block that several owners could nearly put together."""
+    """Why no block could be collected from several owners, with the one that came nearest."""
     near = [search.near for search in waiting.failed.values() if search.near is not None]
     if not near:
         return "others have none either. Release addresses, or ask for a smaller block."
@@ -234,7 +234,7 @@ def _why_not_whole(query: AddressQuery, waiting: WaitingClient) -> str:
 
 
 def _why_withheld(local: LocalState, query: AddressQuery) -> str:
-    """How many free addresses are withheld because a pool is about to lose them. Empty: none are."""
+    """A sentence about free addresses that a pool is about to lose. Empty: there are none."""
     withheld = local.cooldowns.withheld(query.ring)
     count = sum(both.size for wanted in query.matching(local.pools) for both in meeting(withheld, wanted))
     if not count:
@@ -243,7 +243,7 @@ def _why_withheld(local: LocalState, query: AddressQuery) -> str:
 
 
 def _why_unreachable(local: LocalState, query: AddressQuery, reachable: Collection[Peer]) -> str:
-    """How many addresses unreachable daemons own. Empty: they own none."""
+    """A sentence about the addresses of unreachable daemons, with advice. Empty: they own none."""
     away: Counter[Peer] = Counter()
     for addresses in query.matching(local.pools):
         for run in local.rings[query.ring].within(addresses):

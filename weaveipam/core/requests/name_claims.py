@@ -71,13 +71,13 @@ class NameClaims:
         self._state = AcceptorState.new(local.me, Birth(b"", (), ()))
         self._under_way: dict[Place, _UnderWay] = {}
         self._places: dict[int, Place] = {}
-        """Those of `_under_way`, by the numbers of their entries."""
+        """The keys of `_under_way`, by the request numbers of their entries."""
         self._stored: dict[Place, tuple[NameRecord, int]] = {}
         """The records that a majority has stored for this daemon, each with the number of decisions then."""
         self._wanted: dict[Place, float] = {}
         """The names for which clients wait, each with the time of its next check."""
         self._sought: dict[Place, float] = {}
-        """Those of them that clients only look up, each with the time until which they wait."""
+        """The wanted names that clients only look up, each with the time until which they wait."""
         self._in_use: set[Place] = set()
         """The wanted names that the electors know to be in use."""
         self._not_owned: dict[Place, None] = {}
@@ -130,7 +130,7 @@ class NameClaims:
         return place in self._in_use
 
     def why_waiting(self, place: Place) -> str:
-        """Which electors a request for a name waits for; empty if it waits for none."""
+        """The end of a sentence that names the electors for which a name waits; empty if there are none."""
         under_way = self._under_way.get(place)
         if under_way is None or place in self._in_use:
             return ""
@@ -146,7 +146,7 @@ class NameClaims:
     # Decisions
 
     def follow(self, state: AcceptorState) -> None:
-        """Take note of the state of this member's acceptor."""
+        """Take the acceptor's new state. After a decision, send all open entries to its electors again."""
         before, self._state = self._state, state
         if before.config.number == state.config.number:
             return
@@ -192,7 +192,7 @@ class NameClaims:
         return [*writes, *(() if reply is None else (Tell(header.endpoint, reply),))]
 
     def _check(self, records: Iterable[NameRecord]) -> None:
-        """End these records of an elector at the next `wake`, if their names are this daemon's and unused."""
+        """Mark an elector's records for `_reconcile`, which ends those of this daemon's unused names."""
         places = (record.place for record in records if NAMES.covers(record.address))
         self._local.leases.changed_names.update(dict.fromkeys(places))
 
@@ -218,7 +218,7 @@ class NameClaims:
                     self._conclude(under_way)
 
     def _conclude(self, under_way: _UnderWay) -> None:
-        """A majority has answered."""
+        """Act on an entry that a majority of the electors has answered."""
         record = under_way.entry.record
         match under_way.entry.action:
             case NameAction.STORE:
@@ -259,7 +259,7 @@ class NameClaims:
         return [*steps, *self._send(now)] if min(self._send_at, self._repeat_at) <= now else steps
 
     def _show_records(self, now: float) -> list[Tell]:
-        """Show some records to their owners, if it is time."""
+        """As an elector, send some records to their owners if it is time. They end the outdated ones."""
         names, is_due = self._local.names, self._check_at <= now
         if is_due or self._check_at == math.inf:
             self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if names else math.inf

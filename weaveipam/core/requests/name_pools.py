@@ -18,7 +18,7 @@ AGAIN_S = 1.0
 
 
 class NamePools:
-    """Asks for the decision as a client would, so that it waits in the same queue."""
+    """Requests these pools from the proposer as a client would, so that they wait in the same queue."""
 
     def __init__(self, local: LocalState, waiting: WaitingClients, proposer: Proposer) -> None:
         self._local = local
@@ -53,5 +53,5 @@ class NamePools:
         return steps
 
     def takes(self, step: Step) -> bool:
-        """Whether a step is the reply to a request of this object, and not for a client. That ends it."""
+        """Whether a step is the reply to a request of this object. If so, no client must get it."""
         return isinstance(step, Reply) and self._asked.pop(step.request_id, None) is not None

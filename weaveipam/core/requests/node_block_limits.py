@@ -25,7 +25,7 @@ class NodeBlockLimits:
         self._pools: Pools | None = None
         """The pools at the last request."""
         self._divided: frozenset[str] = frozenset()
-        """Of these, the names of those that are divided among nodes."""
+        """The names of the pools in `_pools` that have `per_node`."""
 
     def limit(
         self, queries: Sequence[AddressQuery], *, sticky: bool
@@ -86,7 +86,7 @@ class NodeBlockLimits:
         return self._why_none(query, divided[0])
 
     def why_waiting(self) -> str:
-        """What this node has to know before it can have its block of a pool. Empty: nothing."""
+        """Why this node cannot choose its block yet: its `podCIDR` is not known. Otherwise empty."""
         if self._local.pod_cidrs or not any(pool.pod_cidr for pool in self._local.pools):
             return ""
         return (
@@ -95,7 +95,7 @@ class NodeBlockLimits:
         )
 
     def why_full(self, query: AddressQuery) -> Refusal | None:
-        """Why a query that only this node's block may serve found nothing. None: other addresses may too."""
+        """The refusal for a query that found this node's block full. None: it is not limited to a block."""
         if len(query.slices) != 1 or (block := self._claims.blocks.get(query.slices[0])) is None:
             return None
         (pool_slice,) = query.slices

@@ -1,5 +1,5 @@
 """
-Which pools may serve a request, and in which order they are tried.
+Chooses the pools that may serve a request, and the order in which they are tried.
 
 A request can name pools. Otherwise the selectors of the pools decide, by the labels of the node, the
 namespace and the pod. A label that the request does not contain is unknown, not absent: a pool that selects
@@ -34,7 +34,7 @@ _parsed = lru_cache(4096)(parse_selector)
 
 
 class Labels(NamedTuple):
-    """What is known of the labels of a node, namespace or pod."""
+    """The known labels of a node, namespace or pod."""
 
     of: str
     """`node`, `namespace` or `pod`."""

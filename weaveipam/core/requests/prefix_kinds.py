@@ -1,4 +1,4 @@
-"""Which pools may serve a request by their kinds: the rules for nested prefixes."""
+"""Limits the pools of a request to those of a fitting kind, by the rules for nested prefixes."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
             names = (found[0],)
     fits = [name for name in names if pools[name].kind in allowed]
     if fits and want.kind:
-        # What lies in a pool is smaller, so one that would be given whole comes last.
+        # A block should be smaller than its pool, so a pool that would be given whole comes last.
         return tuple(
             sorted(fits, key=lambda name: (_is_whole(want, pools[name]), allowed.index(pools[name].kind)))
         )

@@ -59,7 +59,7 @@ def _labels(pools: Pools, network: str) -> frozenset[str]:
         for text in (pools[name].namespace_selector, pools[name].pod_selector):
             try:
                 found.update(requirement.key for requirement in parse_selector(text).requirements if text)
-            except ValueError:  # a later release's grammar: such a pool selects nobody
+            except ValueError:  # a later release's grammar: such a pool selects no pod
                 continue
     return frozenset(found)
 

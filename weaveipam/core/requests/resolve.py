@@ -1,7 +1,7 @@
 """
 Turns a request into queries: which pools and ranges each address may come from.
 
-Refuses requests that no state of the pools could satisfy. What is free is looked up later.
+Refuses requests that no state of the pools could satisfy. It does not look at which addresses are free.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class AddressQuery:
         return len(self.within) == 1 and self.within[0].size == self.size
 
     def matching(self, pools: Pools) -> list[Range]:
-        """All addresses that would do, free or not."""
+        """All addresses that match the query, free or not."""
         spaces = [pools.spaces[pool_slice] for pool_slice in self.slices]
         if not self.within:
             return [addresses for space in spaces for addresses in space.assignable]
@@ -150,7 +150,7 @@ def _others(
 
 
 def _malformed(request: Allocate) -> str:
-    """What is wrong with a request, whatever pools there are. Empty: nothing."""
+    """Why a request is invalid, regardless of the pools. Empty: it is valid."""
     if not _is_text(request.key, KEY_BYTES_MAX) or not request.key:
         return f"a key must have 1 to {KEY_BYTES_MAX} bytes of text"
     if request.key.startswith(KEPT):
@@ -182,7 +182,7 @@ def _is_text(text: str, bytes_max: int) -> bool:
 
 
 def repeated(request: Allocate, existing: Allocation) -> Allocate:
-    """A repeated request with the family and pool of each address of its key, unless it names others."""
+    """The request, narrowed to the family and pool of each address of its key, unless it names others."""
     if request.other_families:
         request = _as_given(request, existing)
     if len(request.wants) != len(existing.given):
@@ -211,7 +211,7 @@ def _as_given(request: Allocate, existing: Allocation) -> Allocate:
 
 
 def satisfies(existing: Allocation, queries: Sequence[AddressQuery]) -> bool:
-    """Whether the addresses of a key are what its queries ask for."""
+    """Whether each address of an allocation matches its query."""
     return len(existing.given) == len(queries) and all(
         query.suits(assigned) for assigned, query in zip(existing.given, queries, strict=True)
     )
@@ -296,7 +296,7 @@ class _Choice:
         return next((index for index, addresses in enumerate(found) if addresses), 0)
 
     def _later(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
-        """The slices that are only a substitute: later ones that the request names, or without selectors."""
+        """The fallback slices: all named pools but the first, or else those without selectors."""
         if self.want.pools:
             return frozenset(slices[1:])
         if self.want.selector or self.node_labels is None:

@@ -123,7 +123,7 @@ def _why_unrouted(pool: Pool) -> str:
 
 
 def _note_owners(local: LocalState, ring: RingId, whole: Sequence[Range], owned: _Spaces) -> None:
-    """Add what each member owns of some ranges of a ring, neighbouring runs joined."""
+    """Add the owner of each part of `whole` to `owned`, with neighbouring runs joined."""
     for addresses in whole:
         start, stop, name = addresses.start, addresses.start, ""
         for run in local.rings[ring].within(addresses):

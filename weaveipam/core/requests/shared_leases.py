@@ -30,20 +30,20 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClient
 
 
 def key_for(request: Allocate) -> str:
-    """The key for the allocation of a request."""
+    """The key under which a request's allocation is stored: its own, or that of its shared name."""
     name = sticky_name_of(request) if request.shared else ""
     return shared_key(name) if name else request.key
 
 
 def existing_for(leases: Leases, request: Allocate) -> Allocation | None:
-    """What the key of a request has, alone or with others, or else what is kept for its name."""
+    """The allocation of a request's key, its own or a shared one, or else that kept for its name."""
     name = sticky_name_of(request)
     keys = (request.key, key_for(request), *([kept_key(name)] if name else []))
     return next((found for key in keys if (found := leases.get(request.network, key))), None)
 
 
 def attach(leases: Leases, allocation: Allocation, request: Allocate) -> Persist | None:
-    """Record that a container uses the addresses of its name. None: that is recorded already."""
+    """Record that a container uses a shared allocation. None: it is not shared, or nothing changes."""
     before = leases.containers.get((allocation.network, allocation.key), ())
     boot = leases.boots.get((allocation.network, allocation.key), "")
     if not allocation.shared or (request.key in before and request.boot in {"", boot}):
@@ -55,7 +55,7 @@ def attach(leases: Leases, allocation: Allocation, request: Allocate) -> Persist
 
 
 def detach(leases: Leases, allocation: Allocation, gone: Collection[str]) -> Persist | None:
-    """Remove containers from a shared allocation. None: no other container uses it."""
+    """Remove containers from a shared allocation. None, and no change, if none or all would remain."""
     before = leases.containers.get((allocation.network, allocation.key), ())
     left = tuple(key for key in before if key not in gone)
     if not left or left == before:
@@ -70,7 +70,7 @@ def has_others(leases: Leases, allocation: Allocation, request: Allocate) -> boo
 
 
 def collected(leases: Leases, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
-    """The allocations that a collection releases, and the records of those that others still use."""
+    """The allocations that `Collect` releases, and the writes for shared ones that stay in use."""
     keep = frozenset(request.keep)
     unused: list[Allocation] = []
     steps: list[Persist] = []
@@ -94,7 +94,7 @@ def join(
     local: LocalState, waiting: WaitingClients, asking: Iterable[WaitingClient], allocation: Allocation
 ) -> list[Step]:
     """
-    Let containers here use the addresses that their name has at another daemon, as it has told `asking`.
+    Let the clients in `asking` share an allocation that another daemon has reported for their name.
 
     They get their answer once the owners of the addresses have confirmed them for the key here.
     """

@@ -27,7 +27,7 @@ class ArrivingNames:
         """By donor and ring. They include the addresses of names."""
 
     def restore(self, now: float) -> None:
-        """Go on after a start. The store does not say from which donor a cooling address is."""
+        """Rebuild this state after a start. The store does not say from which donor a cooling address is."""
         local = self._local
         for ring, run in local.rings.owned():
             if run.start in NAMES and local.awaited([run]):
@@ -60,7 +60,7 @@ class ArrivingNames:
         self._ungranted[donor, ring] = union((*self._ungranted.get((donor, ring), ()), *ranges))
 
     def _cool(self, now: float) -> bool:
-        """Returns whether a name is awaited."""
+        """Restart the cooldown of addresses from donors that owe a name. Returns whether there are any."""
         donors = self._donors()
         for (donor, ring), ranges in self._ungranted.items():
             for addresses in ranges if (donor, ring.network) in donors else ():

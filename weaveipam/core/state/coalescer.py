@@ -31,7 +31,7 @@ class Coalescer:
         return min(self._due.values()) if self._due else math.inf
 
     def expect(self, ring: RingId, gained: Range, now: float) -> None:
-        """Join these gained addresses later."""
+        """Schedule the joining of gained addresses with their neighbours."""
         self._due.setdefault((ring, gained), now + self._pause_s)
 
     def restore(self, ring: RingId, owners: Ring, addresses: Range, now: float) -> None:

@@ -35,7 +35,7 @@ class CooldownRecords:
         """Where disk and memory may differ, apart from what `Space.take_cooling_changes` returns."""
 
     def restore(self, records: Iterable[Cooling]) -> None:
-        """Set what is on disk, before the same ranges start a cooldown in `Pools`."""
+        """Load the stored ranges. Call it before the same ranges start a cooldown in `Pools`."""
         self._stored = {(record.ring, record.range.start): record.range for record in records}
         self._changed = dict.fromkeys(self._stored)
 
@@ -47,7 +47,7 @@ class CooldownRecords:
 
     def end(self, pools: Pools) -> list[Cooling]:
         """
-        Forget all cooling ranges, and return them.
+        Remove all cooling ranges, and return them.
 
         The caller starts their cooldown again in new `Pools`.
         """
@@ -63,7 +63,7 @@ class CooldownRecords:
         return cooling
 
     def withhold(self, pools: Pools, spans: Iterable[RingRanges]) -> None:
-        """Allocate none of these addresses, and only of these, as a decision may remove them."""
+        """Replace the addresses that must not be allocated, because a decision may remove them."""
         self._withheld = {span.ring: span.ranges for span in spans}
         for ring, ranges in self._withheld.items():
             for addresses in ranges:
@@ -75,7 +75,7 @@ class CooldownRecords:
 
     def set_aside(self, pools: Pools, ring: RingId, addresses: Range) -> None:
         """
-        Set aside what `withhold` has named of a range.
+        Take the withheld addresses of a range out of the free and cooling ones.
 
         Call it when addresses become free or start a cooldown.
         """

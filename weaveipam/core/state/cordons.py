@@ -1,4 +1,4 @@
-"""Which hosts are cordoned: they may go soon, so they get only addresses that they ask for."""
+"""Tracks cordoned hosts. They may go soon, so they get only addresses that they ask for."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from weaveipam.core.state.settings import AllocationSettings
 
 
 class Cordons:
-    """Hints that a restart forgets. A wrong one moves addresses to the wrong member, and loses none."""
+    """The cordons are hints, and are not stored. A wrong one moves addresses needlessly, and loses none."""
 
     def __init__(self, settings: AllocationSettings) -> None:
         self.here = False
         """Whether this host is cordoned."""
         self.repeat_s = 3 * settings.member_check_s
-        """How often a cordoned daemon says so. A member forgets it after two notices were missing."""
+        """Seconds between two notices of a cordoned daemon. A cordon ends here if two notices are missing."""
         self._until: dict[Peer, float] = {}
 
     def note(self, peer: Peer, now: float, *, cordoned: bool) -> None:

@@ -1,9 +1,9 @@
 """
-When allocations with a `ttl` end.
+Timers for allocations with a `ttl`.
 
 The disk stores how long the `ttl` is, and the monotonic clock of this daemon measures it. So it begins anew
 when the daemon starts, or when the allocation comes from another daemon: an allocation may end late, but
-never early. It runs only while the daemon serves, as nobody can renew an allocation before.
+never early. It runs only while the daemon serves, as no client can renew an allocation before.
 
 The timers are a heap with one entry for each allocation. A renewal moves no entry. An entry that comes up too
 early is put back at the right time. So renewing is cheap, and so is finding the next one.

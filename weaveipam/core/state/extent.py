@@ -1,4 +1,4 @@
-"""Which addresses a change of the pools adds and removes."""
+"""Calculates the addresses that a change of the pools adds and removes."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-Which IPv6 pools give a second address to clients that name no family.
+Decides which IPv6 pools give a second address to clients that name no family.
 
 An IPv6 pool that is created in a running cluster changes nothing for the clients of IPv4 pools. In release
 0.1.0 it did, and such a pool goes on serving them. Stored pools do not name their release. But 0.1.0 had no

@@ -1,5 +1,5 @@
 """
-Addresses that one daemon owns and that are in use at another, as both of them store it.
+Foreign and lent addresses: one daemon owns them, and they are in use at another one.
 
 This happens if a daemon was removed while it was away, or if a disk went back in time. `transfer/reclaim.py`
 resolves it.
@@ -49,7 +49,7 @@ class ForeignAllocations:
         self.changed = True
 
     def waiting(self) -> tuple[Allocation, ...]:
-        """Those that only wait for a sticky name. The name may have other addresses by now."""
+        """The allocations that are only kept for a sticky name. The name may have other addresses by now."""
         return tuple(lease for lease in self._held.values() if lease.waits)
 
     def remove(self, allocation: Allocation) -> None:

@@ -23,7 +23,7 @@ from weaveipam.core.state.settings import AllocationSettings
 
 REPEAT_DOUBLINGS_MAX = 5
 UNSOLICITED = 0
-"""The request number of a grant that nobody has requested."""
+"""The request number of a grant that its receiver has not requested."""
 ANSWERED_MAX = 1024
 """Requests that are stored as answered, so that a duplicated datagram is not granted twice."""
 
@@ -89,7 +89,7 @@ class Grants:
         return (asker, request) in self._answered
 
     def acknowledged(self, grant: int, receiver: Peer) -> list[Persist]:
-        """The receiver has stored a grant."""
+        """Stop repeating a grant that `receiver` has stored. Returns the write that records this."""
         repeated = self._repeated.get(grant)
         if repeated is None or repeated.record.receiver != receiver:
             return []

@@ -52,7 +52,7 @@ def selects_node(selector: str, labels: Mapping[str, str]) -> bool:
 
 
 class HomeRanges:
-    """The home ranges of this node, and the pools for one other node."""
+    """Calculates the home ranges of this node, and which pools are for one other node."""
 
     def __init__(self, local: LocalState) -> None:
         self._local = local

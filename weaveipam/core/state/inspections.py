@@ -31,7 +31,7 @@ class Inspections:
         """In the order in which they were wanted."""
 
     def want(self, inspection: Inspection | None) -> list[Step]:
-        """Asks the daemon for an inspection, unless that has happened before."""
+        """Return the event that asks the daemon for an inspection, unless it was asked before."""
         if inspection is None or inspection.depth is Depth.LAST or inspection in self._done:
             return []
         self._done[inspection] = False
@@ -40,7 +40,7 @@ class Inspections:
         return [Report.debug(WANTED_EVENT, depth=int(inspection.depth), number=inspection.number)]
 
     def take(self, report: ReportNetwork) -> None:
-        """Replaces the state."""
+        """Replace the state of the network, and mark the report's inspections as done."""
         self.network = report.network
         self._done.update((inspection, True) for inspection in report.done if inspection in self._done)
 

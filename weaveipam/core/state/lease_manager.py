@@ -1,5 +1,5 @@
 """
-Allocating this daemon's own addresses to keys, and releasing them.
+Allocates this daemon's own addresses to keys, and releases them.
 
 Addresses are taken first, and allocated once all of a request has been found. So a request that fails in part
 allocates nothing.
@@ -35,7 +35,7 @@ class Taken(NamedTuple):
 
 
 class LeaseManager:
-    """Allocates the addresses of one daemon."""
+    """Changes the allocations in a `LocalState`, and returns the writes that store them."""
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
@@ -60,7 +60,7 @@ class LeaseManager:
 
     def restore_position(self, pool_slice: PoolSlice, within: Sequence[Range], key: str) -> None:
         """
-        Go on in a set of ranges after the newest address that the network of a key has there.
+        Let the next allocation in some ranges follow the newest address of the key's CNI network there.
 
         A restart and a change of pools lose the position. Without it, a bridge could get pods of two subnets.
         Keys of one network differ only in their last two parts: container and interface.
@@ -92,7 +92,7 @@ class LeaseManager:
 
     def lease(self, allocation: Allocation, boot: str = "") -> Persist:
         """
-        Allocate what was taken.
+        Add an allocation of addresses that `take` returned.
 
         `boot` is the host's boot in which a pod asks. Write the result before you answer.
         """

@@ -52,7 +52,7 @@ from weaveipam.core.state.trust import TrustFilter
 
 
 class LocalState:
-    """What one daemon owns, and what it has allocated."""
+    """The rings, pools and allocations of one daemon. Methods return the writes that store a change."""
 
     def __init__(self, me: Peer, settings: AllocationSettings) -> None:
         self.me = me
@@ -148,7 +148,7 @@ class LocalState:
         return steps
 
     def _fill_spaces(self) -> None:
-        """Fill the free space of new pools with what this daemon owns and nobody uses."""
+        """Fill the free space of new pools with the unused addresses that this daemon owns."""
         for ring, run in self.rings.owned():
             if not self._is_awaited(run):
                 self.pools.gain(ring, run.range)
@@ -319,7 +319,7 @@ class LocalState:
         )
 
     def foreign_uses(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
-        """What is allocated of some ranges, here or in unconfirmed grants, that other daemons may own."""
+        """The foreign addresses within some ranges that are allocated here, or in unconfirmed grants."""
         holders = (*self.foreign.all(), *self.grants.leases())
         return merge_spans(
             RingRanges(
@@ -354,11 +354,11 @@ class LocalState:
         return self._coalescer.wake_at
 
     def trusted(self, ownership: Ownership) -> Ring | None:
-        """As `TrustFilter.trusted`."""
+        """The runs of a message that may be merged, as a ring; None if the message is invalid."""
         return self.trust.trusted(ownership, self.rings, self.pools)
 
     def merge(self, ring: RingId, theirs: Ring) -> RingChange:
-        """Merge what others say of a ring. Perform the change's `persist`, then call `announce`."""
+        """Merge statements into a ring, and update the free space. Write `persist`, then call `announce`."""
         before = self.rings[ring]
         change = self.rings.merge(ring, theirs)
         for lost in change.lost:
@@ -411,7 +411,7 @@ class LocalState:
 
     def awaited(self, runs: Iterable[Run]) -> list[Range]:
         """
-        The ranges of some runs that this daemon owns by gossip, while the grant is still under way.
+        The ranges of those runs that this daemon owns by gossip, while their grant is still under way.
 
         A leaving daemon, or the owner of a sticky name, also grants allocations. So the addresses are not
         used before.

@@ -59,7 +59,7 @@ class NameStore:
         return self._delete([record for record in self._records.values() if is_over(record)])
 
     def answer(self, entries: Sequence[NameEntry]) -> tuple[list[Persist], NameReply]:
-        """Do what the owner of some names asks for. Write the result before you send the reply."""
+        """Store, delete or look up the entries of a `NameRequest`. Write the result before you reply."""
         ended, in_use = [], []
         for entry in entries:
             known = self._records.get(entry.record.place)

@@ -1,4 +1,4 @@
-"""The view of other members that this package needs. Gossip implements it."""
+"""The view of other members for all code outside of gossip, which implements it."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ Advise: TypeAlias = Callable[[Collection[Peer]], str]
 
 
 def no_advice(_about: Collection[Peer]) -> str:
-    """The `Advise` of a part that belongs to no node."""
+    """The default `Advise`, which has no advice."""
     return ""
 
 

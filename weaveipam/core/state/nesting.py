@@ -12,7 +12,7 @@ from weaveipam.core.protocol.values import Pool, PoolRange
 
 @dataclass(frozen=True, slots=True)
 class Nest:
-    """Which pools contain which."""
+    """The parent and the children of each nested pool."""
 
     parents: Mapping[str, str]
     """By name of a pool, the one that directly contains it. Top-level pools are missing."""
@@ -27,7 +27,7 @@ class Nest:
 
 def nest(pools: Iterable[Pool]) -> Nest:
     """
-    Which pools contain which.
+    Find the parent and the children of each pool that has a kind.
 
     Invariant: no two pools conflict.
     Cost: n log n in the number of pools with a kind. The others do not take part.
@@ -82,7 +82,7 @@ def prefixes(pools: Collection[Pool], network: str) -> list[Prefix]:
 
 
 def moved(before: Collection[Pool], after: Collection[Pool]) -> Iterator[tuple[Pool, PoolRange, Range]]:
-    """The addresses that pools of a kind lose from `before` to `after`."""
+    """The addresses that each pool with a kind loses by a change, also to a pool inside it."""
     kinds = [pool for pool in before if pool.kind]
     if not kinds:
         return

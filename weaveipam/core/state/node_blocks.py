@@ -40,10 +40,10 @@ def ranges_of(pool: Pool, family: Family) -> list[Range]:
 
 def pod_subnet(block: Range, node_block: NodeBlock) -> PodSubnet:
     """
-    What a node can hand out of its block, and the gateway of its pods.
+    The addresses of a node's block that its pods can get, and their gateway.
 
     As in any subnet the network and broadcast address (IPv4) and the subnet-router anycast address (IPv6) are
-    never handed out; blocks of one or two addresses have neither these nor a gateway.
+    never allocated; blocks of one or two addresses have neither these nor a gateway.
 
     >>> pod_subnet(Range(256, 512), NodeBlock(Family.V4, 24))
     PodSubnet(usable=Range(start=258, stop=511), gateway=257)

@@ -31,7 +31,7 @@ class PoolSlice(NamedTuple):
 
 
 class PoolSpace:
-    """What this daemon has of one pool slice."""
+    """The addresses of one pool slice at this daemon: owned, free, cooling and used."""
 
     def __init__(
         self,

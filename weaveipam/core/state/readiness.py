@@ -1,4 +1,4 @@
-"""What a daemon may do already, and what it waits for."""
+"""How far a daemon is with its start: whether it serves clients, and may own addresses."""
 
 from __future__ import annotations
 
@@ -14,4 +14,4 @@ class Readiness:
     admitted: bool = False
     """Whether it may request and own addresses. Before that, requests that need more addresses wait."""
     reason: str = "the daemon has just started"
-    """What it waits for before it serves, as a sentence for the status; outdated afterwards."""
+    """Why it does not serve yet, as a sentence for the status. Outdated once it serves."""

@@ -87,7 +87,7 @@ class Rings:
         self._key = key
         self._rings: dict[RingId, Ring] = {}
         self._sums: dict[RingId, int] = {}
-        """What each ring adds to the fingerprint."""
+        """Each ring's share of the fingerprint."""
         self.fingerprint = 0
         """
         The sum of the keyed hashes of all runs, modulo 2^64.
@@ -210,7 +210,7 @@ class Rings:
         Hash the next chunk of a ring anew. Returns whether the memory differed from the fingerprint.
 
         The fingerprint is then corrected. So a run that a bug or a flipped bit has changed differs from what
-        others have, and anti-entropy repairs it.
+        others have, and anti-entropy corrects it.
 
         Cost: one chunk of a ring.
         """

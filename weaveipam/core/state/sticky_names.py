@@ -114,7 +114,7 @@ def requested_allocation(local: LocalState, request: SpaceRequest) -> Allocation
 
 def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
     """
-    The allocation of a requested name, if nobody uses it and this daemon can transfer it.
+    The allocation of a requested name, if no container uses it and this daemon can transfer it.
 
     Addresses that a decision may remove from their pool stay here. The requesting daemon would refuse them.
     """

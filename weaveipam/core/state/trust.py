@@ -1,5 +1,5 @@
 """
-Which statements of other daemons are merged.
+Filters the ownership statements of other daemons before they are merged.
 
 Statements of members that are being removed are not, nor those that need a later decision.
 """
@@ -35,7 +35,7 @@ class TrustFilter:
         self, fenced: frozenset[Peer], closed: Iterable[Peer], removed: frozenset[Peer], generation_max: int
     ) -> None:
         """
-        Set whom to trust.
+        Set the members to ignore, and the newest generation to accept.
 
         Args:
             fenced: Members whose addresses the next decision may take. It contains what they have stated.

@@ -103,7 +103,7 @@ class Assembly:
         return self.go_on(now)
 
     def go_on(self, now: float) -> list[Step]:
-        """The next requests. Empty while an answer is awaited, or at the end."""
+        """Send the next requests. Returns nothing while an answer is awaited, or once `outcome` is set."""
         while not self._requests.awaits(self._requester, self._search.query):
             if self._target is None:
                 self._judge()

@@ -8,7 +8,7 @@ A daemon whose host is cordoned gives away what it does not use, so that the hos
 So nothing goes to a member that is off or cordoned too. If all are cordoned, each keeps what it has.
 
 This is no leave. The daemon still serves clients, and asks for addresses if one needs them. Nothing is stored
-and nobody promises anything: the gifts are plain grants.
+or promised: the addresses move in plain grants.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ ASKED = 4
 ASKED_MAX = 32
 """Members of each of these two kinds that are asked at a time."""
 DOUBLINGS_MAX = 5
-"""How often the pause before the next question doubles while no member stays."""
+"""How often the pause before the next notice doubles while no member stays."""
 NAMES_MAX = 64
 """Sticky names that are given at a time."""
 POSTPONED_MAX = 20
@@ -59,7 +59,7 @@ class Cordon:
         """The members that were told of the cordon."""
         self._ask_at = 0.0
         self._failures = 0
-        """Questions since the last gift."""
+        """Rounds of notices since the last grant."""
         self._postponed = 0
         self._starts = -1
         """`DefragmentTimer.starts` when there was last nothing to give."""
@@ -93,7 +93,7 @@ class Cordon:
 
     def wake(self, now: float, *, busy: bool) -> list[Step]:
         """
-        Give to the members that have answered, or ask some.
+        Grant spare addresses to the members that have answered, and ask for further receivers.
 
         Args:
             now: Seconds on the monotonic clock.
@@ -128,7 +128,7 @@ class Cordon:
         return [step for step in steps if not isinstance(step, Publish)]
 
     def _ask(self, now: float) -> list[Step]:
-        """Ask for receivers if there is something to give. Otherwise remind the ring's neighbours seldom."""
+        """Send notices if there is something to give. Otherwise remind the ring's neighbours now and then."""
         starts = self._giver.defragment_timer.starts
         is_due = now >= self._ask_at
         if not is_due and (self._failures or starts == self._starts):

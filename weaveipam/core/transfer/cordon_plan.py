@@ -1,5 +1,5 @@
 """
-What a cordoned daemon gives away, and to whom.
+Chooses the ranges and names that a cordoned daemon gives away, and their receivers.
 
 It keeps what this host needs if it stays after all: allocations, durable ones too, whose clients ask only
 here; and its blocks in pools with `per_node`, as the host's bridge has an address there.
@@ -20,7 +20,7 @@ from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
 
 FRAGMENTS_MAX = 16
 """
-A daemon that owns so many ranges in a ring divides none of them for a small gift.
+A daemon that owns so many ranges in a ring divides none of them for a small grant.
 
 Otherwise the gaps between the pods of a node that is not drained yet would each become a range of the ring.
 """

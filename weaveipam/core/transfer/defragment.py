@@ -40,7 +40,7 @@ PATIENCE = 10
 
 
 class DefragmentTimer:
-    """Says when to look for islands to give: after a time without allocations, but not never."""
+    """Schedules the search for islands: after a pause without allocations, or after `PATIENCE` pauses."""
 
     def __init__(self, settings: AllocationSettings, rng: Random) -> None:
         self._settings = settings
@@ -49,26 +49,26 @@ class DefragmentTimer:
         """Seconds on the monotonic clock. Infinity: there is nothing to give."""
         self._since = -math.inf
         self.starts = 0
-        """How often there may have been new free addresses."""
+        """The number of calls of `start`. It changes whenever there may be new free addresses."""
 
     def start(self, now: float) -> None:
-        """There may be new islands."""
+        """Schedule a search unless one is scheduled. Call it whenever there may be new islands."""
         self.starts += 1
         if self.wake_at == math.inf:
             self.restart(now)
 
     def postpone(self, now: float) -> None:
-        """An address was allocated, so free addresses may be needed here."""
+        """Delay a scheduled search. Call it after an allocation, as free addresses may be needed here."""
         if self.wake_at < math.inf:
             self.wake_at = min(self._drawn(now), self._since + PATIENCE * self._settings.defragment_pause_s)
 
     def restart(self, now: float) -> None:
-        """Look again after a pause."""
+        """Schedule the next search after a pause."""
         self._since = now
         self.wake_at = self._drawn(now)
 
     def stop(self) -> None:
-        """There is nothing to give until the next `start`."""
+        """Cancel the scheduled search, as there is nothing to give until the next `start`."""
         self.wake_at = math.inf
 
     def _drawn(self, now: float) -> float:

@@ -1,5 +1,5 @@
 """
-Which members a daemon asks for addresses, and in which order.
+Chooses the members that a daemon asks for addresses, and their order.
 
 The ring says who owns addresses that match, and membership who can be reached. Of these, members that report
 many free addresses mostly come first. The order is random, so that daemons do not all ask the same member.

@@ -156,11 +156,11 @@ class Giver:
         return [step for step in steps if not isinstance(step, Publish)]
 
     def _is_leaving_or_removed(self, peer: Peer) -> bool:
-        """Whether a peer must not get addresses."""
+        """Whether a peer leaves or is removed, so that it must not get addresses."""
         return self._local.trust.is_excluded(peer) or peer in self._local.departing
 
     def follow_decisions(self) -> list[Step]:
-        """Remove from open grants what decisions gave to others or took from the pools."""
+        """Remove the addresses from open grants that a decision gave to others or took from the pools."""
         less, void = self.grants.apply_decision(self._still_valid)
         back, reports = self._take_back(void)
         put: tuple[Record, ...] = (*less, *back)

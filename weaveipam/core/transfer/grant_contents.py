@@ -1,5 +1,5 @@
 """
-What a grant transfers with its addresses: allocations, and addresses that must cool down.
+Transfers allocations and cooldowns together with the addresses of a grant.
 
 The donor's commit deletes them and writes the grant that contains them. So an allocation is never without its
 address.
@@ -31,7 +31,7 @@ from weaveipam.core.state.rings import RingChange, combine
 
 @dataclass(frozen=True, slots=True)
 class TransferredContents:
-    """What leaves this daemon with a grant."""
+    """The ranges, allocations and cooldowns that leave this daemon with one grant."""
 
     changes: tuple[RingChange, ...]
     """One for each ring."""
@@ -86,7 +86,7 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
     Delete the record of a member that has left or was removed. Nothing of it is awaited any more.
 
     After a complete leave nothing was. If the member was removed, this daemon now owns what was awaited. It
-    starts a cooldown there, because nobody knows which of these addresses were released a moment ago.
+    starts a cooldown there, because it does not know which of these addresses were released a moment ago.
     """
     changes = []
     for ring in local.pools.rings():

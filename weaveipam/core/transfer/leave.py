@@ -83,7 +83,7 @@ class Leaver:
         self.leaving = False
         """Whether this daemon is leaving, or has left."""
         self._is_bound = False
-        """Whether decisions still need this daemon."""
+        """Whether decisions still need this daemon, so that it must not end."""
         self.left = False
         """Whether everything is transferred. The daemon only tells the others that it has left."""
         self._left_identity: Peer | None = None
@@ -125,7 +125,7 @@ class Leaver:
         """The records to delete when this daemon takes a new identity."""
         return (Leaving(0).record_key,) if self._attempt else ()
 
-    # What operators and clients ask
+    # Requests of operators and clients
 
     def transferred(self, network: str, key: str) -> Refusal | None:
         """Why a key's request is refused here: its allocation was transferred. None if it was not."""
@@ -179,14 +179,14 @@ class Leaver:
         return [*steps, Reply(request_id, self.departure())]
 
     def client_asked(self) -> list[Step]:
-        """A client asks for an address, so a daemon that is back from a leave may ask for ranges again."""
+        """Note a client's request. After it, a daemon that is back from a leave asks for ranges again."""
         if self._left_identity is None or self.leaving:
             return []
         earlier, self._left_identity = self._left_identity, None
         return [Persist((Left(earlier, used=True),), (), Durability.PROCESS)]
 
     def departure(self) -> LeaveProgress:
-        """The progress of the leave, or what it would do if it began now."""
+        """The progress of the leave. Before a leave: its obstacles, and the transfers that it would make."""
         ranges = [addresses for _, addresses in owned(self._local)]
         receivers = self._receivers() if self.leaving else self._members()
         bundles = [] if self.left else plan(self._local, receivers, GIFTS_MAX)
@@ -203,7 +203,7 @@ class Leaver:
             unheard=tuple(self._unheard()) if self.leaving else (),
         )
 
-    # What stands in the way
+    # Obstacles
 
     def _why_not_begin(self) -> str:
         """Why this daemon cannot begin to leave. Empty if it can."""
@@ -226,7 +226,7 @@ class Leaver:
         return self._why_not_done() or "has transferred everything, and ends in a moment"
 
     def _why_not_done(self) -> str:
-        """What the leave waits for. Empty: everything is transferred, and all members know of the leave."""
+        """Why the leave is not complete. Empty: everything is transferred, and all members know of it."""
         if owned(self._local) and not self._receivers():
             if self._unheard():
                 return "waits for members to confirm the leave"
@@ -282,7 +282,7 @@ class Leaver:
         self._is_bound = is_bound
 
     def go_on(self, now: float) -> list[Step]:
-        """Transfer what is possible now, and finish if nothing is left."""
+        """Send the grants that are possible now, and finish the leave if nothing is left."""
         if not self.leaving or self.left or not self._local.readiness.serving:
             return []
         steps: list[Step] = []
@@ -316,7 +316,7 @@ class Leaver:
         departing = self._local.departing
         return [member for member in self._members() if self._accepts.get(member) and member not in departing]
 
-    # What peers say
+    # Messages of members
 
     def hear(
         self, header: Header, message: LeaveNotice | LeaveNoticeAck | LeaveCancelled, now: float
@@ -342,7 +342,7 @@ class Leaver:
         return [*steps, *self.confirm_leaving(peer, header.endpoint)]
 
     def confirm_leaving(self, peer: Peer, endpoint: Endpoint) -> list[Step]:
-        """Tell a member that this daemon knows of its leave. If it has cancelled it, it answers that."""
+        """Acknowledge a member's leave, unless a grant to it is open. If it has cancelled, it says so."""
         if self._giver.grants.has_grant_to(peer):
             return []  # the member asks again
         attempt = self._local.departing[peer]

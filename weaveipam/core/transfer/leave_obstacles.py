@@ -1,4 +1,4 @@
-"""What prevents a daemon from leaving, in sentences for operators."""
+"""Finds the allocations and ranges that keep a daemon from leaving, and describes them for operators."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def why_not_begin(local: LocalState) -> str:
 
 
 def why_not_end(local: LocalState) -> str:
-    """Which allocations have to be released before the daemon can end. Empty if none."""
+    """A sentence with the allocations to release before the daemon can end. Empty if there are none."""
     found = obstacles(local)
     if not found:
         return ""

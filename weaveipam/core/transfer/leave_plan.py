@@ -1,5 +1,5 @@
 """
-Which members get the ranges of a daemon that leaves.
+Chooses the members that get the ranges of a daemon that leaves.
 
 `ring.changes.new_owners` chooses them as for a removed member: small ranges go to the owner of a neighbouring
 range, and large ones are divided.

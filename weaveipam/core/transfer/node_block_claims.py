@@ -35,7 +35,7 @@ REFUSED_S = 10.0
 
 
 class NodeBlockClaims:
-    """The blocks of this node."""
+    """Takes and keeps the blocks of this node."""
 
     def __init__(
         self,
@@ -72,7 +72,7 @@ class NodeBlockClaims:
 
     @property
     def state(self) -> tuple[object, ...]:
-        """Changes when requests that wait for a block should be tried again."""
+        """A value to compare: when it changes, try the requests again that wait for a block."""
         return (self._is_new, tuple(self.blocks.values()), tuple(map(self._target, self._parts)))
 
     def serves(self, pool_slice: PoolSlice) -> bool:

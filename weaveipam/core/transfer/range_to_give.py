@@ -1,5 +1,5 @@
 """
-Which free addresses an owner gives to a daemon that asks.
+Chooses the free addresses that an owner gives to a daemon that asks.
 
 An owner keeps the free addresses in its own home ranges. It gives from them only if a client waits, or if the
 other daemon has the same home range and owns much less of it.

@@ -7,7 +7,7 @@ an old snapshot. And while a virtual machine migrates, containers on two hosts u
 - The user's daemon asks the owner for exactly these addresses, with a `SpaceRequest` that names the key. It
   repeats that until it owns them, or the key is released. It tells the owner about the release.
 - The owner grants them, unless a key there has them too.
-- Until then, the owner reserves them for the key: it gives them to nobody else, even if its pool is full. So
+- Until then, the owner reserves them for the key: it gives them to no other key, even if its pool is full. So
   running pods keep their addresses while their daemon waits to be admitted and may own nothing. Without
   another request, the reservation ends after one cooldown, but never while the user's daemon is down.
 
@@ -88,7 +88,7 @@ class Reclaimer:
         self._ask_at, self._pause_s = now, self._local.settings.repeat_s
 
     def is_reserved(self, loan: Loan, owner: Peer) -> bool:
-        """Whether the owner has confirmed that it gives the address to nobody else."""
+        """Whether the owner has confirmed that it gives the address to no other key."""
         return (loan, owner) in self._answers and not self.conflicting_key(loan, owner)
 
     def may_use(self, loan: Loan, owner: Peer) -> bool:
@@ -101,7 +101,7 @@ class Reclaimer:
         return "" if self.may_use(loan, owner) else self._answers.get((loan, owner), "")
 
     def foreign_in_use(self) -> tuple[Loan, ...]:
-        """Foreign addresses that are in use here, so that their owners route to this node."""
+        """The addresses that are in use here, and that other daemons own."""
         return tuple(loan for loan, _ in self._local.foreign.loans(self._local.rings))
 
     def _ask(self, now: float) -> list[Step]:
@@ -199,7 +199,7 @@ class Reclaimer:
         return [*steps, *refuse(header, request, reason, allocation)]
 
     def _prolong_loans(self, now: float) -> None:
-        """Keep what daemons have reserved that are down: they cannot renew it, and their pods still run."""
+        """Extend the loans of daemons that are down. They cannot renew them, and their pods still run."""
         for lent in self._local.loans.due(now):
             user = self._neighbours.get(lent.holder.name)
             runs = user is not None and user.present

@@ -1,5 +1,5 @@
 """
-Which addresses a daemon asks for before a client needs them: pools that run low, and its home ranges.
+Chooses the addresses to ask for ahead of need: those of pools that run low, and home ranges.
 
 A daemon that has just given ranges away asks for none in return before it has used some of what it kept.
 """
@@ -29,7 +29,7 @@ def refill_below(local: LocalState, pool_slice: PoolSlice) -> int:
 
 
 class Refiller:
-    """Decides what to ask for ahead of need."""
+    """Makes the queries for refills. `Searches` runs them."""
 
     def __init__(
         self,

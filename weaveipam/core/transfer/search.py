@@ -75,16 +75,16 @@ class Searches:
         return ended
 
     def get(self, query: SpaceQuery) -> Search | None:
-        """The search for a query, if there is one."""
+        """The running search for a query, or None."""
         return self._searches.get(query)
 
     def accepts_cooling(self, query: SpaceQuery) -> bool:
-        """Whether a query may be answered with addresses in cooldown, because nobody seems to have others."""
+        """Whether a query may get addresses in cooldown, because no member seems to have free ones."""
         search = self._searches.get(query)
         return search is not None and search.need is Need.COOLING
 
     def has_failed(self, query: SpaceQuery) -> bool:
-        """Whether no member had an address for a client a moment ago, so that others need not ask."""
+        """Whether a client's search for a query has just failed, so that other clients need not search."""
         search = self._searches.get(query)
         return search is not None and search.need is Need.REFILL and search.found_none
 
@@ -121,13 +121,13 @@ class Searches:
         return self._continue(self._add(query, Need.FREE), now)
 
     def start_later(self, query: SpaceQuery, at: float) -> None:
-        """As `start`, at a time on the monotonic clock."""
+        """As `start`, but the first round begins at `at`, on the monotonic clock."""
         known = self._searches.get(query)
         if known is None or known.need is Need.REFILL:
             self._add(query, Need.FREE).resume_at = at
 
     def allocated(self, pool_slice: PoolSlice, now: float) -> list[Step]:
-        """An address of a pool slice was allocated: refill it if it is low."""
+        """Start a refill of a pool slice if it is low. Call it after each allocation."""
         self._local.pools.spaces[pool_slice].in_surplus = False
         return self._refill(self._refiller.queries(pool_slice), now)
 

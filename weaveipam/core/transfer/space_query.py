@@ -1,4 +1,4 @@
-"""What a daemon searches for, and the state of one search."""
+"""The addresses that a daemon searches for, and the state of one search."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ class WaitingClient:
     """
     The requests that were sent to owners while it waited, by owner and number.
 
-    Only their answers say what is true for this client. An earlier one may be from before a release.
+    Only their answers apply to this client. The answer to an earlier request may be from before a release.
     """
     unconfirmed: bool = False
     """Whether it waits for the owner of an address that the key has already."""
@@ -42,7 +42,7 @@ class WaitingClients:
 
     def __init__(self) -> None:
         self.needs_name_pool = False
-        """Whether a request has begun to wait for a pool for names, and nobody has asked for that yet."""
+        """Whether a request has begun to wait for a pool for names, and `NamePools` has not noticed yet."""
         self._waiting: dict[int, WaitingClient] = {}
 
     def __len__(self) -> int:

@@ -175,7 +175,7 @@ def _pair(where: str, fields: list[str]) -> list[SourceEntry]:
 
 
 def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
-    """An empty key means the default one."""
+    """An entry for each address in `texts`. With an empty `key`, each gets the key `imported/ADDRESS`."""
     if any("\udc80" <= character <= "\udcff" for character in "".join([*texts, key])):
         raise ValueError("the line is not UTF-8; save the file as UTF-8")
     addresses = [address for text in texts for address in _block(text)]

@@ -92,7 +92,7 @@ class _Use(NamedTuple):
 
 
 class _Addresses(NamedTuple):
-    """What pools must know of the addresses in them."""
+    """Calico's reservations, blocks and used addresses."""
 
     reserved: list[tuple[Family, Range]]
     blocks: list[tuple[Family, Range]]
@@ -102,7 +102,7 @@ class _Addresses(NamedTuple):
 
 def read_calico(objects: Iterable[Object]) -> SourceCluster:
     """
-    What the objects of Calico say. Objects of other kinds are ignored.
+    The pools and used addresses in the objects of Calico. Objects of other kinds are ignored.
 
     Raises:
         FormatError: there is no pool and no block, or a name in an object is misspelt.

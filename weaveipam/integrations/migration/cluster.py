@@ -41,12 +41,12 @@ class SourcePool:
 
 @dataclass(frozen=True, slots=True)
 class SourceCluster:
-    """The content of a source."""
+    """The pools and used addresses of another address manager, for all nodes."""
 
     pools: tuple[SourcePool, ...]
     """Larger ones first."""
     entries: tuple[SourceEntry, ...]
-    """With their nodes."""
+    """The addresses in use, each with its node."""
     faults: tuple[Fault, ...] = ()
     facts: Mapping[str, str] = field(default_factory=dict)
     """As in `Findings`."""
@@ -79,14 +79,14 @@ class SpecKeys(NamedTuple):
 
     read: tuple[str, ...]
     harmless: tuple[str, ...] = ()
-    """They say nothing about addresses."""
+    """Keys that are known, and say nothing about addresses."""
 
 
 def sorted_by_kind(
     objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, SpecKeys]
 ) -> tuple[dict[str, list[Object]], dict[str, str]]:
     """
-    The objects of one address manager by their kind, and a fact that names their unknown keys, if any.
+    Group the objects of one address manager by kind. Also returns a fact about their unknown keys.
 
     Raises:
         FormatError: a kind, API version or key is misspelt. Without that object or key, an import would
@@ -142,13 +142,13 @@ def subnet(text: object) -> tuple[Family, Range]:
 
 
 def apart(addresses: Iterable[tuple[Family, Range]], family: Family, whole: Range) -> tuple[Range, ...]:
-    """The parts of ranges inside another one, sorted."""
+    """The parts of some ranges that are inside `whole`, sorted. Touching parts stay separate."""
     found = (part.meet(whole) for other, part in addresses if other is family)
     return tuple(sorted(part for part in found if part is not None))
 
 
 def within(addresses: Iterable[tuple[Family, Range]], family: Family, whole: Range) -> tuple[Range, ...]:
-    """The parts of ranges inside another one, sorted and joined."""
+    """The parts of some ranges that are inside `whole`, sorted. Touching parts are joined."""
     return meeting(union(found for other, found in addresses if other is family), whole)
 
 

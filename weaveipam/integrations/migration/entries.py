@@ -38,9 +38,9 @@ class SourceEntry:
     """File, and line or record, for messages."""
     address: Address
     holder: Attachment | str
-    """A string is used as the key."""
+    """The container that has the address, or the key to allocate it to."""
     labels: tuple[tuple[str, str], ...] = ()
-    """Of the allocation, such as the namespace and name of the pod. Sorted."""
+    """The labels for the allocation, such as the namespace and name of the pod. Sorted."""
     node: str = ""
     """The node where the address is used; empty if the source is only about one node."""
 
@@ -52,12 +52,12 @@ class Fault:
     where: str
     detail: str
     address: Address | None = None
-    """None if it cannot be read."""
+    """The address of the entry; None if it cannot be read."""
 
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """The content of a source."""
+    """The addresses in use that one file or directory lists, and the entries that could not be read."""
 
     entries: tuple[SourceEntry, ...]
     faults: tuple[Fault, ...] = ()
@@ -67,7 +67,7 @@ class Findings:
 
 @dataclass(frozen=True, slots=True)
 class ImportClaim:
-    """All addresses of one key."""
+    """All addresses that an import allocates to one key."""
 
     key: str
     places: tuple[tuple[Address, str], ...]
@@ -77,7 +77,7 @@ class ImportClaim:
 
     @property
     def addresses(self) -> tuple[Address, ...]:
-        """Sorted by family and value."""
+        """The addresses alone, sorted by family and value."""
         return tuple(address for address, _ in self.places)
 
 

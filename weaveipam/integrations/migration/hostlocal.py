@@ -27,7 +27,7 @@ _NAME = re.compile(r"[!-~]+")
 
 
 def is_note(name: str) -> bool:
-    """Whether a file does not stand for an address."""
+    """Whether a file is host-local's lock or its last reserved address, and so reserves nothing."""
     return name in {"lock", "last_reserved_ip"} or name.startswith("last_reserved_ip.")
 
 

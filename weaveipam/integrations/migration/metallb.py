@@ -59,7 +59,7 @@ _TO_BGP = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, 
 
 
 class Gap(NamedTuple):
-    """Something that has no equivalent here."""
+    """An object or setting of MetalLB that has no equivalent here."""
 
     object: str
     """Its kind and name."""
@@ -70,7 +70,7 @@ class Gap(NamedTuple):
 
 
 class Conversion(NamedTuple):
-    """The result for all objects."""
+    """The pools that replace the objects of MetalLB, and the gaps that remain."""
 
     pools: list[dict[str, Any]]
     """Tables as in the configuration file, by name."""
@@ -178,7 +178,7 @@ def _switch(spec: Object, key: str, *, default: bool) -> bool:
 
 
 def _addresses(item: Object) -> dict[str, Any]:
-    """A pool for Services sets no address aside by itself, like a pool of MetalLB."""
+    """The settings `ranges` and `exclude` of a pool. Only `avoidBuggyIPs` excludes addresses."""
     spec = table(item, "spec")
     ranges = [_range(str(text)) for text in items(spec, "addresses")]
     if not ranges:
@@ -189,7 +189,7 @@ def _addresses(item: Object) -> dict[str, Any]:
 
 
 def _range(text: str) -> tuple[Family, Range]:
-    """A CIDR with host bits stands for its whole network."""
+    """The addresses of a range or a CIDR. A CIDR with host bits stands for its whole network."""
     try:
         return parse_range(text) if "-" in text else subnet(text.strip())
     except ValueError as error:

@@ -56,7 +56,7 @@ STATUS = "k8s.v1.cni.cncf.io/network-status"
 
 @dataclass(slots=True)
 class _Pods:
-    """What pods and networks say about addresses."""
+    """The nodes and networks of pods, from the objects of pods and of Multus."""
 
     nodes: dict[str, str] = field(default_factory=dict)
     """By `NAMESPACE/NAME` of the pod."""
@@ -70,7 +70,7 @@ class _Pods:
 
 def read_whereabouts(objects: Sequence[Object]) -> SourceCluster:
     """
-    What the objects of whereabouts say. The nodes are those of the pods that are among the objects.
+    The pools and used addresses in the objects of whereabouts, with the nodes of the given pods.
 
     An address whose pod is missing has no node. If the name of the CNI network is not known, it is empty.
 

@@ -1,4 +1,4 @@
-"""Anti-entropy: messages that find and repair differences between what two daemons know."""
+"""Anti-entropy: messages that find and remove differences between the tables of two daemons."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What each member publishes about its host, and how members compare this."""
+"""Messages that spread and compare profiles, in which each member describes its host."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from typing import TypeAlias
 from ring.ring import Peer
 
 CONTENT_BYTES_MAX = 1 << 15
-"""Of one profile. A usual one has some 300 bytes."""
+"""The size limit of one profile. A usual one has some 300 bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """What a member publishes about its host. The higher version counts, and then the greater content."""
+    """A member's description of its host. The higher version wins, and then the greater content."""
 
     peer: Peer
     version: int

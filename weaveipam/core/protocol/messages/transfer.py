@@ -23,7 +23,7 @@ class Need(IntEnum):
     FREE = 1
     """A client waits. A donor gives any free address."""
     COOLING = 2
-    """A client waits, and nobody has a free address. A donor gives cooling ones too."""
+    """A client waits, and no member has a free address. A donor gives cooling ones too."""
     LOOK = 3
     """A donor gives nothing. It answers with `PieceFindings`: what it would give for `FREE`."""
 
@@ -46,10 +46,10 @@ class SpaceRequest:
     need: Need
     key: str = ""
     """
-    The key that uses the one range in `within` at the sender already. Empty: nobody uses it yet.
+    The key that uses the one range in `within` at the sender already. Empty: no key uses it yet.
 
     The owner then grants the whole range. Until it can, and for `LOOK`, it protects the range for a while:
-    it gives it to nobody else. That ends when the sender repeats the request without a range in `within`:
+    it gives it to no other key. That ends when the sender repeats the request without a range in `within`:
     the key has released the range.
     """
     durable: bool = False
@@ -106,7 +106,7 @@ class SpaceRefusal:
     reason: RefusalReason
     held: Allocation | None = None
     """
-    What a key at the sender has of the range, if the request named a key.
+    The allocation at the sender that overlaps the range, if the request named a key.
 
     Or the allocation of a sticky name that several containers may share, so that another one can join them.
     """

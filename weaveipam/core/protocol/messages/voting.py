@@ -75,7 +75,7 @@ class Prepare:
     forced: tuple[Peer, ...] = ()
     """Fenced members that an operator removes although they were heard from recently; sorted."""
     vacates: tuple[RingRanges, ...] = ()
-    """Addresses that will belong to no pool. Nobody allocates any of them until the decision."""
+    """Addresses that will belong to no pool. No member allocates any of them until the decision."""
     names: bool = False
     """Whether to list the names in use, and to store and use no new ones until the decision."""
 
@@ -105,7 +105,7 @@ class Promise:
     statements about.
     """
     vote: Vote | None
-    """What the sender has accepted for this decision before."""
+    """The proposal that the sender has accepted for this decision before."""
     roster: tuple[Peer, ...]
     """Members that the sender has admitted, if it is an elector; sorted."""
     uses: tuple[AddressUse, ...] = ()
@@ -191,7 +191,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class ConfigShare:
-    """What decisions have made of the cluster, for a daemon that lacks some of them."""
+    """The result of all decisions so far, for a daemon that lacks some of them."""
 
     config: ClusterConfig
 

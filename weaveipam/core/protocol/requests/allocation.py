@@ -15,7 +15,7 @@ _HOST_BITS_MIN = 2
 @dataclass(frozen=True, slots=True)
 class Gateways:
     """
-    Gateways of a client's network that no pool names. They are not allocated to anybody.
+    Gateways of a client's network that no pool names. No client gets them.
 
     A network configuration names a gateway, or a CNI plugin such as bridge takes the first address of the
     link. Pools know neither, so each request says what its network uses.
@@ -135,7 +135,7 @@ class Allocate:
     If not, a difference is a conflict.
     """
     gateways: Gateways = NO_GATEWAYS
-    """Gateways of the client's network. From now on they are allocated to nobody, unless they are in use."""
+    """Gateways of the client's network. From now on no client gets them, unless it has one already."""
     other_families: bool = False
     """Whether to allocate an address of each other family too, from `other_pools`."""
     other_pools: tuple[str, ...] | None = None
@@ -241,7 +241,7 @@ class Released:
     """Answers `Release` and `Collect`."""
 
     allocations: tuple[Allocation, ...]
-    """What was released; may be empty."""
+    """The allocations that were released; may be empty."""
 
 
 @dataclass(frozen=True, slots=True)

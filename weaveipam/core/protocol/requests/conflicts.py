@@ -70,7 +70,7 @@ class Foreign:
     key: str
     owner: Peer
     adopted: bool
-    """Whether the owner protects them: it allocates them to nobody else."""
+    """Whether the owner protects them: it allocates them to no other key."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,7 +58,7 @@ class PoolUse:
     unreachable: int
     """Addresses of `size` whose owner is not alive."""
     withheld: int = 0
-    """Addresses of `owned` that nobody allocates: contested, or in use at another daemon."""
+    """Addresses of `owned` that no client can get: contested, or in use at another daemon."""
     reserved: int = 0
     """Addresses of `owned` that are free only for clients that ask for exactly one of them."""
     parent: str = ""

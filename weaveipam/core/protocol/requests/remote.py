@@ -70,9 +70,9 @@ class MemberReport:
 
 
 MemberRequest: TypeAlias = GetAllocations | Release | GetReport
-"""What one member can ask another one."""
+"""The requests that one member can send to another one."""
 MemberReply: TypeAlias = "Allocations | Released | MemberReport | Refused"
-"""What a member answers."""
+"""The answers to a `MemberRequest`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +106,7 @@ class Refused:
 
 @dataclass(frozen=True, slots=True)
 class MemberAnswer:
-    """What one member has answered."""
+    """The answer of one member."""
 
     peer: Peer
     answer: MemberReply

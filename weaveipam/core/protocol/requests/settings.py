@@ -1,7 +1,7 @@
 """
 Requests that change the settings of a running daemon.
 
-A restart forgets them: the client also changes the configuration.
+They are not stored, so the client also changes the configuration.
 """
 
 from __future__ import annotations

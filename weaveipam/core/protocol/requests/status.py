@@ -52,7 +52,7 @@ class Status:
     sealed: bool = False
     """Whether the daemon sends and accepts only encrypted packets."""
     contested: int = 0
-    """Addresses that this daemon and another one both claim. Nobody allocates them."""
+    """Addresses that this daemon and another one both claim. No client can get them."""
     foreign: int = 0
     """Addresses that are in use here, and that other daemons own."""
     unadopted: int = 0
@@ -81,7 +81,7 @@ class MemberView:
     closed: bool = False
     """Whether its removal is decided, and its addresses are not freed yet."""
     profile: bytes = b""
-    """What it has published about its host; empty if that is not known."""
+    """Its description of its host; empty if that is not known."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,10 +31,10 @@ class Member:
 
     def __init__(self, disk: dict[RecordKey, Record] | None = None) -> None:
         self.disk = {} if disk is None else disk
-        self.holdings = LocalState(ME, SETTINGS)
+        self.local = LocalState(ME, SETTINGS)
         records = tuple(self.disk.values())
-        self.perform(self.holdings.restore(BIRTH, BIRTH.pools, records, 0.0))
-        self.acceptor = Acceptor(ME, SETTINGS, self.holdings)
+        self.perform(self.local.restore(BIRTH, BIRTH.pools, records, 0.0))
+        self.acceptor = Acceptor(ME, SETTINGS, self.local)
         self.acceptor.restore(BIRTH, records)
 
     def perform(self, steps: Iterable[Step]) -> None:
@@ -47,12 +47,12 @@ class Member:
 
     def accept(self, now: float = 0.0, put: tuple[Pool, ...] = ()) -> None:
         """Promise and accept that this member gets the dead member's addresses, and other pools."""
-        (dead,) = [run for run in self.holdings.rings[RING] if run.owner == DEAD]
+        (dead,) = [run for run in self.local.rings[RING] if run.owner == DEAD]
         said = RingRuns(RING, (Run(dead.start, dead.stop, Token(1, 0), ME, ME),))
         promised, _ = self.acceptor.state.promise(Prepare(1, BALLOT, (DEAD,), 1, (), 0), ())
         self.perform(self.acceptor.save(promised, now))
-        decree = Command((DEAD,), (said,), (ME,), put)
-        accepted, declined = self.acceptor.state.accept(Accept(1, BALLOT, decree, ()))
+        command = Command((DEAD,), (said,), (ME,), put)
+        accepted, declined = self.acceptor.state.accept(Accept(1, BALLOT, command, ()))
         assert declined is None
         self.perform(self.acceptor.save(accepted, now))
 
@@ -67,13 +67,13 @@ def test_statements_of_fenced_members_are_ignored() -> None:
     """After a promise, statements by fenced members are ignored, also after a restart."""
     it = Member()
     it.accept()
-    (mine, *_) = it.holdings.rings[RING]
+    (mine, *_) = it.local.rings[RING]
     said = Ownership(RING, (Run(mine.start, mine.stop, Token(0, 9), OTHER, DEAD),))
 
     for member in (it, Member(it.disk)):
         assert member.acceptor.state.fenced == {DEAD}
-        assert member.holdings.trust.is_excluded(DEAD)
-        theirs = member.holdings.trusted(said)
+        assert member.local.trust.is_excluded(DEAD)
+        theirs = member.local.trusted(said)
         assert theirs is not None
         assert 0 == len(theirs)
 
@@ -81,12 +81,12 @@ def test_statements_of_fenced_members_are_ignored() -> None:
 def test_an_accepted_proposal_has_no_effect_yet() -> None:
     """The vote is on disk, and the rings are unchanged until the decision is complete."""
     it = Member()
-    before = it.holdings.rings[RING]
+    before = it.local.rings[RING]
     it.accept()
 
     for member in (it, Member(it.disk)):
         assert member.acceptor.state.vote is not None
-        assert before == member.holdings.rings[RING]
+        assert before == member.local.rings[RING]
 
 
 def test_a_decision_and_its_effects_are_one_write() -> None:
@@ -99,63 +99,63 @@ def test_a_decision_and_its_effects_are_one_write() -> None:
     assert isinstance(first, Persist)
     assert Durability.HOST is first.durability
     assert {ConfigRecord, Owned, Cooling} <= {type(record) for record in first.put}
-    assert not any(isinstance(step, Publish) for step in steps), "all who may believe it have it"
+    assert not any(isinstance(step, Publish) for step in steps), "each member that would trust it has it"
 
 
 def test_addresses_of_removed_members_cool_down() -> None:
     """They are given out only after the cooldown, as neighbours may have cached them."""
     it = Member()
-    before = sum(pool_space.space.free_count for pool_space in it.holdings.pools.spaces.values())
+    before = sum(pool_space.space.free_count for pool_space in it.local.pools.spaces.values())
     it.accept()
     it.complete(7.0)
 
-    assert before == sum(pool_space.space.free_count for pool_space in it.holdings.pools.spaces.values())
-    assert 7.0 + SETTINGS.cooldown_s == it.holdings.cooldown_ends_at
+    assert before == sum(pool_space.space.free_count for pool_space in it.local.pools.spaces.values())
+    assert 7.0 + SETTINGS.cooldown_s == it.local.cooldown_ends_at
     again = Member(it.disk)
-    assert before == sum(pool_space.space.free_count for pool_space in again.holdings.pools.spaces.values())
+    assert before == sum(pool_space.space.free_count for pool_space in again.local.pools.spaces.values())
 
 
 def test_addresses_outside_of_pools_have_no_owner() -> None:
     """A decision can remove a member, and also delete a pool with addresses of that member."""
     it = Member()
-    (dead,) = [run for run in it.holdings.rings[RING] if run.owner == DEAD]
+    (dead,) = [run for run in it.local.rings[RING] if run.owner == DEAD]
     kept = Range(dead.start + 1, 30)
     it.accept(put=(replace(POOL, ranges=(PoolRange(Family.V4, kept, 27),)),))
     it.complete()
 
-    assert (kept,) == it.holdings.pools.whole(RING)
+    assert (kept,) == it.local.pools.whole(RING)
     on_disk = [record.run for record in it.disk.values() if isinstance(record, Owned)]
-    for known in (it.holdings.rings[RING], on_disk):
+    for known in (it.local.rings[RING], on_disk):
         assert (kept,) == union(Range(run.start, run.stop) for run in known)
-    assert [] == audit(it.holdings, None)
+    assert [] == audit(it.local, None)
 
 
 def test_a_decision_is_reported_once_it_is_complete() -> None:
     """The report names the removed members. From then on they are removed, and not only fenced."""
     it = Member()
     it.accept()
-    assert not it.holdings.trust.is_removed(DEAD)
+    assert not it.local.trust.is_removed(DEAD)
     steps = it.complete()
 
     (report,) = [step for step in steps if isinstance(step, Report)]
     assert ("decided", (("number", 1), ("removed", "dead"))) == (report.event, report.fields)
     for member in (it, Member(it.disk)):
         assert 1 == member.acceptor.state.config.number
-        assert member.holdings.trust.is_removed(DEAD)
+        assert member.local.trust.is_removed(DEAD)
 
 
 def test_statements_of_later_decisions_are_ignored() -> None:
     """A member merges them once it knows the decision."""
     it = Member()
-    (first, *_) = it.holdings.rings[RING]
+    (first, *_) = it.local.rings[RING]
     later = Ownership(RING, (Run(first.start, first.stop, Token(1, 0), OTHER, OTHER),))
-    theirs = it.holdings.trusted(later)
+    theirs = it.local.trusted(later)
     assert theirs is not None
     assert 0 == len(theirs)
 
     it.accept()
     it.complete()
-    theirs = it.holdings.trusted(later)
+    theirs = it.local.trusted(later)
     assert theirs is not None
     assert 1 == len(theirs)
 

@@ -1,4 +1,4 @@
-"""What one member has stored about decisions."""
+"""The stored state of an acceptor, and its changes by promises, votes and decisions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from weaveipam.core.protocol.values import Birth, RingId, RingRuns
 A, B, C, D, X = (Peer(name, 1) for name in "abcdx")
 BIRTH = Birth(bytes(16), (A, B, C, X), ())
 LOW, HIGH = Ballot(1, 1, A), Ballot(1, 2, A)
-DECREE = Command((X,), (), (A, B, C))
+COMMAND = Command((X,), (), (A, B, C))
 ME = AcceptorState.new(B, BIRTH)
 NEWCOMER = AcceptorState.new(D, BIRTH)
 
@@ -29,19 +29,19 @@ def prepare(ballot: Ballot, *fenced: Peer, number: int = 1) -> Prepare:
 
 def accept(ballot: Ballot, *roster: Peer, number: int = 1) -> Accept:
     """A request to accept a command."""
-    return Accept(number, ballot, DECREE, roster)
+    return Accept(number, ballot, COMMAND, roster)
 
 
-def promised(ledger: AcceptorState, ballot: Ballot = LOW, *fenced: Peer) -> AcceptorState:
+def promised(acceptor_state: AcceptorState, ballot: Ballot = LOW, *fenced: Peer) -> AcceptorState:
     """The state after a promise."""
-    after, declined = ledger.promise(prepare(ballot, *(fenced or (X,))), ())
+    after, declined = acceptor_state.promise(prepare(ballot, *(fenced or (X,))), ())
     assert declined is None
     return after
 
 
-def accepted(ledger: AcceptorState, *roster: Peer) -> AcceptorState:
+def accepted(acceptor_state: AcceptorState, *roster: Peer) -> AcceptorState:
     """The state after a promise and an acceptance."""
-    after, declined = promised(ledger).accept(accept(LOW, *roster))
+    after, declined = promised(acceptor_state).accept(accept(LOW, *roster))
     assert declined is None
     return after
 
@@ -214,10 +214,10 @@ def test_new_owners_are_on_the_roster() -> None:
 
 def test_a_new_member_adopts_the_configuration() -> None:
     """It needs no earlier decisions. Fenced members stay fenced unless they were removed."""
-    charter = accepted(ME).complete().config
-    one = promised(NEWCOMER, LOW, C, X).adopt(charter)
+    decided = accepted(ME).complete().config
+    one = promised(NEWCOMER, LOW, C, X).adopt(decided)
 
-    assert charter == one.config
+    assert decided == one.config
     assert {C} == one.fenced
     assert one.promised is None
     assert not one.admitted
@@ -255,7 +255,7 @@ def test_a_vote_is_complete_only_with_its_own_ballot() -> None:
 
 def test_a_member_may_miss_decisions_once_it_has_accepted_majorities() -> None:
     """It may not have heard that this decision is complete."""
-    vote = Vote(LOW, replace(DECREE, by_majority=True))
+    vote = Vote(LOW, replace(COMMAND, by_majority=True))
 
     assert not accepted(ME).may_miss_decisions
     assert all(state.may_miss_decisions for state in (replace(ME, vote=vote), MAJORITY, NEWCOMER))
@@ -288,10 +288,10 @@ STATES = {
     "begun": ME,
     "promised": promised(ME),
     "vacates": replace(promised(ME), withholds=(RingRanges(RingId("default", Family.V4), (Range(0, 4),)),)),
-    "enrolled": promised(ME).add_to_roster(D)[0],
+    "on the roster": promised(ME).add_to_roster(D)[0],
     "accepted": accepted(ME, A, B, D),
     "decided": accepted(ME, A, B, D).complete(),
-    "fenced besides": replace(DOUBLY, vote=Vote(LOW, DECREE)).complete(),
+    "fenced besides": replace(DOUBLY, vote=Vote(LOW, COMMAND)).complete(),
     "admitted": NEWCOMER.admit(),
     "adopted": NEWCOMER.adopt(accepted(ME).complete().config),
 }

@@ -18,7 +18,7 @@ from weaveipam.core.state.settings import AllocationSettings
 ME = Peer("me", 1)
 A, B, C = (Peer(name, 1) for name in "abc")
 SETTINGS = AllocationSettings(inquiry_s=1.0)
-LEDGER = AcceptorState.new(ME, Birth(bytes(16), (A, B, C), ()))
+STATE = AcceptorState.new(ME, Birth(bytes(16), (A, B, C), ()))
 
 
 def admission(*known: Peer) -> Admission:
@@ -31,10 +31,10 @@ def admission(*known: Peer) -> Admission:
     return it
 
 
-def asked(it: Admission, now: float, ledger: AcceptorState = LEDGER) -> list[str]:
+def asked(it: Admission, now: float, state: AcceptorState = STATE) -> list[str]:
     """The receivers of requests."""
-    tells = it.wake(ledger, now)
-    assert all(tell.message == AdmissionRequest(ledger.config.number) for tell in tells)
+    tells = it.wake(state, now)
+    assert all(tell.message == AdmissionRequest(state.config.number) for tell in tells)
     return [tell.target.host for tell in tells]
 
 
@@ -44,10 +44,10 @@ def test_each_elector_is_asked_until_it_answers() -> None:
 
     assert ["a", "b"] == asked(it, 0.0)
     assert [] == asked(it, 0.5)
-    it.add_vote(A, AdmissionVote(0, ME), LEDGER)
+    it.add_vote(A, AdmissionVote(0, ME), STATE)
     assert ["b"] == asked(it, 1.0)
     assert {A} == it.admitted_by
-    assert "b, c" in it.why(LEDGER, no_advice)
+    assert "b, c" in it.why(STATE, no_advice)
 
 
 def test_another_identity_of_an_elector_is_not_asked() -> None:
@@ -60,8 +60,8 @@ def test_another_identity_of_an_elector_is_not_asked() -> None:
 def test_votes_count_until_the_next_decision() -> None:
     """Each decision may change the electors, and may not know the new daemon."""
     it = admission(A, B)
-    it.add_vote(A, AdmissionVote(0, ME), LEDGER)
-    later = replace(LEDGER, config=replace(LEDGER.config, number=1))
+    it.add_vote(A, AdmissionVote(0, ME), STATE)
+    later = replace(STATE, config=replace(STATE.config, number=1))
     it.add_vote(B, AdmissionVote(0, ME), later)
 
     assert not it.admitted_by
@@ -71,13 +71,13 @@ def test_votes_count_until_the_next_decision() -> None:
 def test_the_reason_says_what_to_do() -> None:
     """It ends with the advice about the electors that have not answered."""
     it = admission(A, B, Peer("c", 2))
-    why = it.why(LEDGER, lambda about: f"start {len(about)} daemons")
+    why = it.why(STATE, lambda about: f"start {len(about)} daemons")
     assert why.endswith(f"not heard yet: a, b, c#{1:016x}; start 3 daemons")
     it = admission(A, B, C)
-    it.add_vote(C, AdmissionVote(0, ME), LEDGER)
+    it.add_vote(C, AdmissionVote(0, ME), STATE)
 
     assert "not heard yet: a, b; if this lasts, run weaveipam check on one of them" in it.why(
-        LEDGER, no_advice
+        STATE, no_advice
     )
 
 
@@ -85,5 +85,5 @@ def test_an_admitted_daemon_asks_nobody() -> None:
     """There is no timer any more."""
     it = admission(A)
 
-    assert [] == asked(it, 0.0, LEDGER.admit())
+    assert [] == asked(it, 0.0, STATE.admit())
     assert math.inf == it.wake_at

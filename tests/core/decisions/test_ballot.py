@@ -71,9 +71,11 @@ def told_by(
 ) -> Proposal:
     """The ballot after the promise of a member."""
     asked = proposal.prepare(weigh)
-    ledger, declined = AcceptorState.new(member, BIRTH).promise(asked, ())
+    acceptor_state, declined = AcceptorState.new(member, BIRTH).promise(asked, ())
     assert declined is None
-    return proposal.add_promise(member, promise_reply(replace(ledger, vote=vote), known, asked, weigh))
+    return proposal.add_promise(
+        member, promise_reply(replace(acceptor_state, vote=vote), known, asked, weigh)
+    )
 
 
 def command_of(proposal: Proposal, known: dict[RingId, Ring] | None = None) -> Command:
@@ -158,14 +160,16 @@ def test_a_promise_can_reveal_more_addresses() -> None:
 
 def test_addresses_of_earlier_removals_are_taken_too() -> None:
     """Newer members may not know who got these addresses, and they may be the only ones left."""
-    charter = ClusterConfig(3, (B,), (), (Removal(2, Y),))
+    decided = ClusterConfig(3, (B,), (), (Removal(2, Y),))
     known = ring(
         split=(Run(0, 8, Token(0, 0), A, A), Run(8, 16, Token(0, 0), Y, Y), Run(16, 24, Token(0, 0), B, B))
     )
-    ledger = replace(AcceptorState.new(A, BIRTH), config=charter, roster=frozenset({A}))
-    one = Proposal.begin(ledger, known, DecisionRequest(removes=frozenset({B}), survivors=frozenset("a")), 1)
+    acceptor_state = replace(AcceptorState.new(A, BIRTH), config=decided, roster=frozenset({A}))
+    one = Proposal.begin(
+        acceptor_state, known, DecisionRequest(removes=frozenset({B}), survivors=frozenset("a")), 1
+    )
     asked = one.prepare(weigh)
-    one = one.add_promise(A, promise_reply(ledger, known, asked, weigh))
+    one = one.add_promise(A, promise_reply(acceptor_state, known, asked, weigh))
 
     assert one.is_promised()
     assert one.with_more_spans() is None
@@ -205,11 +209,11 @@ def test_only_electors_get_the_roster() -> None:
 
 def test_losing_most_electors_needs_the_survivors() -> None:
     """The sentence lists the known members, and later the names that do not fit."""
-    ledger = replace(AcceptorState.new(A, BIRTH), roster=frozenset({A, C}))
+    acceptor_state = replace(AcceptorState.new(A, BIRTH), roster=frozenset({A, C}))
     both = DecisionRequest(removes=frozenset({B, X}))
 
     def unaffirmed(survivors: frozenset[str] | None) -> str:
-        one = Proposal.begin(ledger, ring(), replace(both, survivors=survivors), 1)
+        one = Proposal.begin(acceptor_state, ring(), replace(both, survivors=survivors), 1)
         return one.survivors_problem()
 
     assert "this one knows a,c" in unaffirmed(None)
@@ -265,13 +269,13 @@ def test_each_range_of_a_manual_pool_is_divided() -> None:
 def test_addresses_without_a_known_owner_are_taken() -> None:
     """All members that knew the owner are gone. A member that knows it counts first."""
     grown = Pool("p", "default", (PoolRange(Family.V4, Range(0, 32), 27),))
-    ledger = replace(AcceptorState.new(A, BIRTH), config=ClusterConfig(3, (A, B), (grown,)))
-    one = Proposal.begin(ledger, ring(), REMOVE_X, 1)
+    acceptor_state = replace(AcceptorState.new(A, BIRTH), config=ClusterConfig(3, (A, B), (grown,)))
+    one = Proposal.begin(acceptor_state, ring(), REMOVE_X, 1)
     asked = one.prepare(weigh)
     assert (RingRanges(RING, (Range(16, 32),)),) == asked.spans
-    one = one.add_promise(A, promise_reply(ledger, ring(), asked, weigh))
+    one = one.add_promise(A, promise_reply(acceptor_state, ring(), asked, weigh))
     knows = ring(Run(24, 28, Token(3, 0), B, C))
-    one = one.add_promise(B, promise_reply(replace(ledger, me=B), knows, asked, weigh))
+    one = one.add_promise(B, promise_reply(replace(acceptor_state, me=B), knows, asked, weigh))
 
     assert one.with_more_spans() is None
     assert {*range(16, 24), *range(28, 32)} == owners(command_of(one)).keys()
@@ -280,9 +284,11 @@ def test_addresses_without_a_known_owner_are_taken() -> None:
 def test_unknown_owners_matter_only_after_removals() -> None:
     """A member that does not know all owners yet can still propose a change of pools."""
     pools = (Pool("p", "default", (PoolRange(Family.V4, Range(0, 32), 27),)),)
-    ledger = replace(AcceptorState.new(A, BIRTH), config=ClusterConfig(3, (A,), pools), roster=frozenset({A}))
-    one = Proposal.begin(ledger, ring(), DecisionRequest(drop=("p",)), 1)
-    one = one.add_promise(A, promise_reply(ledger, ring(), one.prepare(weigh), weigh))
+    acceptor_state = replace(
+        AcceptorState.new(A, BIRTH), config=ClusterConfig(3, (A,), pools), roster=frozenset({A})
+    )
+    one = Proposal.begin(acceptor_state, ring(), DecisionRequest(drop=("p",)), 1)
+    one = one.add_promise(A, promise_reply(acceptor_state, ring(), one.prepare(weigh), weigh))
 
     assert () == command_of(one).statements
 
@@ -299,8 +305,10 @@ def test_a_vote_fails_if_its_addresses_are_in_use() -> None:
 
     def told(proposal: Proposal, *uses: AddressUse) -> Proposal:
         asked = proposal.prepare(weigh)
-        for ledger in (replace(states[0], vote=vote), states[1]):
-            proposal = proposal.add_promise(ledger.me, promise_reply(ledger, ring(), asked, weigh, uses))
+        for acceptor_state in (replace(states[0], vote=vote), states[1]):
+            proposal = proposal.add_promise(
+                acceptor_state.me, promise_reply(acceptor_state, ring(), asked, weigh, uses)
+            )
         return proposal
 
     bound = told(one).with_vacated_of_vote()
@@ -336,16 +344,16 @@ def test_a_promise_has_statements_only_if_digests_differ(same: bool) -> None:
 def test_new_members_are_preferred_while_nodes_are_replaced() -> None:
     """Daemons whose hosts will be gone soon become electors only if there are too few others."""
     old, new = [Peer(name, 1) for name in "bcdef"], [Peer(name, 2) for name in "stuvwxy"]
-    ledger = replace(AcceptorState.new(A, BIRTH), roster=frozenset((A, *old, *new)))
+    acceptor_state = replace(AcceptorState.new(A, BIRTH), roster=frozenset((A, *old, *new)))
     wanted = DecisionRequest(removes=frozenset({B}), leaving_soon=frozenset("cx"))
 
-    chosen = command_of(Proposal.begin(ledger, ring(), wanted, 1)).electors
+    chosen = command_of(Proposal.begin(acceptor_state, ring(), wanted, 1)).electors
 
     assert [*"stuvwy"] == [elector.name for elector in chosen if elector.incarnation > 1]
     assert 7 == len(chosen)
     assert not {"c", "x"}.intersection(elector.name for elector in chosen)
 
-    few = replace(ledger, roster=frozenset((A, *old[:3])))
+    few = replace(acceptor_state, roster=frozenset((A, *old[:3])))
 
     assert (A, D, X) == command_of(Proposal.begin(few, ring(), wanted, 1)).electors
 

@@ -1,4 +1,4 @@
-"""What a member proposes without a request, and which of several members does it."""
+"""The decisions that members propose on their own, and which member proposes each."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ class Desk:
         self.members = Members(me, Endpoint(me.name, 1), 0.0)
         for peer in there:
             self.sees(peer)
-        holdings = LocalState(me, AllocationSettings())
-        holdings.join_cluster(BIRTH)
-        self.acceptor = Acceptor(me, AllocationSettings(), holdings)
+        local = LocalState(me, AllocationSettings())
+        local.join_cluster(BIRTH)
+        self.acceptor = Acceptor(me, AllocationSettings(), local)
         self.acceptor.restore(BIRTH, ())
         electors = replace(self.acceptor.state.config, electors=(A, B, C), by_majority=by_majority)
         if not by_majority:
@@ -50,9 +50,9 @@ class Desk:
     def promises(self, proposer: Peer, ballot_round: int = 1) -> None:
         """Take part in a removal that another member proposes."""
         asked = Prepare(1, Ballot(1, ballot_round, proposer), (DEAD,), 1, (), 0)
-        ledger, declined = self.acceptor.state.promise(asked, ())
+        acceptor_state, declined = self.acceptor.state.promise(asked, ())
         assert declined is None
-        self.acceptor.save(ledger, 0.0)
+        self.acceptor.save(acceptor_state, 0.0)
 
     def looks(self, most: int = 20) -> int:
         """The number of looks until it finishes the ballot, or 0 if it never does."""
@@ -139,8 +139,8 @@ def test_a_new_identity_removes_its_earlier_one() -> None:
     desk = Desk(D, A, B, C, DEAD)
     desk.it.own_earlier = Peer("d", 1)
     assert DecisionRequest(removes=frozenset((Peer("d", 1),))) == desk.it.look(busy=False)
-    charter = replace(desk.acceptor.state.config, number=1, removed=(Removal(1, Peer("d", 1)),))
-    desk.acceptor.save(replace(desk.acceptor.state, config=charter), 0.0)
+    decided = replace(desk.acceptor.state.config, number=1, removed=(Removal(1, Peer("d", 1)),))
+    desk.acceptor.save(replace(desk.acceptor.state, config=decided), 0.0)
     assert 0 == desk.looks()
     desk.it.own_earlier = DEAD
     assert 0 == desk.looks()

@@ -51,14 +51,12 @@ ACCEPT = Accept(1, BALLOT, Command((DEAD,), (), (ME, B, C)), ())
 
 def member(me: Peer = ME, *there: Peer) -> DecisionMember:
     """A member that has just joined the cluster, and sees some others. Its decisions need all members."""
-    holdings = LocalState(me, SETTINGS)
-    holdings.join_cluster(BIRTH)
+    local = LocalState(me, SETTINGS)
+    local.join_cluster(BIRTH)
     members = Members(me, Endpoint(me.name, 1), 0.0)
     for peer in there:
         members.hear(Rumour(peer, Endpoint(peer.name, 1), MemberState.ALIVE, 0), 0.0)
-    it = DecisionMember(
-        me, SETTINGS, members, holdings, Random(1), Readiness(serving=True), MAJORITY_SINCE - 1
-    )
+    it = DecisionMember(me, SETTINGS, members, local, Random(1), Readiness(serving=True), MAJORITY_SINCE - 1)
     it.restore(BIRTH, (), 0.0)
     return it
 
@@ -253,10 +251,10 @@ def test_a_majority_of_the_electors_admits_a_member() -> None:
 def test_a_new_member_adopts_the_configuration() -> None:
     """It took no part in the decisions before."""
     it = member(NEW)
-    charter = ClusterConfig(3, (B, C), BIRTH.pools, (Removal(3, DEAD),))
-    hear(it, ConfigShare(charter))
+    config = ClusterConfig(3, (B, C), BIRTH.pools, (Removal(3, DEAD),))
+    hear(it, ConfigShare(config))
 
-    assert charter == it.acceptor.state.config
+    assert config == it.acceptor.state.config
 
 
 def test_a_request_ends_if_it_was_decided_already() -> None:

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.values import Birth, Endpoint, MemberState
 
 ME, B, C, D = (Peer(name, 1) for name in ("me", "b", "c", "d"))
 B2 = Peer("b", 2)
-LEDGER = AcceptorState.new(ME, Birth(bytes(16), (B, C, ME), ()))
+STATE = AcceptorState.new(ME, Birth(bytes(16), (B, C, ME), ()))
 
 
 def members(*known: tuple[Peer, MemberState]) -> Members:
@@ -40,8 +40,8 @@ def test_the_command_names_survivors_if_needed() -> None:
     """It does so if most electors are to be removed. Each name is listed once."""
     table = members((B2, MemberState.ALIVE), (C, MemberState.DEAD), (D, MemberState.ALIVE))
 
-    assert removal_command([C], LEDGER, table) == "weaveipam peer remove c"
-    both = removal_command([C, B], LEDGER, table)
+    assert removal_command([C], STATE, table) == "weaveipam peer remove c"
+    both = removal_command([C, B], STATE, table)
     assert both == f"weaveipam peer remove {B} c --survivors b,d,me"
 
 
@@ -49,10 +49,10 @@ def test_electors_that_have_left_count_as_removed() -> None:
     """The members add them to the removal, which then needs the survivors."""
     table = members((B, MemberState.LEFT), (C, MemberState.DEAD))
 
-    assert removal_command([C], LEDGER, table) == "weaveipam peer remove c --survivors me"
+    assert removal_command([C], STATE, table) == "weaveipam peer remove c --survivors me"
 
 
-def ways_out(table: Members, state: AcceptorState = LEDGER, *, on_kubernetes: bool = False) -> RemovalAdvisor:
+def advisor(table: Members, state: AcceptorState = STATE, *, on_kubernetes: bool = False) -> RemovalAdvisor:
     """The advice of `ME`, which knows `B` and all identities in the table."""
     silent = unremoved([B, *(member.peer for member in table.all())], state, table)
     return RemovalAdvisor(frozenset(silent), state, table, on_kubernetes)
@@ -60,7 +60,7 @@ def ways_out(table: Members, state: AcceptorState = LEDGER, *, on_kubernetes: bo
 
 def test_a_removal_names_all_that_do_not_answer() -> None:
     """It would wait for each of them. The message says so, and does not call a running daemon dead."""
-    ways = ways_out(members((B2, MemberState.ALIVE), (D, MemberState.DEAD), (C, MemberState.ALIVE)))
+    ways = advisor(members((B2, MemberState.ALIVE), (D, MemberState.DEAD), (C, MemberState.ALIVE)))
 
     assert ways.problem(D) == (
         f"d does not answer: a removal also needs an answer from {B}; start d again, or if it is gone for "
@@ -74,7 +74,7 @@ def test_a_removal_names_all_that_do_not_answer() -> None:
 def test_the_command_is_one_for_a_shell() -> None:
     """Names are quoted if they need it."""
     odd = Peer("rack 1;c", 1)
-    command = removal_command([odd, B], LEDGER, members((B2, MemberState.ALIVE), (odd, MemberState.DEAD)))
+    command = removal_command([odd, B], STATE, members((B2, MemberState.ALIVE), (odd, MemberState.DEAD)))
 
     assert [str(B), odd.name] == shlex.split(command)[3:]
 
@@ -84,25 +84,25 @@ def test_on_kubernetes_the_taint_is_a_way_out() -> None:
     table = members((B2, MemberState.ALIVE), (D, MemberState.DEAD))
     taint = "kubectl taint node d node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 
-    assert taint in ways_out(table, on_kubernetes=True).advice([D])
-    assert "taint" not in ways_out(table).advice([D])
-    assert "taint" not in ways_out(members((B2, MemberState.ALIVE)), on_kubernetes=True).advice([B])
+    assert taint in advisor(table, on_kubernetes=True).advice([D])
+    assert "taint" not in advisor(table).advice([D])
+    assert "taint" not in advisor(members((B2, MemberState.ALIVE)), on_kubernetes=True).advice([B])
 
 
 def test_a_closed_identity_needs_no_command() -> None:
     """The advice is about the members for which its addresses wait."""
-    state = replace(LEDGER, config=replace(LEDGER.config, by_majority=True, closed=(B,)))
-    waits = ways_out(members((B, MemberState.DEAD), (D, MemberState.DEAD)), state).problem(B)
+    state = replace(STATE, config=replace(STATE.config, by_majority=True, closed=(B,)))
+    waits = advisor(members((B, MemberState.DEAD), (D, MemberState.DEAD)), state).problem(B)
 
     assert waits.startswith("the removal of b is decided, and frees the addresses after an answer from d")
     assert waits.endswith("run weaveipam peer remove d")
-    assert ways_out(members((B, MemberState.DEAD)), state).problem(B).endswith("in a moment")
+    assert advisor(members((B, MemberState.DEAD)), state).problem(B).endswith("in a moment")
 
 
 def test_no_command_removes_a_whole_partition() -> None:
     """If many members are silent, the advice is short, and points to the network."""
     many = [(Peer(f"n{number}", 1), MemberState.DEAD) for number in range(SPELLED_OUT_MAX)]
-    advice = ways_out(members(*many)).advice([B])
+    advice = advisor(members(*many)).advice([B])
 
     assert advice.startswith(f"{SPELLED_OUT_MAX + 1} members do not answer, so check the network")
     assert "peer remove" not in advice
@@ -111,7 +111,7 @@ def test_no_command_removes_a_whole_partition() -> None:
 def test_removed_members_are_no_problem() -> None:
     """Nor are those that left. Owners are reported only with their addresses."""
     table = members((B2, MemberState.ALIVE), (C, MemberState.LEFT), (D, MemberState.DEAD))
-    ways = ways_out(table, replace(LEDGER, config=replace(LEDGER.config, removed=(Removal(1, B),))))
+    ways = advisor(table, replace(STATE, config=replace(STATE.config, removed=(Removal(1, B),))))
 
     assert {D} == ways.silent
     assert ["identity-left-over"] == [problem.kind for problem in ways.left_over(())]

@@ -126,8 +126,8 @@ def test_a_pool_stays_in_its_network() -> None:
 
 def test_clashes_of_pools() -> None:
     """Names are unique, each pool has addresses, and pools of one network do not overlap."""
-    twin, none, over = pool("p", (500, 600)), Pool("n", "default", ()), pool("o", (99, 101))
-    assert ["there are two pools named p"] == clashes([P, twin])
+    namesake, none, over = pool("p", (500, 600)), Pool("n", "default", ()), pool("o", (99, 101))
+    assert ["there are two pools named p"] == clashes([P, namesake])
     assert ["pool n has no ranges"] == clashes([P, none])
     (sentence,) = clashes([P, over])
     assert sentence.startswith("pools p (")

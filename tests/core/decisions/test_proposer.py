@@ -46,9 +46,9 @@ class Desk:
         members = self.members = Members(ME, Endpoint("a", 1), 0.0)
         for peer in (B, C, DEAD):
             members.hear(Rumour(peer, Endpoint(peer.name, 1), MemberState.ALIVE, 0), 0.0)
-        holdings = LocalState(ME, SETTINGS)
-        holdings.join_cluster(BIRTH)
-        self.acceptor = Acceptor(ME, SETTINGS, holdings)
+        local = LocalState(ME, SETTINGS)
+        local.join_cluster(BIRTH)
+        self.acceptor = Acceptor(ME, SETTINGS, local)
         self.it = Proposer(self.acceptor, SETTINGS, members, Random(1))
         self.acceptor.restore(BIRTH, ())
         self.acceptor.hear(ME, 0.0, MAJORITY_SINCE - 1)
@@ -66,9 +66,9 @@ class Desk:
 
     def keep(self, after: tuple[AcceptorState, Declined | None]) -> None:
         """Let this member promise or accept as an acceptor."""
-        ledger, declined = after
+        state, declined = after
         assert declined is None
-        self.acceptor.save(ledger, 0.0)
+        self.acceptor.save(state, 0.0)
 
     def promises(self, member: Peer, asked: Prepare, now: float = 0.0) -> list[Step]:
         """One member promises. Returns the steps of the proposer."""

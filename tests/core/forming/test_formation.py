@@ -35,10 +35,10 @@ def endpoint(name: str) -> Endpoint:
 
 def formation(me: Peer = A, seeds: tuple[str, ...] = SEEDS, join: tuple[str, ...] = ("a", "b")) -> Formation:
     """A daemon that starts with an empty disk."""
-    wish = InitOptions(
+    options = InitOptions(
         endpoint=endpoint(me.name), join=tuple(map(endpoint, join)), init=Init(seeds), pools=()
     )
-    return Formation(me, wish, AllocationSettings(inquiry_s=1.0), Random(1), 0.0)
+    return Formation(me, options, AllocationSettings(inquiry_s=1.0), Random(1), 0.0)
 
 
 def test_all_other_endpoints_are_asked_again() -> None:
@@ -67,18 +67,18 @@ def test_only_the_first_seed_decides() -> None:
 
 
 @pytest.mark.parametrize(
-    ("standing", "expected"),
+    ("reply", "expected"),
     [
         (None, "has not answered"),
         (InquiryReply(A, None, ("b", "c"), None), "other seeds (b,c)"),
         (InquiryReply(A, None, SEEDS, Peer("a", 0)), "earlier identity"),
     ],
 )
-def test_what_prevents_a_cluster(standing: InquiryReply | None, expected: str) -> None:
+def test_what_prevents_a_cluster(reply: InquiryReply | None, expected: str) -> None:
     """A silent seed, another list, or a known earlier identity. The status has the reason."""
     one = formation()
-    if standing is not None:
-        one.receive_reply(header(B), standing, 0.0)
+    if reply is not None:
+        one.receive_reply(header(B), reply, 0.0)
 
     assert one.decide(LATER_S) is None
     assert expected in one.why()
@@ -227,9 +227,9 @@ def test_a_vote_survives_other_options() -> None:
     for command in (SetInit((), 3), SetInit(("x",)), SetInit((), 4)):
         one.reconfigure(command, 0.0)
 
-    standing = one.reply(header(B), None, in_use=False).message
-    assert isinstance(standing, InquiryReply)
-    assert (4, B) == (standing.consensus, standing.vote)
+    reply = one.reply(header(B), None, in_use=False).message
+    assert isinstance(reply, InquiryReply)
+    assert (4, B) == (reply.consensus, reply.vote)
 
 
 def test_a_daemon_that_knows_a_cluster_forms_none() -> None:

@@ -12,8 +12,8 @@ from weaveipam.core.protocol.records import Identity, RecordKey
 
 def test_the_next_identity_is_later_than_all_others() -> None:
     """It has the same name."""
-    lives = [Peer("a", 7 << 20), Peer("a", 9 << 20 | 5), Peer("a", 8 << 20)]
-    after = new_identity.next_identity(lives, Random(1))
+    identities = [Peer("a", 7 << 20), Peer("a", 9 << 20 | 5), Peer("a", 8 << 20)]
+    after = new_identity.next_identity(identities, Random(1))
 
     assert "a" == after.name
     assert (10 << 20) <= after.incarnation < (12 << 20)
@@ -28,9 +28,9 @@ def test_two_copies_take_different_identities() -> None:
 
 def test_a_new_identity_is_one_write() -> None:
     """It also deletes the records of the earlier identity, on stable storage."""
-    life, gone = Peer("a", 8), (RecordKey("Resting", "x"), RecordKey("Outgoing", "y"))
-    persist = new_identity.take_identity(life, gone)
+    identity, gone = Peer("a", 8), (RecordKey("Resting", "x"), RecordKey("Outgoing", "y"))
+    persist = new_identity.take_identity(identity, gone)
 
-    assert (Identity(life),) == persist.put
+    assert (Identity(identity),) == persist.put
     assert gone == persist.delete
     assert Durability.HOST is persist.durability

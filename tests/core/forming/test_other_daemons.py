@@ -1,4 +1,4 @@
-"""What other daemons without a cluster say about themselves."""
+"""The table of other daemons that belong to no cluster."""
 
 from __future__ import annotations
 

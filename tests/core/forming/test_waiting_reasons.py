@@ -10,14 +10,14 @@ from weaveipam.core.state.readiness import Readiness
 
 def test_a_reason_is_logged_when_it_changes() -> None:
     """It is repeated once a minute."""
-    standing, why = Readiness(), ["seed b is silent"]
-    reasons = WaitingReasons(standing, lambda _now: Refusal(Reason.NOT_READY, why[-1]))
+    readiness, why = Readiness(), ["seed b is silent"]
+    reasons = WaitingReasons(readiness, lambda _now: Refusal(Reason.NOT_READY, why[-1]))
 
     assert [Report(Level.INFO, "waiting", (("detail", "seed b is silent"),))] == reasons.say(0)
     assert [] == reasons.say(REPEAT_S - 1)
     why.append("seed c is silent")
     assert 1 == len(reasons.say(REPEAT_S - 1))
-    assert "seed c is silent" == standing.reason
+    assert "seed c is silent" == readiness.reason
     assert [] == reasons.say(REPEAT_S + 1)
     assert 1 == len(reasons.say(2 * REPEAT_S))
 

@@ -34,14 +34,14 @@ class Host:
 
     gossip: Gossip
     known: dict[Ownership, float] = field(default_factory=dict)
-    """What it has learned, and when."""
+    """The news that it has learned, with the time of each."""
     running: bool = True
     deaf_until: float = 0.0
-    """What arrives before waits until then, while its timers run."""
+    """Packets wait until this time, while its timers run."""
     stalled_until: float = 0.0
-    """What arrives, and what is due, before waits until then."""
+    """Packets and timers wait until this time."""
     reports: list[tuple[float, Report]] = field(default_factory=list)
-    repairs: list[tuple[float, Reconcile]] = field(default_factory=list)
+    reconciles: list[tuple[float, Reconcile]] = field(default_factory=list)
 
     def digest(self) -> Digest:
         """The digest of all that the host has learned."""
@@ -167,12 +167,12 @@ class Network:
 
     def states(self, name: str) -> dict[str, MemberState]:
         """The state of a daemon as all other running daemons see it, by their names."""
-        believed = {}
+        seen_as = {}
         for other, host in self.hosts.items():
             member = host.gossip.members.get(name)
             if other != name and host.running and member is not None:
-                believed[other] = member.state
-        return believed
+                seen_as[other] = member.state
+        return seen_as
 
     def all_see(self, state: MemberState, of: Iterable[str]) -> bool:
         """Whether all running daemons see these daemons in a state."""
@@ -209,7 +209,7 @@ class Network:
             if isinstance(effect, Tell):
                 self._send(name, effect)
             elif isinstance(effect, Reconcile):
-                host.repairs.append((self.now, effect))
+                host.reconciles.append((self.now, effect))
             else:
                 assert isinstance(effect, Report), "no daemon takes a new identity here"
                 host.reports.append((self.now, effect))

@@ -217,7 +217,7 @@ def test_members_return_after_a_partition(
     """
     All members are alive to all within seconds after a partition heals.
 
-    One of fifty may miss a rumour, which anti-entropy would repair.
+    One of fifty may miss a rumour, which anti-entropy would deliver.
     """
     network = make_network(seed, loss=loss)
     names = network.cluster(count)
@@ -389,9 +389,9 @@ def test_a_restart_with_a_new_address_is_found(make_network: MakeNetwork) -> Non
     network.start(names[0], contact=names[1], at="moved")
     network.run(60)
 
-    believed = {network.hosts[name].gossip.members.get(names[0]) for name in names[1:]}
+    seen_as = {network.hosts[name].gossip.members.get(names[0]) for name in names[1:]}
     assert {(ALIVE, "moved.example")} == {
-        (member.state, member.endpoint.host) for member in believed if member is not None
+        (member.state, member.endpoint.host) for member in seen_as if member is not None
     }
 
 
@@ -533,7 +533,7 @@ def test_the_latest_hints_are_stored() -> None:
     assert many == mine.members.hints_of(HIM)
 
 
-# Repair
+# Anti-entropy
 
 
 def test_different_fingerprints_start_anti_entropy() -> None:
@@ -564,7 +564,7 @@ def test_anti_entropy_finds_a_lost_push(make_network: MakeNetwork) -> None:
     network.hosts[names[0]].known[ownership(1)] = network.now
     network.run(4)
 
-    assert all(host.repairs for host in network.hosts.values())
+    assert all(host.reconciles for host in network.hosts.values())
 
 
 # Pushes and packets

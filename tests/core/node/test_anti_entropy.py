@@ -1,4 +1,4 @@
-"""Anti-entropy finds and repairs all differences between nodes when nothing else does."""
+"""Anti-entropy finds and reconciles all differences between nodes when nothing else does."""
 
 from __future__ import annotations
 
@@ -349,9 +349,9 @@ def test_a_corrupted_member_in_memory_is_learned_again(five: Cluster, change: di
 
 def test_corrupted_sums_in_memory_are_corrected(five: Cluster) -> None:
     """Otherwise the node would compare its members with others for ever."""
-    census = five.hosts["e"].node._gossip.member_digest
-    census.fingerprint ^= 1 << 7
-    census._totals[500] ^= 1 << 7
+    digest = five.hosts["e"].node._gossip.member_digest
+    digest.fingerprint ^= 1 << 7
+    digest._totals[500] ^= 1 << 7
     five.run(200)
 
     assert len(fingerprints(five)) == 1

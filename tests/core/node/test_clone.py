@@ -50,14 +50,14 @@ def given(world: Cluster, *names: str) -> list[int]:
 
 def test_a_copy_of_a_running_daemon_does_not_serve(world: Cluster) -> None:
     """The copy takes a new identity and waits for the name. The original goes on."""
-    life = world.hosts["a"].peer
+    identity = world.hosts["a"].peer
     copy(world, "a", "e")
     addresses = given(world, "a", "e")
 
     assert len(addresses) == len(set(addresses)) == 10
     assert "next-life" in world.events("e")
     assert "clone" in world.events("a")
-    assert world.hosts["a"].peer == life != world.hosts["e"].peer
+    assert world.hosts["a"].peer == identity != world.hosts["e"].peer
     assert not world.status("e").ready
     assert "Give this daemon another --name" in world.status("e").why_not_ready
     assert world.status("a").ready
@@ -81,7 +81,7 @@ def test_the_copy_takes_the_name_once_the_original_is_dead(world: Cluster) -> No
 
 def test_a_daemon_that_moved_goes_on(world: Cluster) -> None:
     """A daemon at another endpoint keeps its identity once its old endpoint does not answer."""
-    life = world.hosts["a"].peer
+    identity = world.hosts["a"].peer
     world.crash("a")
     copy(world, "a", "e")
     world.run(1)
@@ -89,14 +89,14 @@ def test_a_daemon_that_moved_goes_on(world: Cluster) -> None:
     world.run(40)
 
     assert world.status("e").ready
-    assert world.hosts["e"].peer == life
+    assert world.hosts["e"].peer == identity
     assert world.events("e").isdisjoint({"next-life", "serving-alone"})
     assert len(given(world, "e")) == 10
 
 
 def test_copies_that_both_served_take_new_identities(world: Cluster) -> None:
     """A copy that served in a partition and its original both stop, so that no address is allocated twice."""
-    life = world.hosts["a"].peer
+    identity = world.hosts["a"].peer
     copy(world, "a", "e")
     world.cut = {"e"}
     world.run(30)
@@ -106,7 +106,7 @@ def test_copies_that_both_served_take_new_identities(world: Cluster) -> None:
     world.run(20)
     after = given(world, "a", "e", "b")
 
-    assert life not in {world.hosts["a"].peer, world.hosts["e"].peer}
+    assert identity not in {world.hosts["a"].peer, world.hosts["e"].peer}
     assert {"next-life"} <= world.events("a") & world.events("e")
     assert len(after) == len(set(after))
     assert set(after).isdisjoint(before)
@@ -114,7 +114,7 @@ def test_copies_that_both_served_take_new_identities(world: Cluster) -> None:
 
 def test_copies_of_several_daemons_displace_none_of_them(world: Cluster) -> None:
     """The running daemons keep their names, however many copies there are."""
-    lives = {name: world.hosts[name].peer for name in "abc"}
+    identities = {name: world.hosts[name].peer for name in "abc"}
     copies = dict(zip("abc", "efg", strict=True))
     for name, to in copies.items():
         copy(world, name, to)
@@ -126,7 +126,7 @@ def test_copies_of_several_daemons_displace_none_of_them(world: Cluster) -> None
         world.run(1)
         for at in "abcd":
             table = world.hosts[at].node._gossip.members
-            assert lives == {name: table.get(name).peer for name in "abc"}
+            assert identities == {name: table.get(name).peer for name in "abc"}
 
     addresses = given(world, *"abcdefg")
     assert len(addresses) == len(set(addresses)) == 40
@@ -153,7 +153,7 @@ def test_a_waiting_daemon_does_not_take_the_name_of_a_restarting_member(world: C
     settings = replace(
         world.hosts["b"].settings, endpoint=Endpoint("e", 1), seeds=(), join=(Endpoint("a", 1),)
     )
-    life = world.hosts["b"].peer
+    identity = world.hosts["b"].peer
     world.hosts["e"] = replace(world.hosts["b"], settings=settings, peer=Peer("b", 9), disk={}, node=None)
     world.start("e")
     for away_s in (0.1, 2 * NAME_LASTS_S):
@@ -164,7 +164,7 @@ def test_a_waiting_daemon_does_not_take_the_name_of_a_restarting_member(world: C
         world.run(5)
 
         assert world.status("b").ready
-        assert world.hosts["b"].peer == life
+        assert world.hosts["b"].peer == identity
         assert "give this" in world.status("e").why_not_ready
 
 

@@ -31,7 +31,7 @@ LATER_S = 10.0
 """Until an elector has looked for those who have left, and all have agreed."""
 
 
-def ledger(world: Cluster, name: str) -> Any:
+def state(world: Cluster, name: str) -> Any:
     """The decisions that a member has stored."""
     return world.hosts[name].node._decisions.acceptor.state
 
@@ -92,8 +92,8 @@ def test_decisions_do_not_wait_for_a_daemon_that_has_left(three: Cluster, make_p
     three.run(LATER_S)
 
     for name in "bc":
-        assert gone not in ledger(three, name).roster | ledger(three, name).electors
-        assert [gone] == [removal.peer for removal in ledger(three, name).config.removed]
+        assert gone not in state(three, name).roster | state(three, name).electors
+        assert [gone] == [removal.peer for removal in state(three, name).config.removed]
     green = make_pool("green", "10.1.0.0/24")
     assert three.answer("b", ChangePool("green", None, green)) == PoolChanged(green)
     three.crash("c")
@@ -116,12 +116,12 @@ def test_the_next_identity_reports_that_the_last_one_has_left(three: Cluster, *,
     three.run(2 * LATER_S)
 
     for name in "abc":
-        assert ledger(three, name).admitted
-        assert gone not in ledger(three, name).roster | ledger(three, name).electors
-        assert [gone] == [removal.peer for removal in ledger(three, name).config.removed]
-    number = ledger(three, "b").config.number
+        assert state(three, name).admitted
+        assert gone not in state(three, name).roster | state(three, name).electors
+        assert [gone] == [removal.peer for removal in state(three, name).config.removed]
+    number = state(three, "b").config.number
     three.run(LATER_S)
-    assert number == ledger(three, "b").config.number
+    assert number == state(three, "b").config.number
 
 
 def test_decisions_do_not_wait_for_a_daemon_that_is_back(three: Cluster, make_pool: MakePool) -> None:
@@ -133,7 +133,7 @@ def test_decisions_do_not_wait_for_a_daemon_that_is_back(three: Cluster, make_po
 
     assert gone.name == three.hosts["a"].peer.name
     for name in "abc":
-        assert gone not in ledger(three, name).roster | ledger(three, name).electors
+        assert gone not in state(three, name).roster | state(three, name).electors
     green = make_pool("green", "10.1.0.0/24")
     assert three.answer("b", ChangePool("green", None, green)) == PoolChanged(green)
 
@@ -157,11 +157,11 @@ def test_the_only_elector_leaves_after_another_is_chosen(cluster: MakeCluster, m
     world.add("b", join="a")
     world.run(2)
     leave(world, "a")
-    assert {world.hosts["b"].peer} == ledger(world, "b").electors
+    assert {world.hosts["b"].peer} == state(world, "b").electors
     world.add("c", join="b")
     world.run(5)
 
-    assert ledger(world, "c").admitted
+    assert state(world, "c").admitted
     world.allocate("c", "k")
 
 
@@ -174,8 +174,8 @@ def test_the_next_identity_starts_without_promises(three: Cluster) -> None:
     records = [codec.decode_record(data) for data in disk.values()]
     kinds = {type(record).__name__ for record in records}
 
-    (life,) = (record.peer for record in records if isinstance(record, Identity))
-    assert life > former
+    (identity,) = (record.peer for record in records if isinstance(record, Identity))
+    assert identity > former
     assert Left(former) in records
     assert kinds.isdisjoint({"Admitted", "Promised", "OnRoster", "Voted", "Leaving", "Outgoing", "Leased"})
     before = dict(disk)
@@ -183,7 +183,7 @@ def test_the_next_identity_starts_without_promises(three: Cluster) -> None:
     assert disk == before
     three.start("a")
     three.run(5)
-    assert ledger(three, "a").admitted
+    assert state(three, "a").admitted
 
 
 def test_a_leaver_transfers_nothing_to_unadmitted_members(three: Cluster) -> None:
@@ -191,7 +191,7 @@ def test_a_leaver_transfers_nothing_to_unadmitted_members(three: Cluster) -> Non
     three.drop = lambda name, send: name == "d" and says(send, AdmissionRequest)
     three.add("d", join="a")
     three.run(2)
-    assert not ledger(three, "d").admitted
+    assert not state(three, "d").admitted
     leave(three, "a")
     three.run(1)
 
@@ -268,11 +268,11 @@ def test_keys_that_a_receiver_passed_on_do_not_return(cluster: MakeCluster, make
     world.crash("a")
     world.drop = lambda _name, _send: False
     world.run(5)
-    (heir,) = holders(world, "k", "bcde")
-    leave(world, heir)
-    rest = "".join(name for name in "bcde" if name != heir)
+    (receiver,) = holders(world, "k", "bcde")
+    leave(world, receiver)
+    rest = "".join(name for name in "bcde" if name != receiver)
     world.start("a")
-    remove(world, heir, rest[0])
+    remove(world, receiver, rest[0])
     wait(world, "a")
 
     assert len(holders(world, "k", rest)) == 1

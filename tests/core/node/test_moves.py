@@ -34,7 +34,7 @@ def places(world: Cluster, of: str, seen_by: str) -> set[str]:
 
 def test_peers_learn_a_new_endpoint(world: Cluster) -> None:
     """They accept it when the old one does not answer, and the daemon keeps its identity."""
-    life = world.hosts["a"].peer
+    identity = world.hosts["a"].peer
     world.readdress("a", "x")
     world.run(SOON_S)
 
@@ -43,7 +43,7 @@ def test_peers_learn_a_new_endpoint(world: Cluster) -> None:
     assert "endpoint-changed" in world.events("x")
     assert all("member-moved" in world.events(name) for name in OTHERS)
     world.run(10)
-    assert world.hosts["x"].peer == life
+    assert world.hosts["x"].peer == identity
     assert world.events().isdisjoint({"next-life", "clone", "name-in-use", "address-in-use-twice"})
     for name in ("x", *OTHERS):
         world.allocate(name, f"second-{name}")
@@ -134,7 +134,7 @@ def test_a_copy_that_served_is_detected_when_it_moves(world: Cluster) -> None:
 
 def test_addresses_swapped_while_daemons_were_down(world: Cluster) -> None:
     """After a restart, both daemons serve with their identities, and no name counts as in use."""
-    lives = {name: world.hosts[name].peer for name in "ab"}
+    identities = {name: world.hosts[name].peer for name in "ab"}
     for name in "ab":
         world.crash(name)
     first, second = world.hosts.pop("a"), world.hosts.pop("b")
@@ -144,7 +144,7 @@ def test_addresses_swapped_while_daemons_were_down(world: Cluster) -> None:
         world.start(to)
     world.run(60)
 
-    assert (lives["a"], lives["b"]) == (world.hosts["b"].peer, world.hosts["a"].peer)
+    assert (identities["a"], identities["b"]) == (world.hosts["b"].peer, world.hosts["a"].peer)
     assert all(world.status(name).ready for name in "abcd")
     assert world.events().isdisjoint({"next-life", "clone", "name-in-use"})
 

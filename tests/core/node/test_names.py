@@ -268,9 +268,9 @@ def test_a_removed_node_gives_up_unused_names(three: Cluster) -> None:
 def test_a_removed_node_does_not_use_its_old_names(three: Cluster) -> None:
     """This also holds for a client that asks before the daemon has checked its allocations."""
     second = begun_anew(three)
-    life = three.hosts["a"].peer
+    identity = three.hosts["a"].peer
     three.start("a")
-    while three.hosts["a"].peer == life:
+    while three.hosts["a"].peer == identity:
         three.run(0.001)
     refusal = three.answer("a", sticky("pod-3", wait_s=20.0), wait_s=21.0)
 
@@ -291,11 +291,11 @@ def test_the_next_identity_has_a_returned_name_once(three: Cluster) -> None:
     three.run(10)
     three.answer("b", RemovePeers(("a",)))
     three.run(10)
-    life = three.hosts["a"].peer
+    identity = three.hosts["a"].peer
     three.cut = set()
     three.run(20)
 
-    assert life != three.hosts["a"].peer
+    assert identity != three.hosts["a"].peer
     assert [("a", held)] == used(three, "pod-3")
 
 

@@ -71,12 +71,12 @@ def test_lost_statements_cause_a_new_identity(world: Cluster) -> None:
     world.run(5)
     for number in range(10):
         world.ask("a", Allocate(f"a{number}", wait_s=3.0), 5.0)
-    life = world.hosts["a"].peer
+    own_identity = world.hosts["a"].peer
     held = world.answer("a", GetAllocations()).allocations
 
     assert "next-life" in world.events("a")
     assert "address-in-use-twice" not in world.events()
-    assert life > was
+    assert own_identity > was
     assert world.status("a").ready
     assert held
     assert given.isdisjoint(allocation.addresses[0].range.start for allocation in held)
@@ -105,15 +105,15 @@ def test_a_disk_from_before_its_daemon_joined(world: Cluster, name: str) -> None
     world.run(3)
     before = {world.allocate(name, f"k{number}").addresses[0].range for number in range(5)}
     world.run(3)
-    life = world.hosts[name].peer
-    identity = Identity(life)
+    own_identity = world.hosts[name].peer
+    identity = Identity(own_identity)
     roll_back(world, name, {identity.record_key: encode_record(identity)})
     numbers = [world.ask(name, Allocate(f"again{number}", wait_s=2.0)) for number in range(5)]
     world.run(5)
     answers = [world.answers[number] for number in numbers] + [world.answer(name, Allocate("later"))]
     after = {answer.allocation.addresses[0].range for answer in answers if isinstance(answer, Allocated)}
 
-    assert life < world.hosts[name].peer
+    assert own_identity < world.hosts[name].peer
     assert after
     assert before.isdisjoint(after)
 
@@ -154,7 +154,7 @@ def test_an_old_disk_does_not_revive_an_old_identity(world: Cluster) -> None:
 
 def test_a_normal_restart_keeps_the_identity(world: Cluster) -> None:
     """The daemon asks its witnesses before it serves."""
-    life = world.hosts["a"].peer
+    own_identity = world.hosts["a"].peer
     for round_ in range(3):
         for number in range(5):
             world.allocate("a", f"k{round_}-{number}", Allocate(f"k{round_}-{number}", durable=number > 2))
@@ -163,7 +163,7 @@ def test_a_normal_restart_keeps_the_identity(world: Cluster) -> None:
         world.run(2)
         assert world.status("a").ready
 
-    assert world.hosts["a"].peer == life
+    assert world.hosts["a"].peer == own_identity
     assert world.events("a").isdisjoint({"next-life", "serving-alone", "clone"})
 
 

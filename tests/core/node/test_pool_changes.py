@@ -340,7 +340,7 @@ def test_allocations_in_open_grants_are_in_use(three: Cluster, make_pool: MakePo
     it.run(10)
     refusal = it.answer("a", ChangePool("p", held, None))
     assert isinstance(refusal, Refusal)
-    assert "by disk" in refusal.detail, "an heir has it"
+    assert "by disk" in refusal.detail, "a receiver has it"
 
 
 def test_allocations_do_not_arrive_while_a_pool_is_deleted(three: Cluster, make_pool: MakePool) -> None:

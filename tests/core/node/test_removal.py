@@ -112,7 +112,9 @@ def test_a_repeated_removal_spares_the_new_identity(three: Cluster) -> None:
     assert 1 == len(it.answer("a", GetDecisionProgress(("c",))).removed)
     it.answer("a", RemovePeers(("c",)))
     it.run(5)
-    assert 2 == len(it.answer("a", GetDecisionProgress(("c",))).removed), "as it was said of this life too"
+    assert 2 == len(it.answer("a", GetDecisionProgress(("c",))).removed), (
+        "the request named this identity too"
+    )
 
 
 def test_the_removal_of_a_daemon_that_died_just_now_waits(three: Cluster) -> None:
@@ -219,7 +221,7 @@ def test_the_removal_of_most_electors_needs_the_survivors(three: Cluster) -> Non
     view = removed(it, "a", "b", "c", wait_s=3)
     assert () == view.removed
     assert "name all remaining daemons" in view.detail
-    assert (False, ()) == (view.busy, view.fenced), "who lives would end by it"
+    assert (False, ()) == (view.busy, view.fenced), "it would remove a running daemon"
     assert {"b", "c"} == {peer.name for peer in removed(it, "a", "b", "c", survivors=("a",)).removed}
 
 

@@ -218,16 +218,16 @@ def test_a_time_begins_anew_at_another_daemon(three: Cluster) -> None:
     assert isinstance(three.answer("a", Leave()), LeaveProgress)
     three.run(4)
     assert three.ended == {"a"}
-    (heir,) = [name for name in "bc" if keys(three, name)]
+    (receiver,) = [name for name in "bc" if keys(three, name)]
 
     three.run(TTL_S - 6)
-    again = ask(three, at=heir)
+    again = ask(three, at=receiver)
     assert again.allocation == given.allocation
     three.run(TTL_S - 0.5)
-    assert keys(three, heir) == ["k"]
+    assert keys(three, receiver) == ["k"]
     three.run(1)
     assert expired(three) == ["k"]
-    assert not keys(three, heir)
+    assert not keys(three, receiver)
 
 
 def test_an_expired_allocation_does_not_stop_a_leaver(three: Cluster) -> None:

@@ -17,7 +17,7 @@ POOL = parse_pool({"name": "pods", "ranges": "10.244.0.0/21", "gateway": "none",
 
 
 def owned(cluster: Cluster, name: str) -> tuple[Range, ...]:
-    """What a daemon owns."""
+    """The ranges that a daemon owns."""
     runs = cluster.ring(name, V4).runs
     return union(Range(run.start, run.stop) for run in runs if run.owner.name == name)
 

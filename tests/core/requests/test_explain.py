@@ -27,7 +27,7 @@ BLUE = PoolSlice("blue", V4)
 BIRTH = Birth(bytes(16), (ME, OTHER), (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),))
 
 
-def holdings() -> LocalState:
+def local() -> LocalState:
     """The state of a node with half of a /26."""
     made = LocalState(ME, AllocationSettings())
     made.join_cluster(BIRTH)
@@ -46,7 +46,7 @@ def waiting(*, taken: SpaceQuery | None = None) -> WaitingClient:
 def test_an_unreachable_owner_is_the_nearest_cause() -> None:
     """The sentence has the number of its addresses, and the advice about it."""
     line = AddressQuery(V4, (BLUE,), (), 1)
-    refusal = why_none(holdings(), line, waiting(), {ME})
+    refusal = why_none(local(), line, waiting(), {ME})
 
     assert Reason.EXHAUSTED is refusal.reason
     assert refusal.detail == (
@@ -58,7 +58,7 @@ def test_an_unreachable_owner_is_the_nearest_cause() -> None:
 def test_a_running_daemon_is_not_called_unreachable() -> None:
     """Its earlier identity owns the addresses."""
     later = Peer(OTHER.name, OTHER.incarnation + 1)
-    detail = why_none(holdings(), AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, later}).detail
+    detail = why_none(local(), AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, later}).detail
 
     assert f"32 addresses belong to {OTHER}, an earlier identity of other;" in detail
 
@@ -66,7 +66,7 @@ def test_a_running_daemon_is_not_called_unreachable() -> None:
 def test_a_refused_block_has_a_remedy() -> None:
     """All members have answered, so only a release or a smaller block helps."""
     line = AddressQuery(V4, (BLUE,), (), 16)
-    detail = why_none(holdings(), line, waiting(), {ME, OTHER}).detail
+    detail = why_none(local(), line, waiting(), {ME, OTHER}).detail
 
     assert "pool blue has no free block of 16 addresses" in detail
     assert detail.endswith("Release addresses, or ask for a smaller block.")
@@ -74,7 +74,7 @@ def test_a_refused_block_has_a_remedy() -> None:
 
 def test_withheld_addresses_are_counted() -> None:
     """They are not free while a change of their pool waits for the users."""
-    made = holdings()
+    made = local()
     made.set_pools(BIRTH.pools, (RingRanges(V4, (Range(0, 40),)),), 0.0)
     detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, OTHER}).detail
 
@@ -102,7 +102,7 @@ def test_a_refused_block_names_the_best_candidate() -> None:
     one = waiting()
     goal = SpaceQuery(BLUE, (), 64)
     one.failed[goal] = Search(goal, Need.COOLING, near=(Range(0, 64), 40))
-    detail = why_none(holdings(), line, one, {ME, OTHER}).detail
+    detail = why_none(local(), line, one, {ME, OTHER}).detail
 
     assert "this node's largest has 32" in detail
     assert "the best one, 0.0.0.0/26, has 40 of 64 free" in detail
@@ -111,7 +111,7 @@ def test_a_refused_block_names_the_best_candidate() -> None:
 def test_an_address_in_use_is_refused_with_its_node() -> None:
     """Its owner has said that it is in use."""
     line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
-    found = why_none(holdings(), line, waiting(taken=SpaceQuery(BLUE, line.within, 1)), {ME, OTHER})
+    found = why_none(local(), line, waiting(taken=SpaceQuery(BLUE, line.within, 1)), {ME, OTHER})
 
     assert found == Refusal(
         Reason.IN_USE, "0.0.0.40 is in use at other. Release it there, or ask for another one."
@@ -121,7 +121,7 @@ def test_an_address_in_use_is_refused_with_its_node() -> None:
 def test_an_address_of_an_unreachable_owner_is_refused_with_its_name() -> None:
     """The pool is not exhausted then."""
     line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
-    found = why_none(holdings(), line, waiting(), {ME})
+    found = why_none(local(), line, waiting(), {ME})
 
     assert Reason.NOT_OWNER is found.reason
     assert "0.0.0.40 is owned by other, which is unreachable; start other" in found.detail

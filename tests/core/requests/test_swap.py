@@ -20,7 +20,7 @@ POOLS = (
 )
 
 
-def holdings(*taken: tuple[RingId, int]) -> tuple[LocalState, Allocation]:
+def local(*taken: tuple[RingId, int]) -> tuple[LocalState, Allocation]:
     """A state that owns all pools, and the allocation that is kept for a name."""
     made = LocalState(ME, AllocationSettings())
     made.join_cluster(Birth(bytes(16), (ME,), POOLS))
@@ -35,7 +35,7 @@ def holdings(*taken: tuple[RingId, int]) -> tuple[LocalState, Allocation]:
 
 def test_a_kept_address_is_used_once() -> None:
     """Two queries do not get the same one."""
-    _, kept = holdings((V4, 1), (V4, 9))
+    _, kept = local((V4, 1), (V4, 9))
     blue, red = (
         AddressQuery(V4, (PoolSlice("blue", V4),), (), 1),
         AddressQuery(V4, (PoolSlice("red", V4),), (), 1),
@@ -47,7 +47,7 @@ def test_a_kept_address_is_used_once() -> None:
 
 def test_replaced_addresses_cool_down() -> None:
     """The key gets the new address, and the address of the name itself."""
-    made, kept = holdings((V4, 1))
+    made, kept = local((V4, 1))
     made.pools.mark_used(V4, Range(9, 10))
     fresh = made.pools.assigned(V4, Range(9, 10))
     given = kept._replace(key="pod", addresses=(fresh, kept.addresses[-1]))

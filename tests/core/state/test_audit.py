@@ -1,4 +1,4 @@
-"""What `weaveipam check` finds in the state of a daemon."""
+"""The problems that `weaveipam check` finds in the state of a daemon."""
 
 from __future__ import annotations
 

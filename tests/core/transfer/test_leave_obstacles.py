@@ -1,4 +1,4 @@
-"""What prevents a daemon from leaving, in sentences for operators."""
+"""The obstacles to a leave, in sentences for operators."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ def settings_of(**spec: object) -> dict[str, object]:
 
 
 def notes_of(**spec: object) -> str:
-    """What cannot be taken over from such a pool."""
+    """The notes about settings of such a pool that have no equivalent."""
     (pool,) = read_calico([calico_pool("main", "10.244.0.0/16", **spec), USED]).pools
     return ". ".join(pool.notes)
 

@@ -17,7 +17,7 @@ PODS = [pod("db/web-0", "node-1"), pod("db/web-1", "node-2")]
 
 
 def holders(found: SourceCluster) -> dict[str, Any]:
-    """Who has each address."""
+    """The holder of each address."""
     return {format_address(*entry.address): entry.holder for entry in found.entries}
 
 

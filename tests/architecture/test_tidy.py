@@ -116,7 +116,6 @@ TESTED_THROUGH = {
     "weaveipam.integrations.nephio.fill.resources": "tests/cli/test_fill.py",
     "weaveipam.integrations.nephio.fill.takeover": "tests/integrations/grpc/test_nephio_controllers.py",
     "weaveipam.integrations.nephio.fill.status": "tests/cli/test_fill.py",
-    "weaveipam.core.node.identity_change": "tests/core/node/test_next_life.py",
     "weaveipam.core.node.join": "tests/core/node/test_forming.py",
     "weaveipam.integrations.netbox.blocks": "tests/integrations/netbox/test_main.py",
     "weaveipam.integrations.netbox.entries": "tests/integrations/netbox/test_main.py",

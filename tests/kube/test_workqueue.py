@@ -24,8 +24,15 @@ class Worked:
 
         self._calls: list[str] = []
         self.failures: list[str] = []
+        self.added: list[str] = []
         self.clock = AdvancingClock()
-        self.queue = WorkQueue(noted, self.clock, lambda key, _: self.failures.append(key), workers=workers)
+        self.queue = WorkQueue(
+            noted,
+            self.clock,
+            lambda key, _: self.failures.append(key),
+            workers=workers,
+            added=self.added.append,
+        )
 
     async def calls(self) -> str:
         """The keys that were reconciled since the last time, once the queue is idle."""
@@ -58,6 +65,23 @@ async def test_a_key_is_called_again_at_its_time() -> None:
         assert await worked.calls() == ""
         worked.clock.advance(600)
         assert await worked.calls() == "a"
+
+
+async def test_the_earliest_time_counts() -> None:
+    """A key without a delay is due at once, and `added` hears of each key before its call."""
+
+    async def reconcile(_key: str) -> Result:
+        return DONE
+
+    async with working(reconcile) as worked:
+        for key, delay_s in (("a", 3000), ("a", 1000), ("a", 2000), ("b", 0)):
+            worked.queue.add_after(key, delay_s)
+        assert worked.added == ["b"]
+        worked.clock.advance(1000)
+        assert worked.added == ["b", "a"]
+        assert await worked.calls() == "ba"
+        worked.clock.advance(2000)
+        assert await worked.calls() == ""
 
 
 async def test_a_failed_call_is_repeated_until_it_succeeds() -> None:

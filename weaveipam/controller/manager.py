@@ -216,6 +216,7 @@ class Controller:
         *,
         workers: int = 1,
         longest_retry_s: float = LONGEST_RETRY_S,
+        added: Callable[[K], object] = lambda _: None,
     ) -> WorkQueue[K]:
         """A new work queue. The arguments are those of `WorkQueue`."""
 
@@ -230,7 +231,12 @@ class Controller:
             await queue.run()
 
         queue = WorkQueue(
-            reconcile, self.manager.clock, failed, workers=workers, longest_retry_s=longest_retry_s
+            reconcile,
+            self.manager.clock,
+            failed,
+            workers=workers,
+            longest_retry_s=longest_retry_s,
+            added=added,
         )
         self.queues.append(queue)
         self.start(run())

@@ -57,6 +57,7 @@ class WorkQueue(Generic[K]):
         failed: Gets these exceptions, except `RetryError` and `ConflictError`.
         workers: How many keys are reconciled at the same time.
         longest_retry_s: Limits the growing wait.
+        added: Gets each key as it is added, also by a timer or a topic. It can rank keys before any call.
     """
 
     def __init__(
@@ -67,18 +68,20 @@ class WorkQueue(Generic[K]):
         *,
         workers: int = 1,
         longest_retry_s: float = LONGEST_RETRY_S,
+        added: Callable[[K], object] = lambda _: None,
     ) -> None:
         self._reconcile = reconcile
         self._clock = clock
         self._failed = failed
         self._workers = workers
         self._longest_retry_s = longest_retry_s
+        self._added = added
         self._ready: asyncio.Queue[K] = asyncio.Queue()
         self._due: set[K] = set()
         """Keys whose next call has not begun. Those that are not in a call are in `_ready`."""
         self._busy: dict[K, set[Topic]] = {}
         """Keys in a call, each with the topics that were woken since the call began."""
-        self._timers: dict[K, Timer] = {}
+        self._timers: dict[K, tuple[float, Timer]] = {}
         self._backoffs: dict[K, Backoff] = {}
         self._waiting: dict[Topic, OrderedDict[K, None]] = {}
         self._topics: dict[K, Collection[Topic]] = {}
@@ -95,8 +98,8 @@ class WorkQueue(Generic[K]):
 
     def add(self, key: K) -> None:
         """Has a key reconciled soon. If it is in a call, another call follows."""
-        if timer := self._timers.pop(key, None):
-            timer.cancel()
+        self._added(key)
+        self._cancel_timer(key)
         if key not in self._due:
             self._due.add(key)
             if key not in self._busy:
@@ -108,9 +111,17 @@ class WorkQueue(Generic[K]):
             self.add(key)
 
     def add_after(self, key: K, delay_s: float) -> None:
-        """Adds a key later, unless it has such a time already."""
-        if key not in self._timers:
-            self._timers[key] = self._clock.call_later(delay_s, partial(self.add, key))
+        """Adds a key later, unless it has an earlier time already."""
+        at = self._clock.now() + delay_s
+        if delay_s <= 0:
+            self.add(key)
+        elif key not in self._timers or at < self._timers[key][0]:
+            self._cancel_timer(key)
+            self._timers[key] = at, self._clock.call_later(delay_s, partial(self.add, key))
+
+    def _cancel_timer(self, key: K) -> None:
+        if key in self._timers:
+            self._timers.pop(key)[1].cancel()
 
     def wake(self, topic: Topic) -> None:
         """Adds the keys that wait for a topic, those first that have waited longest."""
@@ -128,7 +139,7 @@ class WorkQueue(Generic[K]):
                 for _ in range(self._workers):
                     group.create_task(self._work())
         finally:
-            for timer in self._timers.values():
+            for _, timer in self._timers.values():
                 timer.cancel()
 
     async def _work(self) -> None:

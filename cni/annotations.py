@@ -19,7 +19,7 @@ from cni.codes import CONFIGURATION_REMEDIES, CniError, Code
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.daemon.kubernetes.pods import Found
+from weaveipam.daemon.kubernetes.pod_cache import Found
 
 OWN = "weaveipam.io/"
 """Prefix of our own annotations. For another interface than `FIRST`, its name and a dot come before it."""

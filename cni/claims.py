@@ -19,7 +19,7 @@ from ring.address import Family
 from weaveipam.core.protocol.keys import claim_name, claim_of_name
 from weaveipam.core.protocol.requests.allocation import Want
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.daemon.kubernetes.pods import Pod
+from weaveipam.daemon.kubernetes.pod_cache import Pod
 
 NETWORKS = "k8s.v1.cni.cncf.io/networks"
 """The annotation with the interfaces that Multus adds to a pod."""

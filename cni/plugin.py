@@ -54,7 +54,7 @@ from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.sticky_names import name_address
-from weaveipam.daemon.kubernetes.pods import Found, Namespace, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace, Pod
 
 A = TypeVar("A", Allocated, Released, LookupResult, Status, PoolList)
 

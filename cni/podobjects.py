@@ -17,7 +17,7 @@ from weaveipam.core.protocol.requests.allocation import Lookup, LookupResult
 from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
-from weaveipam.daemon.kubernetes.pods import MIRRORED, Directory, Pod
+from weaveipam.daemon.kubernetes.pod_cache import MIRRORED, Directory, Pod
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
 

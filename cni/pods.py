@@ -15,7 +15,7 @@ from cni.vanished import INTERVAL_S, Vanished, WatchedPlugin
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Answer, Ask, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release, Released
-from weaveipam.daemon.kubernetes.pods import Directory
+from weaveipam.daemon.kubernetes.pod_cache import Directory
 
 SETTLED_S = 10.0
 """Seconds after a start in which spooled deletions are carried out, and runtimes have usually called."""

@@ -16,7 +16,7 @@ from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.announcing import AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
-from weaveipam.kube.announced import Announced
+from weaveipam.kube.service_status import Announced
 
 RIGHTS = Path("deploy/services/node-rights.yaml")
 NODES = (2, 5)

@@ -23,8 +23,8 @@ from weaveipam.controller.machine_claims.shared import always
 from weaveipam.controller.services.access import Access
 from weaveipam.controller.services.controller import serve_services
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import LABEL, SERVICES
 from weaveipam.kube.client import Client, Object
+from weaveipam.kube.service_status import LABEL, SERVICES
 from weaveipam.kube.watch import follow
 from weaveipam.system.clock import Clock
 

@@ -20,7 +20,7 @@ from weaveipam.controller.nodes.cluster_end import Ending, unbound
 from weaveipam.controller.nodes.removal import Deletions, Node
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.status import Forming, GetForming
-from weaveipam.kube.formation import Agent, Entry
+from weaveipam.kube.discovery import Agent, Entry
 
 TIMEOUT_S = 2.0
 """How long a daemon waits for the API server."""

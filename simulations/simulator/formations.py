@@ -27,10 +27,8 @@ from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.kube.formation import (
-    Agent,
+from weaveipam.daemon.kubernetes.formation import (
     CountAgents,
-    Entry,
     Form,
     Formation,
     ListAgents,
@@ -39,6 +37,7 @@ from weaveipam.kube.formation import (
     Step,
     WriteEntry,
 )
+from weaveipam.kube.discovery import Agent, Entry
 
 FAULTS_S = 60.0
 """Seconds with faults."""

@@ -24,7 +24,7 @@ from weaveipam.cli.status import NODE_COLUMNS
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.controller.pools.spec import places_of, table_of
-from weaveipam.daemon.kubernetes.pods import Found, Namespace
+from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "from-calico-cilium-flannel.md").read_text()

@@ -120,7 +120,7 @@ TESTED_THROUGH = {
     "weaveipam.integrations.netbox.blocks": "tests/integrations/netbox/test_main.py",
     "weaveipam.integrations.netbox.entries": "tests/integrations/netbox/test_main.py",
     "weaveipam.integrations.netbox.mirror": "tests/integrations/netbox/test_main.py",
-    "weaveipam.daemon.kubernetes.candidates": "tests/daemon/kubernetes/test_announcers.py",
+    "weaveipam.daemon.kubernetes.services.candidates": "tests/daemon/kubernetes/services/test_election.py",
     "weaveipam.integrations.netbox.source": "tests/integrations/netbox/test_main.py",
     "weaveipam.integrations.nephio.addresses": "tests/integrations/nephio/test_planner.py",
     "weaveipam.integrations.nephio.fields": "tests/integrations/nephio/test_documents.py",

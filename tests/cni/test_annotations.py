@@ -20,7 +20,7 @@ from cni.annotations import (
 from cni.codes import CniError, Code
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool, PoolRange
-from weaveipam.daemon.kubernetes.pods import Found, Namespace, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace, Pod
 
 POD = Pod("shop", "web-1", "1", {}, {}, (), host_network=False, phase="Pending", deleted_at="")
 

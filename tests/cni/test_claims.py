@@ -14,7 +14,7 @@ from cni.codes import CniError, Code
 from cni.ipam import exactly
 from ring.address import Family, Range
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.daemon.kubernetes.pods import Pod
+from weaveipam.daemon.kubernetes.pod_cache import Pod
 
 BLUE = {"name": "blue", "ipam-claim-reference": "vm1.blue"}
 

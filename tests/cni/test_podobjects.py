@@ -14,7 +14,7 @@ from cni.framing import Call
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from support.traces import Host
-from weaveipam.daemon.kubernetes.pods import Directory
+from weaveipam.daemon.kubernetes.pod_cache import Directory
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import PODS, Client
 

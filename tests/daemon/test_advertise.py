@@ -14,8 +14,8 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.addresses import of_interfaces
 from weaveipam.daemon.advertise import AdvertisedEndpoint
+from weaveipam.daemon.host_addresses import of_interfaces
 
 ANY = Endpoint("0.0.0.0", 7)  # noqa: S104 - not bound here
 NOWHERE = Endpoint("198.51.100.7", 7)

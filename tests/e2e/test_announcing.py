@@ -15,10 +15,10 @@ from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.announcing import OTHER_PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
-from weaveipam.daemon.kubernetes.candidates import EXCLUDED
-from weaveipam.daemon.kubernetes.services import FILE_NAME
-from weaveipam.kube.announced import SERVICES, Announced
+from weaveipam.daemon.kubernetes.services.cache import FILE_NAME
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
 from weaveipam.kube.client import NODES
+from weaveipam.kube.service_status import SERVICES, Announced
 
 pytestmark = pytest.mark.root
 

@@ -17,7 +17,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing import AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
-from weaveipam.kube.announced import SERVICES, Announced
+from weaveipam.kube.service_status import SERVICES, Announced
 
 HOME = Path(__file__).parents[2]
 BIRD = shutil.which("bird", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin")

@@ -16,8 +16,7 @@ from simulations.testbeds.installation import NAMESPACE, install, schedule
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind
-from weaveipam.kube.discovery import DAEMON_SET, OBJECT, Discovery, agents_of
-from weaveipam.kube.formation import Agent
+from weaveipam.kube.discovery import DAEMON_SET, OBJECT, Agent, Discovery, agents_of
 
 HERE = Endpoint("192.0.2.1", 6783)
 NODES = {"node-2": "192.0.2.2", "node-1": "192.0.2.1"}

@@ -14,7 +14,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.settings import SetEndpoint
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.addresses import is_here, of_interfaces, of_pod_network
+from weaveipam.daemon.host_addresses import is_here, of_interfaces, of_pod_network
 from weaveipam.daemon.sockets import reachable
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError

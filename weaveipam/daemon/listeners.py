@@ -14,15 +14,15 @@ from cni.spool import Spool
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.addresses import is_here
 from weaveipam.daemon.changes import RecentChanges
+from weaveipam.daemon.host_addresses import is_here
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, Answer
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.routes import TURNED, Turned
 from weaveipam.daemon.keyring import Keeper
-from weaveipam.daemon.kubernetes.pods import Directory
+from weaveipam.daemon.kubernetes.pod_cache import Directory
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
 from weaveipam.daemon.report import Reporter

@@ -34,7 +34,6 @@ from weaveipam.daemon.identity import (
     name_in_force,
     warn_of_host_name,
 )
-from weaveipam.daemon.inspector import Inspector
 from weaveipam.daemon.keyring import Keeper, KeyringFile
 from weaveipam.daemon.kubernetes.bootstrap import (
     accompany,
@@ -49,6 +48,7 @@ from weaveipam.daemon.lazy_imports import lasting
 from weaveipam.daemon.listeners import LongPolls, open_listeners
 from weaveipam.daemon.lock import DaemonLock
 from weaveipam.daemon.metrics import Metrics, counts_of
+from weaveipam.daemon.network_check import Inspector
 from weaveipam.daemon.notify import Notifier
 from weaveipam.daemon.reload import Reloader, report_warnings
 from weaveipam.daemon.report import Reporter

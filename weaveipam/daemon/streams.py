@@ -20,7 +20,7 @@ from io import BytesIO
 
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.flood import Gate, shut_out
+from weaveipam.daemon.flood_filter import Gate, shut_out
 
 COUNTERS = (
     "packets.in.stream",

@@ -21,7 +21,7 @@ from asyncio_dgram.aio import DatagramServer
 
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.flood import Gate, shut_out
+from weaveipam.daemon.flood_filter import Gate, shut_out
 
 COUNTERS = (
     "packets.in.datagram",

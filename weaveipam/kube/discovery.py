@@ -6,14 +6,15 @@ These only contain names and addresses: about 300 kB for 1,000 nodes, far less t
 specifications stay private.  The Service must only select the daemons' pods, and include those that are not
 ready.
 
-`weaveipam.kube.formation` lists the necessary rights.
+`weaveipam.daemon.kubernetes.formation` lists the necessary rights.
 """
 
 from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable, Mapping
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.kube.client import (
@@ -26,7 +27,6 @@ from weaveipam.kube.client import (
     NotFoundError,
     Object,
 )
-from weaveipam.kube.formation import Agent, Entry
 
 OBJECT = "weaveipam-cluster"
 """The ConfigMap that says how the cluster was formed."""
@@ -37,6 +37,26 @@ SLICES = (
     Kind("endpointslices", "discovery.k8s.io", "v1"),
     Kind("endpointslices", "discovery.k8s.io", "v1beta1"),  # Kubernetes 1.20
 )
+
+
+class Agent(NamedTuple):
+    """A daemon that the API server lists."""
+
+    name: str
+    """Name of its node."""
+    endpoint: Endpoint
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """The content of the ConfigMap."""
+
+    version: str
+    """Its `resourceVersion`."""
+    founder: str = ""
+    cluster: str = ""
+    ended: str = ""
+    """The previous cluster, which has no daemons any more."""
 
 
 class Discovery:

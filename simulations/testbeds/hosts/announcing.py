@@ -30,10 +30,10 @@ from simulations.testbeds.hosts.routed import RoutesProcess
 from simulations.testbeds.hosts.segments import Segments
 from simulations.testbeds.installation import NAMESPACE, apply, install
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
-from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, text_of
 from weaveipam.kube.client import NODES, Client
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
+from weaveipam.kube.service_status import LABEL, RECORD, SERVICES, Announced, text_of
 
 T = TypeVar("T")
 

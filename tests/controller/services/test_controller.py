@@ -17,9 +17,9 @@ from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import MANAGED, RE_EVALUATE
-from weaveipam.kube.announced import ANNOTATION, LABEL, SERVICES, Announced, announced_by, text_of
 from weaveipam.kube.client import EVENTS, NAMESPACES, NODES
 from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import ANNOTATION, LABEL, SERVICES, Announced, announced_by, text_of
 
 pytestmark = pytest.mark.slow
 

@@ -18,8 +18,8 @@ from support.balancing import serving_services, v4
 from weaveipam.controller.services.external_clients import SECRETS
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.service import FINALIZER, MANAGED
-from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import EVENTS
+from weaveipam.kube.service_status import SERVICES
 
 pytestmark = pytest.mark.slow
 

@@ -19,9 +19,9 @@ from weaveipam.controller.pools.spec import table_of
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.sources import of_group
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.objects import DEFINITIONS
+from weaveipam.kube.service_status import SERVICES
 
 pytestmark = pytest.mark.slow
 

@@ -11,8 +11,8 @@ from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import offered, serving_services, v4
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.node_agents import AGENTS, announcers_of
-from weaveipam.kube.announced import SERVICES, Announcers, announcers_in
 from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.service_status import SERVICES, Announcers, announcers_in
 
 DMZ = {"matchLabels": {"dmz": "yes"}}
 DEFINITIONS = Kind("customresourcedefinitions", "apiextensions.k8s.io")

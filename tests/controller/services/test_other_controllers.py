@@ -12,9 +12,9 @@ from weaveipam.controller.services.groups import GROUPS, SETTINGS
 from weaveipam.controller.services.other_controllers import CALM_S, LONGEST_S, REASON, Contests, Verdict
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import CONTESTED, Service, reduced
-from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, text_of
 from weaveipam.kube.client import CONFIG_MAPS, Object
 from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import LABEL, RECORD, SERVICES, Announced, text_of
 
 NODES = [{"ip": f"198.51.100.{number}"} for number in range(1, 6)]
 """The status that K3s writes."""

@@ -20,9 +20,9 @@ from weaveipam.controller.services.controller import serve_services
 from weaveipam.controller.services.outages import OUTAGE_S, Outages
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
-from weaveipam.kube.announced import LABEL, SERVICES
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import LABEL, SERVICES
 
 ADDRESS = "172.30.0.200"
 SAID = {"type": NOT_ANNOUNCED, "reason": "NoNode", "message": "as before"}

@@ -19,8 +19,8 @@ from weaveipam.controller.services.address_table import key_for
 from weaveipam.controller.services.controller import serve_services
 from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.service import Service, reduced
-from weaveipam.kube.announced import SERVICES, announced_by
 from weaveipam.kube.client import ConflictError, ExistsError, NotFoundError, Object
+from weaveipam.kube.service_status import SERVICES, announced_by
 
 STEPS = 120
 SHARING = "purelb.io/allow-shared-ip"

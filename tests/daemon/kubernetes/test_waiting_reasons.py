@@ -10,8 +10,9 @@ import pytest
 from ring.ring import Peer
 from weaveipam.core.protocol.requests.status import Forming, UnformedPeer
 from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon.kubernetes.formation import CountAgents, Formation, ListAgents, ReadEntry
 from weaveipam.daemon.kubernetes.waiting_reasons import END_S, PATIENCE_S, why_differing, why_waiting
-from weaveipam.kube.formation import Agent, CountAgents, Entry, Formation, ListAgents, ReadEntry
+from weaveipam.kube.discovery import Agent, Entry
 
 ME = Forming(100.0, Peer("node-1", 7), Endpoint("192.0.2.1", 1), "", 0, ())
 OTHER = UnformedPeer(Peer("node-2", 1), Endpoint("192.0.2.2", 1), 1e9)

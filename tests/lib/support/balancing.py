@@ -23,7 +23,6 @@ from weaveipam.controller.services.groups import GROUPS, SETTINGS
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.core.protocol.effects import Level
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import LABEL, SERVICES, announced_by
 from weaveipam.kube.client import (
     CONFIG_MAPS,
     EVENTS,
@@ -35,6 +34,7 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import LABEL, SERVICES, announced_by
 from weaveipam.system.clock import Clock
 
 

@@ -11,7 +11,7 @@ from cni.framing import Call
 from cni.podobjects import PodObjects
 from cni.vanished import Vanished, WatchedPlugin
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pods import Directory
+from weaveipam.daemon.kubernetes.pod_cache import Directory
 
 
 class Host:

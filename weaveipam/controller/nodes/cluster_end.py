@@ -13,8 +13,8 @@ every member.  So all of this must hold for the whole grace time:
 
 A controller may have missed a member that joined while no controller was running.  Therefore the object is
 not just emptied: it names the ended cluster. Then the next one is formed only after *every* daemon that the
-DaemonSet wants has said that it belongs to none (`weaveipam.kube.formation`).  If one of them is a member, it
-writes its cluster into the object again.
+DaemonSet wants has said that it belongs to none (`weaveipam.daemon.kubernetes.formation`).  If one of them
+is a member, it writes its cluster into the object again.
 """
 
 from __future__ import annotations

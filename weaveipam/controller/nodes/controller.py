@@ -30,9 +30,8 @@ from weaveipam.controller.nodes.old_pods import pods_of
 from weaveipam.controller.nodes.removal import Deletions, Member, Node, Plan, name_of
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, PODS, ApiError, Client, ConflictError, Object
-from weaveipam.kube.discovery import Discovery
+from weaveipam.kube.discovery import Discovery, Entry
 from weaveipam.kube.events import Event
-from weaveipam.kube.formation import Entry
 from weaveipam.kube.node import is_cordoned, taints_of
 from weaveipam.kube.watch import watch
 

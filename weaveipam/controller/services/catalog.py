@@ -14,9 +14,9 @@ from weaveipam.controller.services.sources import Source, of_group
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL
-from weaveipam.kube.announced import Announcers
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
+from weaveipam.kube.service_status import Announcers
 
 DEFAULT_GROUP = "default"
 

@@ -35,8 +35,8 @@ from weaveipam.controller.services.service import MULTI_POOL, Service
 from weaveipam.controller.services.sources import Source, of_pool
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.errors import ConfigError
-from weaveipam.kube.announced import Announcers
 from weaveipam.kube.client import CONFIG_MAPS, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.kube.service_status import Announcers
 
 LOOK_S = 15.0
 """Most seconds between two looks at the ConfigMap, the definition of groups, and the `LBNodeAgent`s."""

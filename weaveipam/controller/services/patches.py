@@ -21,7 +21,10 @@ from weaveipam.controller.services.service import (
     SKIP_DAD,
     Service,
 )
-from weaveipam.kube.announced import (
+from weaveipam.kube.client import Object
+from weaveipam.kube.events import Event
+from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
+from weaveipam.kube.service_status import (
     ANNOTATION,
     ANNOUNCERS,
     ASSIGNED,
@@ -31,9 +34,6 @@ from weaveipam.kube.announced import (
     announced_by,
     text_of,
 )
-from weaveipam.kube.client import Object
-from weaveipam.kube.events import Event
-from weaveipam.kube.objects import Condition, condition_of, difference, with_conditions
 
 CONDITION = ASSIGNED
 _CONDITIONS = (CONDITION, RECORD, ANNOUNCERS, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)

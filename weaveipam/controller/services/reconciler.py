@@ -21,10 +21,10 @@ from weaveipam.controller.services.external import BusyError, Link
 from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.service import CLASSES, CONTESTED, Service, reduced
 from weaveipam.controller.services.waiting_list import CATALOG, RETRY, Waiting
-from weaveipam.kube.announced import SERVICES
 from weaveipam.kube.client import Client, NotFoundError, Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
+from weaveipam.kube.service_status import SERVICES
 
 AT_ONCE = 16
 ATTEMPTS = 64

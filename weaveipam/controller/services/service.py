@@ -11,7 +11,7 @@ from typing import Any
 from ring.address import Family
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.reconciler import Key, key_of
-from weaveipam.kube import announced
+from weaveipam.kube import service_status
 from weaveipam.kube.client import Object
 from weaveipam.kube.objects import condition_of
 
@@ -63,7 +63,7 @@ def reduced(item: Object) -> Object:
         return {"metadata": _only(about, _ABOUT)}
     return {
         "metadata": {**_only(about, (*_ABOUT, *_MORE_ABOUT)), "annotations": notes, "generation": 0},
-        "spec": {**_only(spec, _SPEC), "ports": announced.ports_of(item)},
+        "spec": {**_only(spec, _SPEC), "ports": service_status.ports_of(item)},
         "status": item.get("status") or {},
         "writer": _writer(about),
     }
@@ -94,7 +94,9 @@ class Service:
         self.spec: Object = item.get("spec") or {}
         self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
         written = self.written
-        given = places_in(entry.address for entry in announced.recorded(item)) if self.is_balancer else ()
+        given = (
+            places_in(entry.address for entry in service_status.recorded(item)) if self.is_balancer else ()
+        )
         self.is_replaced = bool(given) and (set(given) != set(written) or len(written) != len(self.ingress))
         """Whether the status has other addresses than this controller has given."""
         self.addresses = given if self.is_replaced else written
@@ -113,7 +115,7 @@ class Service:
     def without_record(self) -> Service:
         """The same Service, as if the addresses in its status had come from another controller."""
         status = self.item["status"]
-        conditions = [each for each in status["conditions"] if each["type"] != announced.RECORD]
+        conditions = [each for each in status["conditions"] if each["type"] != service_status.RECORD]
         return Service({**self.item, "status": {**status, "conditions": conditions}})
 
     @property
@@ -134,7 +136,7 @@ class Service:
     @property
     def is_marked(self) -> bool:
         """Whether a controller of weaveipam or PureLB has given it addresses."""
-        return any(key in self.annotations for key in (ALLOCATED_BY, announced.ANNOTATION, MANAGED))
+        return any(key in self.annotations for key in (ALLOCATED_BY, service_status.ANNOTATION, MANAGED))
 
     @property
     def has_finalizer(self) -> bool:
@@ -221,14 +223,14 @@ class Service:
         """
         found = {place: name for name, places in self._recorded_managers.items() for place in places}
         if marks := _groups_in(self.annotations.get(MANAGED, "{}")):
-            recorded = places_in(entry.address for entry in announced.recorded(self.item))
+            recorded = places_in(entry.address for entry in service_status.recorded(self.item))
             found |= {place: name for name in marks for place in marks[name] if place not in recorded}
         return {place: name for place, name in found.items() if place in self.addresses}
 
     @property
     def has_home_record(self) -> bool:
         """Whether the status says that a group or pool has given its addresses."""
-        return any(entry.subnet or entry.mode != "auto" for entry in announced.recorded(self.item))
+        return any(entry.subnet or entry.mode != "auto" for entry in service_status.recorded(self.item))
 
     @property
     def _recorded_managers(self) -> dict[str, tuple[AddressRange, ...]]:

@@ -11,8 +11,8 @@ from typing import Any, Literal, NamedTuple, TypeAlias, cast
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
 from weaveipam.controller.free_list import AddressRange, Book, Span
 from weaveipam.core.protocol.values import Pool
-from weaveipam.kube.announced import Announced, Announcers
 from weaveipam.kube.client import Object
+from weaveipam.kube.service_status import Announced, Announcers
 
 Mode: TypeAlias = Literal["local", "remote", "auto"]
 KINDS = ("local", "remote", "external", "netbox")

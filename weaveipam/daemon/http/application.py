@@ -42,9 +42,9 @@ from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.replies import RefusedError, as_json, parameters, problem_reply, reply, seconds
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.http.schema import InvalidError
-from weaveipam.daemon.inspector import inspect_here
 from weaveipam.daemon.keyring import Keeper
 from weaveipam.daemon.metrics import CONTENT_TYPE
+from weaveipam.daemon.network_check import inspect_here
 from weaveipam.daemon.reload import Reloader
 
 T = TypeVar("T")

@@ -34,7 +34,7 @@ from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document
 from weaveipam.daemon.http.replies import RefusedError, as_json, parameters, reply, seconds, switch
-from weaveipam.daemon.inspector import inspect_members, new_inspection
+from weaveipam.daemon.network_check import inspect_members, new_inspection
 
 T = TypeVar("T")
 

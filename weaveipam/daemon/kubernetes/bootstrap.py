@@ -20,18 +20,7 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.advertise import AdvertisedEndpoint
 from weaveipam.daemon.http.announcements import Answer, without_kubernetes
-from weaveipam.daemon.kubernetes.announcements import Announcements
-from weaveipam.daemon.kubernetes.labels import NoteAddresses, follow_labels, with_labels
-from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
-from weaveipam.daemon.kubernetes.pods import Directory
-from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.daemon.kubernetes.waiting_reasons import why_differing, why_waiting
-from weaveipam.daemon.metrics import Metrics
-from weaveipam.errors import ConfigError
-from weaveipam.kube.access import from_pod
-from weaveipam.kube.client import ApiError, Client
-from weaveipam.kube.discovery import OBJECT, Discovery
-from weaveipam.kube.formation import (
+from weaveipam.daemon.kubernetes.formation import (
     PAUSE_S,
     CountAgents,
     Form,
@@ -42,6 +31,17 @@ from weaveipam.kube.formation import (
     Step,
     WriteEntry,
 )
+from weaveipam.daemon.kubernetes.labels import NoteAddresses, follow_labels, with_labels
+from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
+from weaveipam.daemon.kubernetes.pod_cache import Directory
+from weaveipam.daemon.kubernetes.services.election_loop import Announcements
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.daemon.kubernetes.waiting_reasons import why_differing, why_waiting
+from weaveipam.daemon.metrics import Metrics
+from weaveipam.errors import ConfigError
+from weaveipam.kube.access import from_pod
+from weaveipam.kube.client import ApiError, Client
+from weaveipam.kube.discovery import OBJECT, Discovery
 from weaveipam.kube.node import FILE_NAME, learn_pod_cidrs, notice_new_node, with_pod_cidrs
 from weaveipam.system import files
 

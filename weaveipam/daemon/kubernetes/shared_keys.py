@@ -19,11 +19,11 @@ from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetKeyring, SetWaitReason
 from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
+from weaveipam.daemon.kubernetes.formation import LOOKS_PER_S, PAUSE_S
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import ApiError, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT, Discovery
-from weaveipam.kube.formation import LOOKS_PER_S, PAUSE_S
 from weaveipam.kube.keys import KeySecret, Role, to_write
 
 READ_S = 8.0

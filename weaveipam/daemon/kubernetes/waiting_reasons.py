@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from weaveipam.core.protocol.requests.status import Forming
 from weaveipam.core.protocol.wording import listed
-from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE
-from weaveipam.kube.formation import READ_S, Agent, Entry, Formation, is_agent
+from weaveipam.daemon.kubernetes.formation import READ_S, Formation, is_agent
+from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, Agent, Entry
 
 PATIENCE_S = 30.0
 """Seconds after which the message also says what to do."""

@@ -1,4 +1,4 @@
-"""Answers the daemon's requests for the state of this node's network: see `weaveipam.daemon.inspector`."""
+"""Answers the requests of `weaveipam.daemon.network_check` for the state of this node's network."""
 
 from __future__ import annotations
 

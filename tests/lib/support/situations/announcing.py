@@ -18,10 +18,10 @@ from support.situations.base import (
     namespace_of,
     run,
 )
-from weaveipam.daemon.kubernetes.candidates import EXCLUDED
-from weaveipam.kube.announced import SERVICES, Announced
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
 from weaveipam.kube.client import NODES, Object
 from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.service_status import SERVICES, Announced
 
 Change: TypeAlias = Callable[[AnnouncingCluster], AbstractContextManager[object]]
 

@@ -59,10 +59,11 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 from random import Random
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 from weaveipam.core.protocol.requests.status import Forming
 from weaveipam.core.protocol.values import Endpoint
+from weaveipam.kube.discovery import Agent, Entry
 
 READ_S = 5.0
 """Most seconds since the founder has read the object. All daemons must have answered after that."""
@@ -88,26 +89,6 @@ ALONE_S = 10.0
 """Seconds without other members after which a member asks the API server for their addresses."""
 ASKED = 8
 """Listed daemons that a daemon asks for a cluster. The first daemon by name asks all."""
-
-
-class Agent(NamedTuple):
-    """A daemon that the API server lists."""
-
-    name: str
-    """Name of its node."""
-    endpoint: Endpoint
-
-
-@dataclass(frozen=True, slots=True)
-class Entry:
-    """The content of the object."""
-
-    version: str
-    """Its `resourceVersion`."""
-    founder: str = ""
-    cluster: str = ""
-    ended: str = ""
-    """The previous cluster, which has no daemons any more."""
 
 
 @dataclass(frozen=True, slots=True)

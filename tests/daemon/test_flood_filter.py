@@ -13,8 +13,8 @@ import pytest
 
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon import flood
-from weaveipam.daemon.flood import Gate, shut_out
+from weaveipam.daemon import flood_filter
+from weaveipam.daemon.flood_filter import Gate, shut_out
 from weaveipam.daemon.udp import Datagrams, kernel_drops_count
 
 
@@ -66,8 +66,8 @@ class TestGate:
         """A host below the limit loses no datagram, however long it continues."""
         world = _World()
         for _ in range(20):
-            assert world.send("a", flood.WINDOW_DATAGRAMS_MAX) == flood.WINDOW_DATAGRAMS_MAX
-            world.wait(flood.WINDOW_S)
+            assert world.send("a", flood_filter.WINDOW_DATAGRAMS_MAX) == flood_filter.WINDOW_DATAGRAMS_MAX
+            world.wait(flood_filter.WINDOW_S)
 
         assert world.shut == []
 
@@ -79,44 +79,44 @@ class TestGate:
         """
         world = _World()
 
-        assert world.send("a", flood.WINDOW_DATAGRAMS_MAX + 10) == flood.WINDOW_DATAGRAMS_MAX
+        assert world.send("a", flood_filter.WINDOW_DATAGRAMS_MAX + 10) == flood_filter.WINDOW_DATAGRAMS_MAX
         assert world.send("b", 10) == 10
-        world.wait(flood.WINDOW_S)
+        world.wait(flood_filter.WINDOW_S)
         assert world.send("a", 10) == 10
 
     def test_a_flood_is_shut_out_for_a_while(self) -> None:
         """Hosts that continue above the limit are blocked together, and later allowed again one by one."""
         world = _World()
-        world.send("a", flood.FLOOD_DATAGRAMS)
+        world.send("a", flood_filter.FLOOD_DATAGRAMS)
         assert world.shut == ["a"]
 
-        world.wait(flood.SHUT_S / 2)
-        world.send("b", flood.FLOOD_DATAGRAMS)
+        world.wait(flood_filter.SHUT_S / 2)
+        world.send("b", flood_filter.FLOOD_DATAGRAMS)
         assert world.shut == ["a", "b"]
 
-        world.wait(flood.SHUT_S / 2)
+        world.wait(flood_filter.SHUT_S / 2)
         assert world.shut == ["b"]
-        world.wait(flood.SHUT_S / 2)
+        world.wait(flood_filter.SHUT_S / 2)
         assert world.shut == []
 
-        world.send("a", flood.FLOOD_DATAGRAMS)
+        world.send("a", flood_filter.FLOOD_DATAGRAMS)
         assert world.shut == ["a"]
         world.gate.stop()
-        world.send("b", flood.FLOOD_DATAGRAMS)
+        world.send("b", flood_filter.FLOOD_DATAGRAMS)
         assert all(timer.over for timer in world.timers)
         assert world.shut == ["a"]
 
     def test_forged_hosts_are_bounded(self) -> None:
         """The numbers of counted and blocked hosts have limits. Further hosts share one counter."""
         world = _World()
-        admitted = sum(world.send(f"h{number}", 1) for number in range(flood.HOSTS_MAX + 5000))
-        assert admitted == flood.HOSTS_MAX + flood.WINDOW_DATAGRAMS_MAX
-        assert len(world.gate._counts) == flood.HOSTS_MAX + 1
+        admitted = sum(world.send(f"h{number}", 1) for number in range(flood_filter.HOSTS_MAX + 5000))
+        assert admitted == flood_filter.HOSTS_MAX + flood_filter.WINDOW_DATAGRAMS_MAX
+        assert len(world.gate._counts) == flood_filter.HOSTS_MAX + 1
 
-        world.wait(flood.WINDOW_S)
-        for number in range(flood.SHUT_HOSTS_MAX + 5):
-            world.send(f"h{number}", flood.FLOOD_DATAGRAMS)
-        assert len(world.shut) == flood.SHUT_HOSTS_MAX
+        world.wait(flood_filter.WINDOW_S)
+        for number in range(flood_filter.SHUT_HOSTS_MAX + 5):
+            world.send(f"h{number}", flood_filter.FLOOD_DATAGRAMS)
+        assert len(world.shut) == flood_filter.SHUT_HOSTS_MAX
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the filter is Linux's")

@@ -14,7 +14,7 @@ from weaveipam.core.protocol.requests import Answer, Request
 from weaveipam.core.protocol.requests.conflicts import Check, Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 from weaveipam.core.state.inspections import Inspections
-from weaveipam.daemon.inspector import Inspector
+from weaveipam.daemon.network_check import Inspector
 from weaveipam.routing.check.server import remove_socket, serve
 
 

@@ -16,11 +16,11 @@ from weaveipam.core.protocol.abilities import Abilities, Link, content_of
 from weaveipam.core.protocol.requests import Answer, Request
 from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList, MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.announcements import SUSPECT_S, Announcements, live_names
-from weaveipam.daemon.kubernetes.announcers import Node, Service
-from weaveipam.daemon.kubernetes.services import FILE_NAME, Facts, write_facts
-from weaveipam.kube.announced import Announced
+from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Facts, write_facts
+from weaveipam.daemon.kubernetes.services.election import Node, Service
+from weaveipam.daemon.kubernetes.services.election_loop import SUSPECT_S, Announcements, live_names
 from weaveipam.kube.client import Client
+from weaveipam.kube.service_status import Announced
 
 
 @pytest.mark.parametrize(

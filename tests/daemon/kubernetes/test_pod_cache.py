@@ -16,7 +16,7 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pods import LAST_APPLIED, MIRRORED, PAUSE_S, Directory
+from weaveipam.daemon.kubernetes.pod_cache import LAST_APPLIED, MIRRORED, PAUSE_S, Directory
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 

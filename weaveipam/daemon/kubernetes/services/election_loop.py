@@ -28,9 +28,9 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http.announcements import Written, written
-from weaveipam.daemon.kubernetes.announcers import Cluster, Election, without_own_conflicts
-from weaveipam.daemon.kubernetes.candidates import Rules
-from weaveipam.daemon.kubernetes.services import FILE_NAME, Facts, Services, read_facts, write_facts
+from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Facts, Services, read_facts, write_facts
+from weaveipam.daemon.kubernetes.services.candidates import Rules
+from weaveipam.daemon.kubernetes.services.election import Cluster, Election, without_own_conflicts
 from weaveipam.kube.client import Client
 
 LOOK_S = 0.2

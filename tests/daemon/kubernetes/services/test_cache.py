@@ -13,15 +13,15 @@ import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import ACCOUNT, apply, install
-from weaveipam.daemon.kubernetes.announcers import Node, Service
-from weaveipam.daemon.kubernetes.services import Facts, Services, read_facts, write_facts
+from weaveipam.daemon.kubernetes.services.cache import Facts, Services, read_facts, write_facts
+from weaveipam.daemon.kubernetes.services.election import Node, Service
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.announced import LABEL, RECORD, SERVICES, Announced, Announcers, text_of
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
+from weaveipam.kube.service_status import LABEL, RECORD, SERVICES, Announced, Announcers, text_of
 
-RIGHTS = Path(__file__).parents[3] / "deploy" / "services" / "node-rights.yaml"
+RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
 GOOD = Announced("192.0.2.5", "local", "192.0.2.0/24", 24)
 DAMAGED = [
     Announced("192.0.2.1", "local", length=0),

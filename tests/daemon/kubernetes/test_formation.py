@@ -10,16 +10,14 @@ import pytest
 from ring.ring import Peer
 from weaveipam.core.protocol.requests.status import Forming, UnformedPeer
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.kube.formation import (
+from weaveipam.daemon.kubernetes.formation import (
     ALONE_S,
     COMPLETE_S,
     PAUSE_S,
     READ_S,
     RETRY_S,
     REVIEW_S,
-    Agent,
     CountAgents,
-    Entry,
     Form,
     Formation,
     ListAgents,
@@ -28,6 +26,7 @@ from weaveipam.kube.formation import (
     Step,
     WriteEntry,
 )
+from weaveipam.kube.discovery import Agent, Entry
 
 ME, OTHER = Peer("node-1", 7), Peer("node-2", 1)
 HERE, THERE = Endpoint("192.0.2.1", 6783), Endpoint("192.0.2.2", 6783)

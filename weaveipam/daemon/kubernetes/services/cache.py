@@ -18,10 +18,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from weaveipam.daemon.kubernetes.announcers import Node, Service
-from weaveipam.daemon.kubernetes.candidates import EXCLUDED
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
+from weaveipam.daemon.kubernetes.services.election import Node, Service
 from weaveipam.errors import ConfigError
-from weaveipam.kube.announced import (
+from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.kube.discovery import SERVICE, SLICES, node_of
+from weaveipam.kube.service_status import (
     LABEL,
     SERVICES,
     Announced,
@@ -30,8 +32,6 @@ from weaveipam.kube.announced import (
     announcers_in,
     ports_of,
 )
-from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
-from weaveipam.kube.discovery import SERVICE, SLICES, node_of
 from weaveipam.kube.watch import LONGEST_S, follow
 from weaveipam.system import files
 

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from weaveipam.daemon.addresses import is_here, of_interfaces
+from weaveipam.daemon.host_addresses import is_here, of_interfaces
 
 FAMILIES = [(socket.AF_INET, "198.51.100.7"), (socket.AF_INET6, "2001:db8:7::7")]
 

@@ -11,7 +11,8 @@ import pytest
 
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.abilities import Abilities, AddressConflict, Link, LinkState
-from weaveipam.daemon.kubernetes.announcers import (
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Rules
+from weaveipam.daemon.kubernetes.services.election import (
     Choice,
     Cluster,
     Election,
@@ -19,8 +20,7 @@ from weaveipam.daemon.kubernetes.announcers import (
     Service,
     without_own_conflicts,
 )
-from weaveipam.daemon.kubernetes.candidates import EXCLUDED, Rules
-from weaveipam.kube.announced import Announced, Announcers
+from weaveipam.kube.service_status import Announced, Announcers
 
 
 def host(*addresses: str, state: LinkState = "up", **more: Any) -> Abilities:

@@ -11,7 +11,7 @@ from zlib import crc32
 from weaveipam.core.protocol.abilities import Abilities, Address, Link, Network
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool
-from weaveipam.kube.announced import Announcers
+from weaveipam.kube.service_status import Announcers
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of nodes that announce nothing."""

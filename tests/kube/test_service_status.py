@@ -2,8 +2,8 @@
 
 import pytest
 
-from weaveipam.kube.announced import ANNOTATION, ASSIGNED, RECORD, Announced, announced_by, text_of
 from weaveipam.kube.client import Object
+from weaveipam.kube.service_status import ANNOTATION, ASSIGNED, RECORD, Announced, announced_by, text_of
 
 OWN = Announced("192.0.2.5", "local", "192.0.2.0/24", 24)
 FORGED = Announced(OWN.address, "remote", length=8)

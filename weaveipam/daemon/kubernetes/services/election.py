@@ -13,8 +13,8 @@ from ipaddress import ip_address, ip_network
 from typing import Literal, NamedTuple
 
 from weaveipam.core.protocol.abilities import Abilities, Address, Network
-from weaveipam.daemon.kubernetes.candidates import EXCLUDED, Candidates, Rule, Rules
-from weaveipam.kube.announced import Announced, Announcers
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, Rule, Rules
+from weaveipam.kube.service_status import Announced, Announcers
 
 _TAKE_OUT = "Take it out of the pool, and give the Service another address"
 _PROXY = "If that host is a router with proxy ARP, set routes.probe = false instead"

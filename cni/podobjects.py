@@ -17,7 +17,7 @@ from weaveipam.core.protocol.requests.allocation import Lookup, LookupResult
 from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
-from weaveipam.daemon.kubernetes.pod_cache import MIRRORED, Directory, Pod
+from weaveipam.daemon.kubernetes.pod_cache import MIRRORED, Pod, PodCache
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
 
@@ -30,7 +30,7 @@ ENDED = ("Succeeded", "Failed")
 class PodObjects:
     """The pods of this node at the API server."""
 
-    def __init__(self, directory: Directory, ask: Ask, report: Callable[[Report], None]) -> None:
+    def __init__(self, directory: PodCache, ask: Ask, report: Callable[[Report], None]) -> None:
         self._directory = directory
         self._ask = ask
         self._report = report

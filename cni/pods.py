@@ -15,7 +15,7 @@ from cni.vanished import INTERVAL_S, Vanished, WatchedPlugin
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Answer, Ask, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release, Released
-from weaveipam.daemon.kubernetes.pod_cache import Directory
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
 
 SETTLED_S = 10.0
 """Seconds after a start in which spooled deletions are carried out, and runtimes have usually called."""
@@ -26,7 +26,7 @@ def plugin_of_host(
     ask: Ask,
     report: Callable[[Report], None],
     settled_s: float = SETTLED_S,
-    directory: Directory | None = None,
+    directory: PodCache | None = None,
     interval_s: float = INTERVAL_S,
 ) -> Plugin:
     """

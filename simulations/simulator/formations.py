@@ -29,8 +29,8 @@ from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.daemon.kubernetes.formation import (
     CountAgents,
-    Form,
-    Formation,
+    FormationPlanner,
+    FormCluster,
     ListAgents,
     Pause,
     ReadEntry,
@@ -47,11 +47,11 @@ FAULTS = ("crash", "lost-disk", "replacement", "hibernation", "partition", "outa
 """Names of the faults."""
 
 
-class Companion:
-    """As `weaveipam.daemon.kubernetes.bootstrap.Companion`, for one process of a simulated machine."""
+class Bootstrap:
+    """As `weaveipam.daemon.kubernetes.bootstrap.Bootstrap`, for one process of a simulated machine."""
 
     def __init__(self, machine: Machine, server: ApiServer, timeline: Timeline, rng: Random) -> None:
-        self.formation = Formation(rng)
+        self.formation = FormationPlanner(rng)
         self.is_over = False
         self._machine = machine
         self._server = server
@@ -84,7 +84,7 @@ class Companion:
         match step:
             case Pause(seconds):
                 self._timeline.after(seconds, self._turn)
-            case Form():
+            case FormCluster():
                 self._ask(SetInit((node.peer.name,), is_first=True), lambda _answered: self._turn())
             case ReadEntry():
                 server.ask(lambda: server.entry, self._told(formation.entry_read))
@@ -123,7 +123,7 @@ class KubernetesFormation:
         self._seed = seed
         # Few kinds in one run, so that failures that need three faults of one kind in a row are found sooner.
         self._faults = self.rng.sample(faults, self.rng.randint(1, len(faults))) if faults else []
-        self._companions: dict[str, Companion] = {}
+        self._bootstraps: dict[str, Bootstrap] = {}
         self._numbers = count(1)
         self.was_reset = False
         """Whether an operator had to empty the object."""
@@ -200,11 +200,11 @@ class KubernetesFormation:
         if machine is not None and not machine.running:
             machine.start()
             rng = Random(f"{self._seed}/{name}/{self.timeline.now}")
-            self._companions[name] = Companion(machine, self.server, self.timeline, rng)
+            self._bootstraps[name] = Bootstrap(machine, self.server, self.timeline, rng)
 
     def _stop(self, name: str, *, wipe: bool = False) -> None:
-        if name in self._companions:
-            self._companions[name].is_over = True
+        if name in self._bootstraps:
+            self._bootstraps[name].is_over = True
             self.machines[name].kill()
         if wipe:
             self.machines[name].disk.wipe()

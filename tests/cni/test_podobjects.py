@@ -14,7 +14,7 @@ from cni.framing import Call
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from support.traces import Host
-from weaveipam.daemon.kubernetes.pod_cache import Directory
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import PODS, Client
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 class Cluster:
     """The pods of one node, and its files."""
 
-    def __init__(self, host: Host, client: Client, directory: Directory) -> None:
+    def __init__(self, host: Host, client: Client, directory: PodCache) -> None:
         self.host = host
         self._client = client
         self._directory = directory
@@ -58,7 +58,7 @@ async def cluster(
 ) -> AsyncIterator[Cluster]:
     """A node with a pod that stays."""
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        directory = Directory(client, "node-1", lambda _: None, PATIENCE_S)
+        directory = PodCache(client, "node-1", lambda _: None, PATIENCE_S)
         task = asyncio.ensure_future(directory.follow())
         made = Cluster(Host(tmp_path, allocator, make_call, directory), client, directory)
         await made.host.add("stays", CNI_ARGS=await made.create("stays"))

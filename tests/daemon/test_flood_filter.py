@@ -14,7 +14,7 @@ import pytest
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import flood_filter
-from weaveipam.daemon.flood_filter import Gate, shut_out
+from weaveipam.daemon.flood_filter import FloodFilter, shut_out
 from weaveipam.daemon.udp import Datagrams, kernel_drops_count
 
 
@@ -35,7 +35,7 @@ class _World:
         self.now = 100.0
         self.timers: list[_Timer] = []
         self.shut: list[str] = []
-        self.gate = Gate(self.shut_out, self)
+        self.gate = FloodFilter(self.shut_out, self)
 
     def time(self) -> float:
         return self.now

@@ -74,7 +74,7 @@ _INCARNATION = re.compile(r"#[0-9a-f]{16}\b")
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class RecentEvent:
     """Something that has happened."""
 
     id: int
@@ -94,7 +94,7 @@ class RecentEvents:
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         """`clock` returns seconds since 1970."""
         self._clock = clock
-        self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
+        self._events: deque[RecentEvent] = deque(maxlen=EVENTS_MAX)
         self._arrived = asyncio.Event()
         self.last_id = 0
         """The id of the last event."""
@@ -115,12 +115,12 @@ class RecentEvents:
         for text in found:
             # Milliseconds, so that ids go on growing after a restart.
             self.last_id = max(self.last_id + 1, int(now * 1000))
-            self._events.append(Event(self.last_id, now, report.level, report.event, text))
+            self._events.append(RecentEvent(self.last_id, now, report.level, report.event, text))
         if found:
             self._arrived.set()
             self._arrived.clear()  # all tasks that wait will run
 
-    def after(self, event_id: int) -> Sequence[Event]:
+    def after(self, event_id: int) -> Sequence[RecentEvent]:
         """
         The events after the one with this id.
 

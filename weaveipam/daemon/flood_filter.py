@@ -63,7 +63,7 @@ class Timers(Protocol):
         """Schedules a call with the host as its argument."""
 
 
-class Gate:
+class FloodFilter:
     """
     Counts datagrams or connections by host.
 

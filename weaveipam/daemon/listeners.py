@@ -16,13 +16,13 @@ from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges
 from weaveipam.daemon.host_addresses import is_here
-from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, Answer
+from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.routes import TURNED, Turned
 from weaveipam.daemon.keyring import Keeper
-from weaveipam.daemon.kubernetes.pod_cache import Directory
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
 from weaveipam.daemon.report import Reporter
@@ -41,7 +41,7 @@ class LongPolls(NamedTuple):
     """What the routes of the API that wait for changes need."""
 
     turned: Turned
-    announcements: Answer
+    announcements: PollAnnouncements
     changes: RecentChanges
 
 
@@ -52,7 +52,7 @@ async def open_listeners(
     keeper: Keeper,
     reporter: Reporter,
     polls: LongPolls,
-    pods: Directory | None = None,
+    pods: PodCache | None = None,
 ) -> CniServer:
     """
     Opens all sockets, which close when the stack ends. Returns the server of CNI calls.

@@ -20,7 +20,7 @@ from io import BytesIO
 
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.flood_filter import Gate, shut_out
+from weaveipam.daemon.flood_filter import FloodFilter, shut_out
 
 COUNTERS = (
     "packets.in.stream",
@@ -252,13 +252,13 @@ class Streams:
         counters: Counter[str],
         limits: StreamLimits,
         local_host: str | None,
-        gate: Gate,
+        gate: FloodFilter,
     ) -> None:
         self._deliver = deliver
         self._counters = counters
         self._limits = limits
         self._local_host = local_host
-        self._gate = gate
+        self._filter = gate
         self._server: asyncio.Server | None = None
         # The one unused for the longest time comes first.
         self._outgoing: OrderedDict[tuple[str, int], _Outgoing] = OrderedDict()
@@ -291,7 +291,7 @@ class Streams:
             local_host: Numeric address that outgoing connections are bound to. None: the kernel chooses.
         """
         burst = limits.incoming_host_burst
-        gate = Gate(partial(shut_out, sock), asyncio.get_running_loop(), burst, burst + 1)
+        gate = FloodFilter(partial(shut_out, sock), asyncio.get_running_loop(), burst, burst + 1)
         streams = cls(deliver, counters, limits, local_host, gate)
         streams._server = await asyncio.start_server(
             streams._serve, sock=sock, limit=READ_AHEAD_BYTES, backlog=limits.incoming_max
@@ -337,7 +337,7 @@ class Streams:
         self._counters["closed.garbage"] += 1
         incoming.writer.transport.abort()
         pieces = incoming.last_bytes // READ_AHEAD_BYTES  # each piece cost as much as a connection
-        if pieces and not self._gate.admits(source.host, pieces):
+        if pieces and not self._filter.admits(source.host, pieces):
             for other in self._incoming.values():
                 if other.source.host == source.host and not other.writer.transport.is_closing():
                     self._counters["closed.flood"] += 1
@@ -351,7 +351,7 @@ class Streams:
     async def close(self) -> None:
         """Stops receiving, sends what is queued (for at most `close_s`), and ends all connections."""
         self._closing = True
-        self._gate.stop()
+        self._filter.stop()
         if self._server is not None:
             self._server.close()
         # Aborted, not cancelled: before Python 3.12, asyncio fails if its own tasks are cancelled.
@@ -383,7 +383,7 @@ class Streams:
         source = Endpoint(*(writer.get_extra_info("peername") or ("", 0))[:2])
         incoming = _Incoming(writer, asyncio.current_task(), source)
         number = id(source)
-        if not self._gate.admits(source.host):
+        if not self._filter.admits(source.host):
             self._counters["closed.flood"] += 1
             writer.transport.abort()
             return

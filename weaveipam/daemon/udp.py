@@ -21,7 +21,7 @@ from asyncio_dgram.aio import DatagramServer
 
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.flood_filter import Gate, shut_out
+from weaveipam.daemon.flood_filter import FloodFilter, shut_out
 
 COUNTERS = (
     "packets.in.datagram",
@@ -95,7 +95,7 @@ class Datagrams:
         self._outbound: asyncio.Queue[tuple[bytes, tuple[str, int]]] = asyncio.Queue(OUTBOUND_MAX)
         self._closing = False
         loop = asyncio.get_running_loop()
-        self._gate = Gate(lambda hosts: shut_out(stream.socket, hosts), loop)
+        self._filter = FloodFilter(lambda hosts: shut_out(stream.socket, hosts), loop)
         self._receiver = loop.create_task(self._receive(), name="udp-receiver")
         self._sender = loop.create_task(self._transmit(), name="udp-sender")
         for task in (self._receiver, self._sender):
@@ -151,7 +151,7 @@ class Datagrams:
         """Sends what is queued (for at most CLOSE_S), and closes the socket."""
         self.refresh_counters()
         self._closing = True
-        self._gate.stop()
+        self._filter.stop()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
                 await self._outbound.join()
@@ -175,7 +175,7 @@ class Datagrams:
                     return
                 raise
             assert isinstance(address, tuple)
-            if not self._gate.admits(address[0]):
+            if not self._filter.admits(address[0]):
                 self._counters["dropped.datagram-flood"] += 1
                 continue
             if not 0 < len(packet) <= DATAGRAM_BYTES_MAX:

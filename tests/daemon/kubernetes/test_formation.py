@@ -18,8 +18,8 @@ from weaveipam.daemon.kubernetes.formation import (
     RETRY_S,
     REVIEW_S,
     CountAgents,
-    Form,
-    Formation,
+    FormationPlanner,
+    FormCluster,
     ListAgents,
     Pause,
     ReadEntry,
@@ -38,7 +38,7 @@ class Place:
     """A daemon with invented answers of an API server."""
 
     def __init__(self, entry: Entry | None, agents: tuple[Agent, ...] = BOTH, wanted: int | None = 2) -> None:
-        self.formation = Formation(Random(1))
+        self.formation = FormationPlanner(Random(1))
         self.node = Forming(100.0, ME, HERE, "", 0, ())
         self.entry = entry
         self.agents = agents
@@ -80,7 +80,7 @@ def test_the_first_forms_once_all_have_answered() -> None:
     place.answer(place.node.now + 0.1)
 
     assert Entry("1", str(ME)) == place.write(0.2)
-    assert Form() == place.next()
+    assert FormCluster() == place.next()
     place.node = replace(place.node, cluster_id=CLUSTER)
     assert Entry("1'", str(ME), CLUSTER) == place.write()
     assert isinstance(place.next(), Pause)
@@ -119,7 +119,7 @@ def test_the_second_waits_for_the_first() -> None:
 
 def test_a_founder_goes_on_after_a_restart() -> None:
     """The object has the founder's identity, and no cluster yet."""
-    assert Form() == Place(Entry("1", str(ME))).next()
+    assert FormCluster() == Place(Entry("1", str(ME))).next()
 
 
 def test_a_founder_can_be_named_by_hand() -> None:
@@ -127,7 +127,7 @@ def test_a_founder_can_be_named_by_hand() -> None:
     place = Place(Entry("1", ME.name))
 
     assert Entry("1", str(ME)) == place.write()
-    assert Form() == place.next()
+    assert FormCluster() == place.next()
 
 
 @pytest.mark.parametrize("wanted", [3, None])

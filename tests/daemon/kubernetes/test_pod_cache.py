@@ -16,7 +16,7 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pod_cache import LAST_APPLIED, MIRRORED, PAUSE_S, Directory
+from weaveipam.daemon.kubernetes.pod_cache import LAST_APPLIED, MIRRORED, PAUSE_S, PodCache
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 
@@ -35,10 +35,10 @@ def pod(name: str, node: str = "node-1", **about: Any) -> Object:
 
 
 @asynccontextmanager
-async def following(access: Access, reports: list[Report]) -> AsyncIterator[Directory]:
+async def following(access: Access, reports: list[Report]) -> AsyncIterator[PodCache]:
     """The directory of node-1, which follows the API server."""
     async with Client(access) as client:
-        directory = Directory(client, "node-1", reports.append, PATIENCE_S)
+        directory = PodCache(client, "node-1", reports.append, PATIENCE_S)
         task = asyncio.ensure_future(directory.follow())
         try:
             yield directory

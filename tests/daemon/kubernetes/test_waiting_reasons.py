@@ -10,7 +10,7 @@ import pytest
 from ring.ring import Peer
 from weaveipam.core.protocol.requests.status import Forming, UnformedPeer
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.kubernetes.formation import CountAgents, Formation, ListAgents, ReadEntry
+from weaveipam.daemon.kubernetes.formation import CountAgents, FormationPlanner, ListAgents, ReadEntry
 from weaveipam.daemon.kubernetes.waiting_reasons import END_S, PATIENCE_S, why_differing, why_waiting
 from weaveipam.kube.discovery import Agent, Entry
 
@@ -22,7 +22,7 @@ CLUSTER = "0123456789abcdef"
 
 def told(entry: Entry | None, node: Forming = ME, waited_s: float = 0.0, wanted: int = 2) -> str:
     """The sentence of a daemon that has this information from the API server."""
-    formation = Formation(Random(1))
+    formation = FormationPlanner(Random(1))
     for now in (node.now, node.now + waited_s):
         while True:
             match formation.next_step(replace(node, now=now)):
@@ -62,7 +62,7 @@ def test_the_second_names_the_first() -> None:
 def test_who_answered_a_moment_ago_is_not_named() -> None:
     """Daemons are asked repeatedly. The sentence names only those that do not answer."""
     third = Agent("node-3", Endpoint("192.0.2.3", 1))
-    formation = Formation(Random(1))
+    formation = FormationPlanner(Random(1))
     heard = replace(ME, answered=(replace(OTHER, at=ME.now - 1),))
     assert ReadEntry() == formation.next_step(heard)
     formation.entry_read(Entry("1"))

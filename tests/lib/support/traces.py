@@ -11,7 +11,7 @@ from cni.framing import Call
 from cni.podobjects import PodObjects
 from cni.vanished import Vanished, WatchedPlugin
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pod_cache import Directory
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
 
 
 class Host:
@@ -22,7 +22,7 @@ class Host:
         root: Path,
         allocator: Any,
         make_call: Callable[..., Call],
-        directory: Directory | None = None,
+        directory: PodCache | None = None,
     ) -> None:
         self.netns = root / "netns"
         self.results = root / "results"

@@ -17,7 +17,7 @@ from weaveipam.daemon.http.routes import WAIT_S_MAX
 from weaveipam.daemon.http.schema import InvalidError
 
 
-class Written(NamedTuple):
+class EncodedAnswer(NamedTuple):
     """An answer as text."""
 
     version: str
@@ -26,13 +26,13 @@ class Written(NamedTuple):
     """How many addresses `is_outage` counts. None: they are not known."""
 
 
-Answer: TypeAlias = Callable[[Abilities | None, str | None, float], Awaitable[Written]]
+PollAnnouncements: TypeAlias = Callable[[Abilities | None, str | None, float], Awaitable[EncodedAnswer]]
 """
 Takes a report of `weaveipam routes` (None: the last one counts), a version and seconds.
 
 Returns when the answer has another version, or the time is over.
 """
-ANNOUNCEMENTS: web.AppKey[Answer] = web.AppKey("announcements")
+ANNOUNCEMENTS: web.AppKey[PollAnnouncements] = web.AppKey("announcements")
 """Key in an application. Without it, there are no Services."""
 
 
@@ -46,20 +46,20 @@ def is_outage(entry: Mapping[str, object]) -> bool:
     return entry.get("reason", "") not in ("", "NoEndpoints")  # earlier releases give no reason
 
 
-def written(
+def encoded_answer(
     name: str,
     addresses: Sequence[Mapping[str, object]] | None = None,
     members: str = "",
     why: str = "",
     in_use: Mapping[str, str] | None = None,
-) -> Written:
+) -> EncodedAnswer:
     """The answer with these fields. `addresses` is None if they are not known."""
     known = addresses is not None
     document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
     text = json.dumps({**document, "in_use": in_use or {}})
     version = hashlib.sha256(text.encode()).hexdigest()[:16]
     outages = None if addresses is None else sum(map(is_outage, addresses))
-    return Written(version, f'{text[:-1]}, "version": "{version}"}}'.encode(), outages)
+    return EncodedAnswer(version, f'{text[:-1]}, "version": "{version}"}}'.encode(), outages)
 
 
 async def _announcements(request: web.Request) -> web.Response:
@@ -85,9 +85,9 @@ async def _reply(
     return web.Response(body=answer.body, content_type="application/json")
 
 
-async def without_kubernetes(_report: Abilities | None, after: str | None, wait_s: float) -> Written:
-    """The `Answer` of a daemon that knows no Services."""
-    answer = written("", [], why="this daemon runs without --kubernetes, so it knows no Services")
+async def without_kubernetes(_report: Abilities | None, after: str | None, wait_s: float) -> EncodedAnswer:
+    """The `PollAnnouncements` of a daemon that knows no Services."""
+    answer = encoded_answer("", [], why="this daemon runs without --kubernetes, so it knows no Services")
     if after == answer.version:
         await asyncio.sleep(wait_s)
     return answer

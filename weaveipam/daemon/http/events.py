@@ -10,7 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.daemon.events import Event, RecentEvents
+from weaveipam.daemon.events import RecentEvent, RecentEvents
 from weaveipam.daemon.http.replies import as_json, parameters, reply, seconds
 from weaveipam.daemon.http.schema import InvalidError
 
@@ -41,7 +41,7 @@ async def _events(request: web.Request) -> web.Response:
     return as_json({"events": [event_document(event) for event in events], "last": recent.last_id})
 
 
-def event_document(event: Event) -> dict[str, Any]:
+def event_document(event: RecentEvent) -> dict[str, Any]:
     """An event as JSON."""
     at = datetime.fromtimestamp(event.at, UTC)
     return {

@@ -19,12 +19,12 @@ from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.advertise import AdvertisedEndpoint
-from weaveipam.daemon.http.announcements import Answer, without_kubernetes
+from weaveipam.daemon.http.announcements import PollAnnouncements, without_kubernetes
 from weaveipam.daemon.kubernetes.formation import (
     PAUSE_S,
     CountAgents,
-    Form,
-    Formation,
+    FormationPlanner,
+    FormCluster,
     ListAgents,
     Pause,
     ReadEntry,
@@ -33,8 +33,8 @@ from weaveipam.daemon.kubernetes.formation import (
 )
 from weaveipam.daemon.kubernetes.labels import NoteAddresses, follow_labels, with_labels
 from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
-from weaveipam.daemon.kubernetes.pod_cache import Directory
-from weaveipam.daemon.kubernetes.services.election_loop import Announcements
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.waiting_reasons import why_differing, why_waiting
 from weaveipam.daemon.metrics import Metrics
@@ -51,7 +51,7 @@ SAY_S = 5.0
 """Seconds between two changes of the reason why the daemon waits: each change is a line in its log."""
 
 
-class Companion:
+class Bootstrap:
     """
     Keeps one daemon in contact with the API server.
 
@@ -79,7 +79,7 @@ class Companion:
         self._report = report
         self._join = join
         self._may_form = config.options["init"].source == "default"
-        self._formation = Formation(Random(), may_form=self._may_form)
+        self._formation = FormationPlanner(Random(), may_form=self._may_form)
         self._last_join: tuple[object, ...] = ()
         self._waiting: tuple[object, ...] = ()
         self._waiting_at = -math.inf
@@ -116,7 +116,7 @@ class Companion:
                 formation.agents_counted(await discovery.count_agents())
             case WriteEntry(entry):
                 formation.entry_written(await discovery.write_entry(entry))
-            case Form():
+            case FormCluster():
                 self._report(Report.info("forms-cluster", founder=str(node.peer)))
                 await self._ask(SetInit((node.peer.name,), is_first=True))
 
@@ -165,13 +165,13 @@ async def accompany(
     join: Callable[[], tuple[Endpoint, ...]],
     keys: SharedKeys | None,
 ) -> None:
-    """Runs a `Companion`, and follows the `keys`, until cancelled. Returns at once without `--kubernetes`."""
+    """Runs a `Bootstrap`, and follows the `keys`, until cancelled. Returns at once without `--kubernetes`."""
     if config.kubernetes:
         async with Client(from_pod(os.environ)) as client, contextlib.AsyncExitStack() as stack:
             if keys is not None:
                 _run_beside(stack, keys.follow(ask), "keys of kubernetes")
                 await keys.known.wait()
-            await Companion(client, config, ask, report, join).follow()
+            await Bootstrap(client, config, ask, report, join).follow()
 
 
 async def follow_node(
@@ -198,18 +198,18 @@ def with_node(settings: NodeSettings, data_dir: Path) -> NodeSettings:
 
 async def follow_pods(
     stack: contextlib.AsyncExitStack, config: Config, report: Callable[[Report], None]
-) -> Directory | None:
+) -> PodCache | None:
     """Opens the directory of pods, which is up to date until the stack ends. None without `--kubernetes`."""
     if not config.kubernetes:
         return None
-    directory = Directory(await stack.enter_async_context(Client(from_pod(os.environ))), config.name, report)
+    directory = PodCache(await stack.enter_async_context(Client(from_pod(os.environ))), config.name, report)
     _run_beside(stack, directory.follow(), "pods of kubernetes")
     return directory
 
 
 async def follow_services(
     stack: contextlib.AsyncExitStack, config: Config, ask: Ask, place: AdvertisedEndpoint, metrics: Metrics
-) -> tuple[Answer, NoteAddresses]:
+) -> tuple[PollAnnouncements, NoteAddresses]:
     """
     Chooses the nodes for Services until the stack ends, and keeps `place` off their addresses.
 
@@ -218,7 +218,7 @@ async def follow_services(
     if not config.kubernetes:
         return without_kubernetes, lambda _: None
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
-    announcements = Announcements(client, config.name, config.data_dir, ask)
+    announcements = ElectionLoop(client, config.name, config.data_dir, ask)
     place.is_of_service = announcements.has
     metrics.count_unannounced = announcements.outages
     _run_beside(stack, announcements.follow(), "services of kubernetes")

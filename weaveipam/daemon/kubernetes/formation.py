@@ -114,7 +114,7 @@ class WriteEntry:
 
 
 @dataclass(frozen=True, slots=True)
-class Form:
+class FormCluster:
     """Make the node form a cluster alone, at once."""
 
 
@@ -125,10 +125,10 @@ class Pause:
     seconds: float
 
 
-Step: TypeAlias = ReadEntry | ListAgents | CountAgents | WriteEntry | Form | Pause
+Step: TypeAlias = ReadEntry | ListAgents | CountAgents | WriteEntry | FormCluster | Pause
 
 
-class Formation:
+class FormationPlanner:
     """
     Decides what one daemon does: `next_step` returns a step, and another method gets its result.
 
@@ -249,7 +249,7 @@ class Formation:
                 return WriteEntry(replace(self.entry, founder=me))
             if self._form_at + PAUSE_S <= node.now:
                 self._form_at = node.now
-                return Form()
+                return FormCluster()
         return self._found(node, self.entry) if founds else Pause(self._pause_s)
 
     def _found(self, node: Forming, entry: Entry) -> Step:

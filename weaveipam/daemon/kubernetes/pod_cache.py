@@ -27,7 +27,7 @@ from weaveipam.kube.client import (
 from weaveipam.kube.watch import watch
 
 WAIT_S = 2.0
-"""Seconds that `Directory.find` may wait for the API server."""
+"""Seconds that `PodCache.find` may wait for the API server."""
 PAUSE_S = 0.1
 """Seconds after the first request that failed. Each further pause is twice as long."""
 MIRRORED = "kubernetes.io/config.mirror"
@@ -88,7 +88,7 @@ class Found(NamedTuple):
     namespace: Namespace | None
 
 
-class Directory:
+class PodCache:
     """
     The pods of one node, and all namespaces. `follow` keeps them up to date.
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from weaveipam.core.protocol.requests.status import Forming
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.kubernetes.formation import READ_S, Formation, is_agent
+from weaveipam.daemon.kubernetes.formation import READ_S, FormationPlanner, is_agent
 from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, Agent, Entry
 
 PATIENCE_S = 30.0
@@ -15,7 +15,7 @@ END_S = 120.0
 """The same if `weaveipam controller` may allow another cluster, which it does after a minute."""
 
 
-def why_waiting(formation: Formation, node: Forming, namespace: str) -> str:
+def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> str:
     """What the daemon waits for, and after a while what to do about it."""
     entry = formation.entry
     if formation.trouble:
@@ -53,7 +53,9 @@ def why_differing(entry: Entry | None, node: Forming, name: str) -> str:
     return f"{text}. Compare weaveipam status on all nodes, and decide which cluster stays"
 
 
-def _no_member(formation: Formation, node: Forming, which: str, namespace: str, *, is_late: bool) -> str:
+def _no_member(
+    formation: FormationPlanner, node: Forming, which: str, namespace: str, *, is_late: bool
+) -> str:
     asked = _named([agent for agent in formation.asked if not is_agent(agent, node)]) or "no other daemon"
     if len(formation.agents) > len(formation.asked):
         asked = f"a few of {len(formation.agents)} daemons at a time"
@@ -61,7 +63,7 @@ def _no_member(formation: Formation, node: Forming, which: str, namespace: str, 
     return f"{text}. {_reset(namespace)}" if is_late else text
 
 
-def _why_not_formed(formation: Formation, node: Forming, namespace: str, *, is_late: bool) -> str:
+def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, *, is_late: bool) -> str:
     """What the daemon waits for while the object has no founder."""
     agents = formation.agents
     if not agents:

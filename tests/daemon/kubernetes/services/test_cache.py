@@ -13,8 +13,13 @@ import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import ACCOUNT, apply, install
-from weaveipam.daemon.kubernetes.services.cache import Facts, Services, read_facts, write_facts
-from weaveipam.daemon.kubernetes.services.election import Node, Service
+from weaveipam.daemon.kubernetes.services.cache import (
+    ServiceCache,
+    Snapshot,
+    read_snapshot,
+    write_snapshot,
+)
+from weaveipam.daemon.kubernetes.services.election import AnnouncedService, DaemonPod
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
@@ -30,16 +35,16 @@ DAMAGED = [
 ]
 NAME = "announced"
 
-Until = Callable[[Callable[[Services], object]], Awaitable[Services]]
+Until = Callable[[Callable[[ServiceCache], object]], Awaitable[ServiceCache]]
 
 
 @contextlib.asynccontextmanager
 async def following(client: Client) -> AsyncIterator[Until]:
     """Follows the Services. Yields a function that waits for a condition."""
     changed = asyncio.Event()
-    services = Services(client, changed.set, refused_s=0.2)
+    services = ServiceCache(client, changed.set, refused_s=0.2)
 
-    async def until(holds: Callable[[Services], object]) -> Services:
+    async def until(holds: Callable[[ServiceCache], object]) -> ServiceCache:
         while not holds(services):
             await changed.wait()
             changed.clear()
@@ -69,14 +74,16 @@ async def a_service(client: Client) -> AsyncIterator[None]:
         await client.delete(SERVICES, NAME, "default")
 
 
-def has(*endpoints: str) -> Callable[[Services], bool]:
+def has(*endpoints: str) -> Callable[[ServiceCache], bool]:
     """Whether the only Service has these endpoints."""
-    wanted = [Service(f"default/{NAME}", [GOOD], is_local=True, endpoints=[*endpoints], ports=("80/TCP",))]
+    wanted = [
+        AnnouncedService(f"default/{NAME}", [GOOD], is_local=True, endpoints=[*endpoints], ports=("80/TCP",))
+    ]
 
-    def holds(services: Services) -> bool:
-        facts = services.facts()
-        return facts is not None and wanted == [
-            s._replace(endpoints=[*s.endpoints], created="") for s in facts.services
+    def holds(services: ServiceCache) -> bool:
+        snapshot = services.snapshot()
+        return snapshot is not None and wanted == [
+            s._replace(endpoints=[*s.endpoints], created="") for s in snapshot.services
         ]
 
     return holds
@@ -111,7 +118,7 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
         table["users"][0]["user"] = {"token": await install(admin, {"a": "192.0.2.1"})}
         (tmp_path / "kubeconfig").write_text(yaml.safe_dump(table))
         async with Client(from_kubeconfig([tmp_path / "kubeconfig"])) as client, following(client) as until:
-            services = await until(lambda services: services.facts() == Facts((), {}))
+            services = await until(lambda services: services.snapshot() == Snapshot((), {}))
             assert "apply deploy/services" in services.trouble
 
             await apply(admin, RIGHTS)
@@ -120,24 +127,26 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
             await admin.delete(
                 Kind("clusterrolebindings", "rbac.authorization.k8s.io"), f"{ACCOUNT}-announce"
             )
-            await until(lambda services: services.facts() == Facts((), {}))
+            await until(lambda services: services.snapshot() == Snapshot((), {}))
 
 
 def test_facts_on_the_disk(tmp_path: Path) -> None:
     """They are read as they were written. Without Services there is no file, and a damaged one is ignored."""
     file = tmp_path / "facts"
-    service = Service("a/b", [GOOD], is_local=True, endpoints=["a"])
-    facts = Facts([service], {"a": Node(["192.0.2.1"])}, ["192.0.2.9"])
+    service = AnnouncedService("a/b", [GOOD], is_local=True, endpoints=["a"])
+    snapshot = Snapshot([service], {"a": DaemonPod(["192.0.2.1"])}, ["192.0.2.9"])
 
-    write_facts(file, facts)
-    assert facts == read_facts(file)
-    file.write_text(json.dumps([[facts.services[0][:4]], facts.nodes]))  # as earlier releases stored them
-    assert facts._replace(servers=()) == read_facts(file)
-    limited = facts._replace(services=[service._replace(announcers=(Announcers("dmz", ("eth1",)),))])
-    write_facts(file, limited)
-    assert limited == read_facts(file)
-    write_facts(file, Facts((), {}))
+    write_snapshot(file, snapshot)
+    assert snapshot == read_snapshot(file)
+    file.write_text(
+        json.dumps([[snapshot.services[0][:4]], snapshot.nodes])
+    )  # as earlier releases stored them
+    assert snapshot._replace(servers=()) == read_snapshot(file)
+    limited = snapshot._replace(services=[service._replace(announcers=(Announcers("dmz", ("eth1",)),))])
+    write_snapshot(file, limited)
+    assert limited == read_snapshot(file)
+    write_snapshot(file, Snapshot((), {}))
     assert not file.exists()
     for text in ("", "{}", "[[7], {}]", "[[], []]"):
         file.write_text(text)
-        assert read_facts(file) is None
+        assert read_snapshot(file) is None

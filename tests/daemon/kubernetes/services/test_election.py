@@ -11,13 +11,13 @@ import pytest
 
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.abilities import Abilities, AddressConflict, Link, LinkState
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Rules
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
 from weaveipam.daemon.kubernetes.services.election import (
-    Choice,
-    Cluster,
-    Election,
-    Node,
-    Service,
+    AnnouncedService,
+    ClusterView,
+    DaemonPod,
+    NodeChoice,
+    NodeElection,
     without_own_conflicts,
 )
 from weaveipam.kube.service_status import Announced, Announcers
@@ -32,7 +32,12 @@ def host(*addresses: str, state: LinkState = "up", **more: Any) -> Abilities:
     return Abilities((*links[:-1], links[-1]._replace(state=state)), **more)
 
 
-NODES = {"a": Node(["10.0.0.1"]), "b": Node(["10.0.0.2"]), "c": Node(["10.0.0.3"]), "z": Node(["10.9.0.1"])}
+NODES = {
+    "a": DaemonPod(["10.0.0.1"]),
+    "b": DaemonPod(["10.0.0.2"]),
+    "c": DaemonPod(["10.0.0.3"]),
+    "z": DaemonPod(["10.9.0.1"]),
+}
 HOSTS = {name: host(f"10.0.0.{n}/24 fd00::a:{n}/64") for n, name in enumerate("abc", 1)}
 HOSTS["z"] = host("10.9.0.1/24")
 DMZ = Announced("192.0.2.200", "local")
@@ -41,30 +46,32 @@ LOCAL = Announced("10.0.0.200", "local", "10.0.0.0/24")
 REMOTE = Announced("192.0.2.1", "remote")
 
 
-def service(endpoints: Collection[str], entry: Announced = LOCAL, *, is_local: bool = False) -> Service:
+def service(
+    endpoints: Collection[str], entry: Announced = LOCAL, *, is_local: bool = False
+) -> AnnouncedService:
     """A Service with one address. Each letter of `endpoints` is a node."""
-    return Service(f"default/{endpoints}", [entry], is_local, [*endpoints])
+    return AnnouncedService(f"default/{endpoints}", [entry], is_local, [*endpoints])
 
 
 def choice(
-    *services: Service,
+    *services: AnnouncedService,
     me: str = "a",
     live: str = "abcz",
-    nodes: Mapping[str, Node] = NODES,
+    nodes: Mapping[str, DaemonPod] = NODES,
     hosts: Mapping[str, Abilities] = HOSTS,
     labels: Mapping[str, Mapping[str, str]] | None = None,
     **pool: object,
-) -> Choice:
+) -> NodeChoice:
     """The choice for the only address of these Services. `pool` has settings of its pool."""
     ranges = [services[0].addresses[0].address]
-    rules = Rules(
+    rules = PoolRules(
         [parse_pool({"name": "p", "ranges": ranges, "services": "local", **pool})], services[0].announcers
     )
     profiles = {name: rules.applied(node, (labels or {}).get(name, {})) for name, node in hosts.items()}
-    cluster = Cluster(
+    cluster = ClusterView(
         nodes, [*live], profiles, servers=[ip_address("198.18.0.1")], is_mixed=hosts.keys() < nodes.keys()
     )
-    (found,) = Election(me, cluster, rules).choices(services)
+    (found,) = NodeElection(me, cluster, rules).choices(services)
     return found
 
 
@@ -88,7 +95,10 @@ def test_addresses_spread_and_stay() -> None:
     """Each node of the segment gets its share, and only the addresses of a lost node move."""
     services = [service("abcz", Announced(f"fd00::{number}", "local")) for number in range(1, 301)]
     before, after = (
-        [found.node for found in Election("a", Cluster(NODES, [*live], HOSTS), Rules()).choices(services)]
+        [
+            found.node
+            for found in NodeElection("a", ClusterView(NODES, [*live], HOSTS), PoolRules()).choices(services)
+        ]
         for live in ("abcz", "abz")
     )
 
@@ -124,7 +134,7 @@ def test_addresses_spread_and_stay() -> None:
         ([service("a", Announced("10.0.0.2", "local"))], "abc", None, "address of the node b"),
     ],
 )
-def test_policies(services: list[Service], live: str, node: str | None, why: str) -> None:
+def test_policies(services: list[AnnouncedService], live: str, node: str | None, why: str) -> None:
     """The node fits the endpoints and policies of all sharers, or the choice says why there is none."""
     found = choice(*services, live=live)
 
@@ -239,7 +249,7 @@ def test_a_spare_interface_is_not_published() -> None:
     spare = HOSTS["a"]._replace(links=(*HOSTS["a"].links, Link("eth7", (), "mac", "down")))
     found = choice(service("a", DMZ), hosts={**HOSTS, "a": spare}, announcer_interfaces=["eth7"])
 
-    assert HOSTS["a"] == Rules().applied(spare, {})
+    assert HOSTS["a"] == PoolRules().applied(spare, {})
     assert "the link is down: eth7 of a" == found.why
 
 
@@ -273,9 +283,11 @@ def test_addresses_that_the_controller_leaves_out() -> None:
     """An API server on a node is not among them: a Service can use a node's address through kube-proxy."""
     hosts = {**HOSTS, "z": HOSTS["z"]._replace(gateways=(ip_address("10.9.0.254"), ip_address("fe80::1")))}
     servers = [ip_address("10.0.0.2"), ip_address("198.18.0.1")]
-    cluster = Cluster(NODES, "a", hosts, servers=servers, gateways=[ip_address("10.0.0.254")])
+    cluster = ClusterView(NODES, "a", hosts, servers=servers, gateways=[ip_address("10.0.0.254")])
 
-    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == Election("a", cluster, Rules()).in_use().keys()
+    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == NodeElection(
+        "a", cluster, PoolRules()
+    ).in_use().keys()
 
 
 def test_the_previous_node_is_no_other_host() -> None:
@@ -286,7 +298,7 @@ def test_the_previous_node_is_no_other_host() -> None:
         second: AddressConflict("old", (ip_address("10.0.0.3"),)),
         third: AddressConflict("printer", (ip_address("10.0.0.77"),)),
     }
-    cluster = Cluster(NODES, "abc", {"b": HOSTS["b"]})
+    cluster = ClusterView(NODES, "abc", {"b": HOSTS["b"]})
 
     assert [third] == [*without_own_conflicts(HOSTS["a"]._replace(conflicts=conflicts), cluster).conflicts]
 

@@ -16,9 +16,9 @@ from weaveipam.core.protocol.abilities import Abilities, Link, content_of
 from weaveipam.core.protocol.requests import Answer, Request
 from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList, MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Facts, write_facts
-from weaveipam.daemon.kubernetes.services.election import Node, Service
-from weaveipam.daemon.kubernetes.services.election_loop import SUSPECT_S, Announcements, live_names
+from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Snapshot, write_snapshot
+from weaveipam.daemon.kubernetes.services.election import AnnouncedService, DaemonPod
+from weaveipam.daemon.kubernetes.services.election_loop import SUSPECT_S, ElectionLoop, live_names
 from weaveipam.kube.client import Client
 from weaveipam.kube.service_status import Announced
 
@@ -51,8 +51,11 @@ class BrokenClient:
 
 async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
     """The mistake is logged, and an address of the stored Services still leaves a node that is lost."""
-    service = Service("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
-    write_facts(tmp_path / FILE_NAME, Facts([service], {"a": Node(["192.0.2.1"]), "b": Node(["192.0.2.2"])}))
+    service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
+    write_snapshot(
+        tmp_path / FILE_NAME,
+        Snapshot([service], {"a": DaemonPod(["192.0.2.1"]), "b": DaemonPod(["192.0.2.2"])}),
+    )
     states = {"a": MemberState.ALIVE, "b": MemberState.ALIVE}
     node = Abilities((Link("eth0", (ip_interface("192.0.2.1/24"),)),))
     place, logged = Endpoint("192.0.2.1", 6783), []
@@ -67,7 +70,7 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
         ]
         return MemberList(tuple(views))
 
-    announcements = Announcements(cast("Client", BrokenClient()), "a", tmp_path, ask)
+    announcements = ElectionLoop(cast("Client", BrokenClient()), "a", tmp_path, ask)
     async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
         following = group.create_task(announcements.follow())
         before = await announcements.answer(node, None, 0)

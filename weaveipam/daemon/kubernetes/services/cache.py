@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
-from weaveipam.daemon.kubernetes.services.election import Node, Service
+from weaveipam.daemon.kubernetes.services.election import AnnouncedService, DaemonPod
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.kube.discovery import SERVICE, SLICES, node_of
@@ -36,7 +36,7 @@ from weaveipam.kube.watch import LONGEST_S, follow
 from weaveipam.system import files
 
 FILE_NAME = "announced-services"
-"""Name of the file in the data directory with the last `Facts`, as JSON."""
+"""Name of the file in the data directory with the last `Snapshot`, as JSON."""
 REFUSED_S = 30.0
 """Seconds of refusals after which the rights count as removed. An API server that starts may refuse too."""
 LENGTH_MIN = 8
@@ -47,11 +47,11 @@ _ANNOUNCED = f"{LABEL}=true"
 _API_SERVER = f"{_SERVICE_NAME}=kubernetes"
 
 
-class Facts(NamedTuple):
+class Snapshot(NamedTuple):
     """What the API server says."""
 
-    services: Sequence[Service]
-    nodes: Mapping[str, Node]
+    services: Sequence[AnnouncedService]
+    nodes: Mapping[str, DaemonPod]
     servers: Sequence[str] = ()
     """The addresses of the API server."""
 
@@ -64,13 +64,13 @@ class _OtherVersionError(Exception):
     """The server does not have this version of a kind."""
 
 
-class Services:
+class ServiceCache:
     """
     The latest facts.
 
     Args:
         client: With the rights of the daemon's pod.
-        changed: Called when `facts` or `trouble` may have changed.
+        changed: Called when `snapshot` or `trouble` may have changed.
         refused_s: As `REFUSED_S`.
     """
 
@@ -88,18 +88,18 @@ class Services:
         self.is_refused = False
         """Whether `trouble` is about missing rights."""
 
-    def facts(self) -> Facts | None:
+    def snapshot(self) -> Snapshot | None:
         """The present facts; None while they are incomplete."""
         objects = self._objects
         texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
         if self._is_off or objects.get("services") == {}:
-            return Facts((), {}, tuple(sorted(set(texts))))
+            return Snapshot((), {}, tuple(sorted(set(texts))))
         if not objects.keys() >= {"services", "slices", "daemons", "excluded", "servers"}:
             return None
         services = _services(objects["services"].values(), objects["slices"].values())
         nodes = _nodes(objects["daemons"].values(), objects["excluded"].values())
         texts += _addresses([urlsplit(self._client.access.server).hostname])
-        return Facts(services, nodes, sorted(set(texts)))
+        return Snapshot(services, nodes, sorted(set(texts)))
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -180,7 +180,9 @@ def _service(item: Object) -> Object:
     endpoints = () if spec.get("selector") else ("",)
     is_local = spec.get("externalTrafficPolicy") == "Local"
     name = f"{about['namespace']}/{about['name']}"
-    service = Service(name, addresses, is_local, endpoints, ports_of(item), about["creationTimestamp"])
+    service = AnnouncedService(
+        name, addresses, is_local, endpoints, ports_of(item), about["creationTimestamp"]
+    )
     return {**_named(item), "service": service._replace(announcers=announcers_in(item))}
 
 
@@ -215,7 +217,7 @@ def _daemons(item: Object) -> Object:
         conditions = entry.get("conditions") or {}
         # `ready` is always true, because the Service publishes pods that are not ready.
         is_ready = conditions.get("serving") is not False and not conditions.get("terminating")
-        found.append((node_of(entry), Node(entry["addresses"], is_ready)))
+        found.append((node_of(entry), DaemonPod(entry["addresses"], is_ready)))
     return {**_named(item), "nodes": found}
 
 
@@ -233,7 +235,7 @@ def _addresses(texts: Iterable[str | None]) -> list[str]:
     return found
 
 
-def _services(services: Iterable[Object], slices: Iterable[Object]) -> list[Service]:
+def _services(services: Iterable[Object], slices: Iterable[Object]) -> list[AnnouncedService]:
     ready: dict[str, set[str]] = {}
     serving: dict[str, set[str]] = {}
     for part in slices:
@@ -248,35 +250,35 @@ def _services(services: Iterable[Object], slices: Iterable[Object]) -> list[Serv
     ]
 
 
-def _nodes(slices: Iterable[Object], excluded: Iterable[Object]) -> dict[str, Node]:
+def _nodes(slices: Iterable[Object], excluded: Iterable[Object]) -> dict[str, DaemonPod]:
     names = {node["metadata"]["name"] for node in excluded}
-    nodes: dict[str, Node] = {}
+    nodes: dict[str, DaemonPod] = {}
     for name, node in (entry for part in slices for entry in part["nodes"]):
         other = nodes.get(name, node)  # of the other family, or the pod that this one replaces
         addresses = sorted({*node.addresses, *other.addresses})
-        nodes[name] = Node(addresses, node.is_ready or other.is_ready, name in names)
+        nodes[name] = DaemonPod(addresses, node.is_ready or other.is_ready, name in names)
     return nodes
 
 
-def write_facts(file: Path, facts: Facts) -> None:
+def write_snapshot(file: Path, snapshot: Snapshot) -> None:
     """Stores facts for a start without the API server. If the disk is full, the previous ones stay."""
     with contextlib.suppress(OSError):
-        if facts.services:
-            files.replace(file, json.dumps(facts).encode(), 0o600)
+        if snapshot.services:
+            files.replace(file, json.dumps(snapshot).encode(), 0o600)
         else:
             file.unlink(missing_ok=True)
 
 
-def read_facts(file: Path) -> Facts | None:
+def read_snapshot(file: Path) -> Snapshot | None:
     """The facts that were stored last; None if the file cannot be read."""
     try:
         stored: Any = json.loads(file.read_bytes())
         services = [
-            Service(name, [Announced(*entry) for entry in addresses], *more)
+            AnnouncedService(name, [Announced(*entry) for entry in addresses], *more)
             for name, addresses, *more in stored[0]
         ]
         services = [service._replace(announcers=announcers_from(service.announcers)) for service in services]
-        nodes = {name: Node(*node) for name, node in stored[1].items()}
-        return Facts(services, nodes, *map(_addresses, stored[2:3]))  # earlier releases stored no servers
+        nodes = {name: DaemonPod(*node) for name, node in stored[1].items()}
+        return Snapshot(services, nodes, *map(_addresses, stored[2:3]))  # earlier releases stored no servers
     except (OSError, ValueError, TypeError, LookupError, AttributeError):
         return None

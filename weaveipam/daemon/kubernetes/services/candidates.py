@@ -57,7 +57,7 @@ def _matches(pattern: str, name: str) -> bool:
         return False
 
 
-class Rules:
+class PoolRules:
     """The rules of all pools for Services. `others` are the announcers in the status of Services."""
 
     def __init__(self, pools: Iterable[Pool] = (), others: Iterable[Announcers] = ()) -> None:

@@ -13,7 +13,7 @@ from ipaddress import ip_address, ip_network
 from typing import Literal, NamedTuple
 
 from weaveipam.core.protocol.abilities import Abilities, Address, Network
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, Rule, Rules
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule
 from weaveipam.kube.service_status import Announced, Announcers
 
 _TAKE_OUT = "Take it out of the pool, and give the Service another address"
@@ -22,7 +22,7 @@ _parsed = lru_cache(maxsize=1 << 14)(ip_address)
 """For the addresses of nodes, which each election reads."""
 
 
-class Service(NamedTuple):
+class AnnouncedService(NamedTuple):
     """A Service with addresses to announce."""
 
     name: str
@@ -40,7 +40,7 @@ class Service(NamedTuple):
     """Those of its group. A pool's own settings come first."""
 
 
-class Node(NamedTuple):
+class DaemonPod(NamedTuple):
     """A Kubernetes node with a pod of the DaemonSet."""
 
     addresses: Sequence[str]
@@ -49,10 +49,10 @@ class Node(NamedTuple):
     is_excluded: bool = False
 
 
-class Cluster(NamedTuple):
+class ClusterView(NamedTuple):
     """What a daemon knows about the nodes, by their names."""
 
-    nodes: Mapping[str, Node]
+    nodes: Mapping[str, DaemonPod]
     live: Collection[str]
     """The members that are alive."""
     profiles: Mapping[str, Abilities]
@@ -69,7 +69,7 @@ class Cluster(NamedTuple):
     """Those of this node, also before it has a profile."""
 
 
-class Choice(NamedTuple):
+class NodeChoice(NamedTuple):
     """Who announces one address. docs/reference/http.md describes the fields."""
 
     address: str
@@ -88,10 +88,10 @@ class Choice(NamedTuple):
     owner: str | None = None
 
 
-class Election:
+class NodeElection:
     """The choices of the daemon `me` at one moment."""
 
-    def __init__(self, me: str, cluster: Cluster, rules: Rules) -> None:
+    def __init__(self, me: str, cluster: ClusterView, rules: PoolRules) -> None:
         self._me = me
         self._profiles = profiles = cluster.profiles
         self._rules = rules
@@ -124,22 +124,22 @@ class Election:
             if address not in self._owners and not address.is_link_local
         }
 
-    def choices(self, services: Iterable[Service]) -> list[Choice]:
+    def choices(self, services: Iterable[AnnouncedService]) -> list[NodeChoice]:
         """One choice for each address, in the order of the Services' names."""
-        sharers: dict[str, tuple[Announced, list[Service]]] = {}
+        sharers: dict[str, tuple[Announced, list[AnnouncedService]]] = {}
         for service in sorted(services, key=lambda service: service.name):
             for announced in service.addresses:
                 sharers.setdefault(announced.address, (announced, []))[1].append(service)
         return [self._choice(announced, users) for announced, users in sharers.values()]
 
-    def _choice(self, announced: Announced, services: Sequence[Service]) -> Choice:
+    def _choice(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
         address = ip_address(announced.address)
         mode = announced.mode
         if mode == "auto":
             is_local = self._candidates.networks_of(address) or self._earlier.segment_of(announced)
             mode = "local" if is_local else "remote"
         names = [service.name for service in services]
-        choice = Choice(
+        choice = NodeChoice(
             announced.address, names, mode, announced.length, announced.skips_dad, _ports(services)
         )
         owner = self._owners.get(address)
@@ -158,7 +158,7 @@ class Election:
             return self._local(choice, Rule(), services)
         return found
 
-    def _local(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
+    def _local(self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]) -> NodeChoice:
         address = ip_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
@@ -174,7 +174,7 @@ class Election:
             return choice._replace(why=why, reason="AddressInUse")
         return choice._replace(node=node, here=node == self._me, announced=True, why=_why(node, services))
 
-    def _remote(self, choice: Choice, rule: Rule, services: Sequence[Service]) -> Choice:
+    def _remote(self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]) -> NodeChoice:
         segment = self._candidates.remote(rule)
         failures = self._failures.get(ip_address(choice.address), {})
         if rule not in self._remote_nodes:
@@ -204,7 +204,7 @@ class _EarlierRelease:
     cases none of them announces, and the others choose among themselves.
     """
 
-    def __init__(self, me: str, cluster: Cluster) -> None:
+    def __init__(self, me: str, cluster: ClusterView) -> None:
         self._nodes = nodes = cluster.nodes
         self._live = frozenset(name for name in cluster.live if name in nodes and not nodes[name].is_excluded)
         self._ready = frozenset(name for name in self._live if nodes[name].is_ready)
@@ -234,7 +234,7 @@ class _EarlierRelease:
             )
         return self._segments[networks]
 
-    def announcer(self, announced: Announced, services: Sequence[Service]) -> str | None:
+    def announcer(self, announced: Announced, services: Sequence[AnnouncedService]) -> str | None:
         """The node without a profile that announces a local address, if there is one."""
         if not self.nodes:
             return None
@@ -249,7 +249,7 @@ class _EarlierRelease:
         return node if node in self.nodes else None
 
 
-def _owners(me: str, cluster: Cluster) -> dict[Address, str]:
+def _owners(me: str, cluster: ClusterView) -> dict[Address, str]:
     """The node of each address that a node has as its own."""
     links = ((name, link) for name, node in cluster.profiles.items() for link in node.links)
     return {
@@ -260,7 +260,7 @@ def _owners(me: str, cluster: Cluster) -> dict[Address, str]:
     }
 
 
-def without_own_conflicts(node: Abilities, cluster: Cluster) -> Abilities:
+def without_own_conflicts(node: Abilities, cluster: ClusterView) -> Abilities:
     """The abilities of a node without conflicts with other nodes, which keep an address while it moves."""
     if not node.conflicts:
         return node
@@ -279,7 +279,7 @@ def without_own_conflicts(node: Abilities, cluster: Cluster) -> Abilities:
     return node._replace(conflicts=foreign)
 
 
-def _ports(services: Sequence[Service]) -> list[str] | None:
+def _ports(services: Sequence[AnnouncedService]) -> list[str] | None:
     """The ports that answer at the address of these Services; None if some are not known."""
     if any(service.ports is None for service in services):
         return None
@@ -288,7 +288,7 @@ def _ports(services: Sequence[Service]) -> list[str] | None:
 
 def _best(
     address: str,
-    services: Sequence[Service],
+    services: Sequence[AnnouncedService],
     required: frozenset[str] | None,
     ranks: Iterable[frozenset[str]],
 ) -> str | None:
@@ -302,7 +302,7 @@ def _best(
     return None
 
 
-def _why(node: str, services: Sequence[Service]) -> str:
+def _why(node: str, services: Sequence[AnnouncedService]) -> str:
     has_endpoint = any(node in service.endpoints for service in services)
     return "it has a ready endpoint" if has_endpoint else "it forwards to endpoints elsewhere"
 
@@ -314,7 +314,7 @@ def _why_none(failures: Mapping[str, str]) -> str:
     return "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
 
 
-def _required(services: Sequence[Service]) -> frozenset[str] | None:
+def _required(services: Sequence[AnnouncedService]) -> frozenset[str] | None:
     """
     The nodes that can serve all Services with the policy `Local`; None if any node can.
 

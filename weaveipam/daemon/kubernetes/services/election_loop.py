@@ -27,10 +27,16 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
 )
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.announcements import Written, written
-from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Facts, Services, read_facts, write_facts
-from weaveipam.daemon.kubernetes.services.candidates import Rules
-from weaveipam.daemon.kubernetes.services.election import Cluster, Election, without_own_conflicts
+from weaveipam.daemon.http.announcements import EncodedAnswer, encoded_answer
+from weaveipam.daemon.kubernetes.services.cache import (
+    FILE_NAME,
+    ServiceCache,
+    Snapshot,
+    read_snapshot,
+    write_snapshot,
+)
+from weaveipam.daemon.kubernetes.services.candidates import PoolRules
+from weaveipam.daemon.kubernetes.services.election import ClusterView, NodeElection, without_own_conflicts
 from weaveipam.kube.client import Client
 
 LOOK_S = 0.2
@@ -68,7 +74,7 @@ def _is_earlier(member: MemberView) -> bool:
     return not member.profile and member.state is MemberState.ALIVE and member.seconds_in_state > MEETING_S
 
 
-class Announcements:
+class ElectionLoop:
     """
     Keeps the answer up to date while `follow` runs.
 
@@ -85,10 +91,10 @@ class Announcements:
         self._ask = ask
         self._due = asyncio.Event()
         self._unstored = asyncio.Event()
-        self._services = Services(client, self._note_news)
+        self._services = ServiceCache(client, self._note_news)
         self._has_news = False
-        """Whether the Services may differ from `_facts`. Collecting them takes long in a large cluster."""
-        self._facts = read_facts(self._file)
+        """Whether the Services may differ from `_snapshot`. Collecting them takes long in a large cluster."""
+        self._snapshot = read_snapshot(self._file)
         self._report: Abilities | None = None
         """The last one of `weaveipam routes`."""
         self._started_at = time.monotonic()
@@ -98,40 +104,40 @@ class Announcements:
         self._gateways: tuple[Address, ...] = ()
         self._joined_at = math.inf
         self._input: tuple[object, ...] = ()
-        self._election: tuple[object, Election] | None = None
+        self._election: tuple[object, NodeElection] | None = None
         """With its input. It stays while only Services and their endpoints change."""
         self._profile = b""
         """What this daemon wants to publish."""
-        self._written = written(name, why=self._services.trouble)
-        self._written_for: Abilities | None = None
+        self._answer = encoded_answer(name, why=self._services.trouble)
+        self._answer_for: Abilities | None = None
         self._news = asyncio.Condition()
 
     def has(self, address: str) -> bool:
         """Whether an address, in canonical form, belongs to a Service."""
-        services = self._facts.services if self._facts else ()
+        services = self._snapshot.services if self._snapshot else ()
         return any(entry.address == address for service in services for entry in service.addresses)
 
     def outages(self) -> int | None:
-        """As `Written.outages`, for the latest answer."""
-        return self._written.outages
+        """As `EncodedAnswer.outages`, for the latest answer."""
+        return self._answer.outages
 
     def note_node_addresses(self, texts: Iterable[str]) -> None:
         """Takes the addresses in the status of this Node."""
         self._node_addresses = tuple(filter(None, map(_address, texts)))
 
-    async def answer(self, report: Abilities | None, after: str | None, wait_s: float) -> Written:
-        """See `weaveipam.daemon.http.announcements.Answer`."""
+    async def answer(self, report: Abilities | None, after: str | None, wait_s: float) -> EncodedAnswer:
+        """See `weaveipam.daemon.http.announcements.PollAnnouncements`."""
         if report is not None:
             was_absent = time.monotonic() >= self._absent_at
             self._report, self._absent_at = report, time.monotonic() + ABSENT_S
-            self._written_for = None if was_absent else self._written_for
+            self._answer_for = None if was_absent else self._answer_for
             self._due.set()
         async with self._news:
-            await self._news.wait_for(lambda: self._written_for == self._report)
+            await self._news.wait_for(lambda: self._answer_for == self._report)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
-                    await self._news.wait_for(lambda: self._written.version != after)
-        return self._written
+                    await self._news.wait_for(lambda: self._answer.version != after)
+        return self._answer
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -141,17 +147,17 @@ class Announcements:
             while True:
                 if self._due.is_set():
                     self._due.clear()
-                    await self._take_facts()
+                    await self._take_snapshot()
                 await self._look()
                 await asyncio.sleep(
-                    LOOK_S + LOOK_S_PER_MEMBER * len(self._facts.nodes if self._facts else ())
+                    LOOK_S + LOOK_S_PER_MEMBER * len(self._snapshot.nodes if self._snapshot else ())
                 )
                 if not self._has_services and time.monotonic() > self._started_at + 2 * STARTING_S:
                     await self._due.wait()
 
     @property
     def _has_services(self) -> bool:
-        return self._facts is not None and bool(self._facts.services)
+        return self._snapshot is not None and bool(self._snapshot.services)
 
     def _note_news(self) -> None:
         self._has_news = True
@@ -167,52 +173,62 @@ class Announcements:
                 asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
             await asyncio.sleep(AGAIN_S)
 
-    async def _take_facts(self) -> None:
+    async def _take_snapshot(self) -> None:
         if not self._has_services and self._report is not None:  # the process had no reason to report often
             self._absent_at = time.monotonic() + ABSENT_S
         if isinstance(pools := await self._ask(GetServicePools()), ServicePools):
             self._pools = pools
-        facts = self._services.facts() if self._has_news else None
+        snapshot = self._services.snapshot() if self._has_news else None
         self._has_news = False
-        if facts is not None and facts != self._facts:
-            self._facts = facts
+        if snapshot is not None and snapshot != self._snapshot:
+            self._snapshot = snapshot
             self._unstored.set()
 
     async def _store(self) -> None:
         while await self._unstored.wait():
             self._unstored.clear()
-            assert self._facts is not None
-            await asyncio.to_thread(write_facts, self._file, self._facts)
+            assert self._snapshot is not None
+            await asyncio.to_thread(write_snapshot, self._file, self._snapshot)
             await asyncio.sleep(STORE_S)
 
     async def _look(self) -> None:
         """Chooses again if the input has changed, and keeps this daemon's profile up to date."""
-        facts, report, why = self._facts, self._report, self._services.trouble
+        snapshot, report, why = self._snapshot, self._report, self._services.trouble
         is_on = self._has_services or not self._services.is_refused
         members = await self._members() if is_on or self._profile else ()
         own = self._own(report) if is_on else None
-        live = self._live(members or (), facts.nodes if facts else ())
+        live = self._live(members or (), snapshot.nodes if snapshot else ())
         views = [
             (view.peer.name, view.endpoint.host, view.profile, _is_earlier(view)) for view in members or ()
         ]
         gateways = report.gateways if report else ()
-        given = (facts, own, gateways, why, members is None, live, views, self._pools, self._node_addresses)
-        answer = self._written
+        given = (
+            snapshot,
+            own,
+            gateways,
+            why,
+            members is None,
+            live,
+            views,
+            self._pools,
+            self._node_addresses,
+        )
+        answer = self._answer
         if given != self._input:
             self._input = given
             self._gateways = gateways
-            answer, self._profile = await asyncio.to_thread(self._choose, facts, own, members, live, why)
+            answer, self._profile = await asyncio.to_thread(self._choose, snapshot, own, members, live, why)
         published = next((member.profile for member in members or () if member.is_self), self._profile)
         if published != self._profile and (own is not None or not is_on):
             await self._ask(SetProfile(self._profile))
         async with self._news:
-            self._written, self._written_for = answer, report
+            self._answer, self._answer_for = answer, report
             self._news.notify_all()
 
     def _own(self, report: Abilities | None) -> Abilities | None:
         """What this node can do. None just after a start, while the profile of the last process counts."""
         now = time.monotonic()
-        if report is not None and self._facts is not None:
+        if report is not None and self._snapshot is not None:
             return report._replace(is_running=now < self._absent_at)
         if now < self._started_at + STARTING_S:
             return None
@@ -220,21 +236,21 @@ class Announcements:
 
     def _choose(
         self,
-        facts: Facts | None,
+        snapshot: Snapshot | None,
         own: Abilities | None,
         members: Sequence[MemberView] | None,
         live: Collection[str],
         why: str,
-    ) -> tuple[Written, bytes]:
+    ) -> tuple[EncodedAnswer, bytes]:
         """The answer, and this daemon's profile."""
-        known = facts or Facts((), {})
+        known = snapshot or Snapshot((), {})
         profiles = {view.peer.name: found for view in members or () if (found := _abilities(view.profile))}
         hosts = {view.peer.name: host for view in members or () if (host := _address(view.endpoint.host))}
         servers = [ip_address(text) for text in known.servers]
         is_mixed = any(_is_earlier(view) and view.peer.name in known.nodes for view in members or ())
-        cluster = Cluster(known.nodes, live, profiles, hosts, servers, self._node_addresses, is_mixed)
+        cluster = ClusterView(known.nodes, live, profiles, hosts, servers, self._node_addresses, is_mixed)
         pools, others = self._pools, {entry for service in known.services for entry in service.announcers}
-        rules = Rules(pools.pools, others)
+        rules = PoolRules(pools.pools, others)
         profile = b""
         if own is not None:
             own = rules.applied(without_own_conflicts(own, cluster), dict(pools.labels))
@@ -244,16 +260,16 @@ class Announcements:
             cluster = cluster._replace(profiles={**profiles, self._name: shown})
         cluster = cluster._replace(gateways=self._gateways)
         if self._election is None or self._election[0] != (cluster, pools, others):
-            self._election = (cluster, pools, others), Election(self._name, cluster, rules)
+            self._election = (cluster, pools, others), NodeElection(self._name, cluster, rules)
         election = self._election[1]
-        write = partial(written, self._name, in_use=election.in_use())
-        if facts is None:
+        write = partial(encoded_answer, self._name, in_use=election.in_use())
+        if snapshot is None:
             return write(why=why or "the daemon is reading the Services"), profile
-        if members is None and facts.services:
+        if members is None and snapshot.services:
             return write(why="this daemon is not part of a cluster"), profile
-        if facts.services and not (own and own.is_running):
+        if snapshot.services and not (own and own.is_running):
             why = "weaveipam routes does not run on this node"
-        choices = election.choices(facts.services)
+        choices = election.choices(snapshot.services)
         digest = hashlib.sha256(json.dumps(sorted(live) if choices else []).encode()).hexdigest()[:16]
         return write([choice._asdict() for choice in choices], digest, why), profile
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from ring.address import Family, Range, subtract, union
 from weaveipam.config.ranges import limited
 from weaveipam.core.protocol.nesting import PrefixKind
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Answer, Refusal
 from weaveipam.core.protocol.requests.allocation import NOBODY, Allocate, Allocated, Subject, Want
 from weaveipam.core.protocol.selectors import parse_selector
@@ -213,7 +214,7 @@ def exactly(pool: Pool) -> Iterator[Wish]:
 
 def told_by(request: Allocate, answer: Answer | None, pools: Iterable[Pool]) -> Iterator[str]:
     """The landmarks that an answer to a client reaches, with these pools."""
-    if isinstance(answer, Refusal) and "node_limit" in answer.detail:
+    if isinstance(answer, Refusal) and answer.cause is Cause.NODE_LIMIT:
         yield "node-limited"
     if not isinstance(answer, Allocated):
         return

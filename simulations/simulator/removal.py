@@ -15,7 +15,8 @@ from typing import Protocol
 from simulations.simulator.facts import Removed
 from simulations.simulator.machine import Answered, Machine
 from simulations.simulator.world import World
-from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.refusals import Cause
+from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
 from weaveipam.core.protocol.requests.membership import DecisionProgress, RemovePeers
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -179,9 +180,9 @@ class Removal:
                 self._read(answer)
             case Refusal():
                 self.told = answer.detail
-                if answer.reason is Reason.NOT_FOUND:
+                if answer.cause is Cause.UNKNOWN_MEMBER:
                     named = (*self._names, *sorted(self._earlier))
-                    self._not_known([name for name in named if f"no member {name}." in answer.detail])
+                    self._not_known([name for name in named if name == answer.subject])
                 self._turn(1.0)
             case _:
                 self._turn(TURN)
@@ -193,7 +194,7 @@ class Removal:
         named = {*self._asked, *self._earlier}
         open_ends = [peer for peer in view.fenced if named & {peer.name, str(peer)}]
         if open_ends or not named <= {name for peer in view.removed for name in (peer.name, str(peer))}:
-            self._survivors = self._survivors or "--survivors" in view.detail
+            self._survivors = self._survivors or view.needs_survivors
             self._awaited = set(() if view.busy else view.awaited)
             for name in view.awaited:
                 self._include(name)

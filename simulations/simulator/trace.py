@@ -17,12 +17,22 @@ from struct import Struct
 from weaveipam.core.gossip.seal import SESSION_BYTES, Seal
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.requests.membership import DecisionProgress
+from weaveipam.core.protocol.requests.routing import RoutingView
 from weaveipam.errors import PeerError
 
 TAIL_EVENTS = 60
 """Events that a failing run prints."""
 _DETAIL_CHARACTERS_MAX = 240
 _TIME = Struct("<d")
+
+_IMPLIED: dict[type, tuple[str, ...]] = {
+    Refusal: ("cause", "subject"),
+    DecisionProgress: ("needs_survivors",),
+    RoutingView: ("missing",),
+}
+"""Fields that the hash leaves out, because a sentence in the same answer says the same."""
 
 
 class Trace:
@@ -68,7 +78,8 @@ def _plain(value: object) -> object:
     if isinstance(value, bytes):
         return value.hex()
     if is_dataclass(value):
-        return tuple(getattr(value, field.name) for field in fields(value))
+        implied = _IMPLIED.get(type(value), ())
+        return tuple(getattr(value, field.name) for field in fields(value) if field.name not in implied)
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, frozenset | set):

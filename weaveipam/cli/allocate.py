@@ -16,6 +16,7 @@ from weaveipam.cli.completion import complete_key, complete_member, complete_net
 from weaveipam.cli.output import emit
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.client.unanswered import advice_for
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _key = click.option(
@@ -167,7 +168,7 @@ def _release_here(names: Sequence[str], key: str | None, address: str | None, ne
     try:
         document = ask("DELETE", path_of("v1", *names) + query_of(address=address, network=network))
     except Refused as refused:
-        if refused.message.startswith("not-owner:"):
+        if refused.reason == Reason.NOT_OWNER:
             _name_holders(key, address, network)
         raise
     if not document["released"]:

@@ -6,7 +6,7 @@ import os
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar
@@ -55,7 +55,12 @@ class WrongConfiguration(Failure):
 
 
 class Refused(Failure):
-    """The daemon refused. The message begins with the `type` of its problem document and a colon."""
+    """The daemon refused. `reason` and `detail` are the `type` and `detail` of its problem document."""
+
+    def __init__(self, reason: str, detail: str, errors: Sequence[str] = ()) -> None:
+        super().__init__(*(errors or [f"{reason}: {detail}"]))
+        self.reason = reason
+        self.detail = detail
 
 
 class Unreachable(Failure):
@@ -202,10 +207,10 @@ def _failures() -> Iterator[None]:
     try:
         yield
     except RefusedError as error:
-        if str(error).startswith("unauthorized:"):
+        if error.reason == "unauthorized":
             advice = "Use --token-file with a copy of http.token from that daemon's data directory"
-            raise Refused(f"unauthorized: the token is missing or wrong. {advice}") from None
-        raise Refused(*(error.errors or [str(error)])) from None
+            raise Refused(error.reason, f"the token is missing or wrong. {advice}") from None
+        raise Refused(error.reason, error.detail, error.errors) from None
     except UnreachableError as error:
         raise Unreachable(str(error)) from None
 

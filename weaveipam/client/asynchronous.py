@@ -12,6 +12,7 @@ from yarl import URL
 from weaveipam.client.blocking import TIMEOUT_S, path_of, query_of
 from weaveipam.client.documents import Allocation, Document, Listing, Pool, Run, Status
 from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.previous_release import with_new_fields
 
 CONNECTIONS_MAX = 32
 """Further requests wait for a connection."""
@@ -62,13 +63,14 @@ class Daemon:
         return cast("list[Document]", await self._call("GET", "members"))
 
     async def decisions(self) -> Document:
-        """The progress of removals and of changes of pools."""
-        return cast("Document", await self._call("GET", "decisions"))
+        """The progress of removals and of changes of pools: a roll call, always with `needs_survivors`."""
+        return with_new_fields(await self._call("GET", "decisions"))
 
     async def remove_members(self, names: Sequence[str]) -> Document:
         """Begins or repeats the removal of at least one identity, and returns `decisions`."""
-        answer = await self._call("POST", "peers", names[0], "remove", body={"also": names[1:]})
-        return cast("Document", answer)
+        return with_new_fields(
+            await self._call("POST", "peers", names[0], "remove", body={"also": names[1:]})
+        )
 
     async def replace_electors(self, names: Sequence[str]) -> None:
         """Chooses other electors than these members."""

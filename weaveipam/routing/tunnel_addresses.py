@@ -14,6 +14,7 @@ from ipaddress import ip_address
 from weaveipam.client.blocking import Client, path_of
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.keys import node_key
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.model import Address
@@ -111,7 +112,7 @@ class Sources:
         try:
             allocation = self._client.ask("POST", "/v1/allocations", body)
         except RefusedError as error:
-            if not str(error).startswith("conflict:"):
+            if error.reason != Reason.CONFLICT:
                 raise
             # The key has an address of a pool that is not routed any more.
             self._client.ask("DELETE", path_of("v1", "allocations", key))

@@ -295,7 +295,7 @@ class HostStage:
             fenced, removed = ({member["name"] for member in view[part]} for part in ("fenced", "removed"))
             if removed.issuperset(names) and fenced.isdisjoint(names):
                 return True
-            if "--survivors" in view["detail"]:
+            if view["needs_survivors"]:
                 survivors = [name for name in self._hosts if name not in self._gone]
             if time.monotonic() > deadline:
                 return False

@@ -32,7 +32,7 @@ def test_all_electors_are_replaced(
     nodes.run(10)
     removed = nodes.answer(new[0], GetDecisionProgress(tuple(old))).removed
 
-    assert announced == ("--survivors" not in view.detail)
+    assert announced == ("--survivors" not in view.detail) == (not view.needs_survivors)
     assert (list(old) if announced else []) == [peer.name for peer in removed]
 
 

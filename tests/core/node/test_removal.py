@@ -14,6 +14,7 @@ from support.cluster import Cluster, MakeCluster, MakePool, messages
 from weaveipam.core.protocol.decisions import REMOVED_MAX
 from weaveipam.core.protocol.effects import Send
 from weaveipam.core.protocol.messages.voting import Accept, Accepted, AdmissionRequest
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Lookup, Release
 from weaveipam.core.protocol.requests.conflicts import GetCheck
@@ -253,6 +254,7 @@ def test_only_one_half_can_remove_the_other(cluster: MakeCluster, make_pool: Mak
     assert ["b"] == [peer.name for peer in decided.removed]
     assert () == asked.removed
     assert "name all remaining daemons with --survivors; this one knows b" in asked.detail
+    assert asked.needs_survivors
     it.cut = set()
     it.run(20)
     assert it.status("a").ready
@@ -267,6 +269,7 @@ def test_unknown_names_are_refused(three: Cluster) -> None:
 
     assert isinstance(unknown, Refusal)
     assert "there is no member x. To list the members: weaveipam members" == unknown.detail
+    assert (Cause.UNKNOWN_MEMBER, "x") == (unknown.cause, unknown.subject)
     assert isinstance(own, Refusal)
     assert "weaveipam leave" in own.detail
 

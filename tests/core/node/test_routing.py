@@ -129,6 +129,7 @@ def test_only_requested_pools_are_reported(three: Cluster, make_pool: MakePool) 
     """Each one without routes has a sentence with the reason."""
     it = three
     assert {"nope", "q"} == dict(routing(it, "a", "p", "q", "nope").unrouted).keys()
+    assert ("nope",) == routing(it, "a", "p", "nope").missing
     q, names = make_pool("q", "10.0.1.0/24"), make_pool("names", "100::/64")
     it.answer("a", ChangeNetwork("red", exists=True))
     for pool in (q, names, make_pool("r", "10.0.0.0/24", network="red")):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ring.address import Family, Range
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, PoolRange, Preallocation, RingId
@@ -75,6 +76,7 @@ def test_an_excluded_address_is_refused() -> None:
 
     assert isinstance(refusal, Refusal)
     assert "set aside" in refusal.detail
+    assert (Cause.UNUSABLE_ADDRESS, refusal.detail.split()[0]) == (refusal.cause, refusal.subject)
 
 
 def test_a_query_for_one_range_of_its_size_is_exact() -> None:

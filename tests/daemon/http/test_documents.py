@@ -9,6 +9,7 @@ import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
 from weaveipam.core.protocol.requests.conflicts import (
@@ -145,6 +146,11 @@ ANSWERS: list[tuple[Answer, object]] = [
         Refusal(Reason.EXHAUSTED, "none left"),
         {"type": "exhausted", "title": "No free address", "status": 409, "detail": "none left"},
     ),
+    (
+        Refusal(Reason.NOT_FOUND, "no x", Cause.UNKNOWN_MEMBER, "x"),
+        {"type": "not-found", "title": "Not found", "status": 404, "detail": "no x"}
+        | {"cause": "unknown-member", "subject": "x"},
+    ),
     (Allocated(ALLOCATION), ALLOCATION_DOCUMENT),
     (Released((ALLOCATION,)), {"released": [ALLOCATION_DOCUMENT]}),
     (
@@ -260,6 +266,7 @@ ANSWERS: list[tuple[Answer, object]] = [
             "closed": [],
             "advice": "",
             "stalled": "",
+            "needs_survivors": False,
         },
     ),
     (

@@ -74,6 +74,7 @@ async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aioht
         "state": "ready",
         "ready": True,
         "older": [],
+        "missing": [],
         "known": True,
         "pools": [{"name": "p", "network": "default", "ranges": [gateway], "masquerade": None}],
         "unrouted": {},

@@ -20,6 +20,7 @@ from simulations.simulator.pools import size_of
 from simulations.simulator.run import pools_of
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Want
 from weaveipam.core.protocol.values import Allocation, Assigned, Order, Pool
@@ -155,7 +156,9 @@ def test_what_an_answer_was_is_told() -> None:
     assert told(2, Want()) == ["given-selected"]
     assert told(2, Want(pools=("q",), fallback=True)) == ["given-fallback"]
     refused = Refusal(
-        Reason.EXHAUSTED, "this node may use no more addresses of pool p (2 of 2): its node_limit"
+        Reason.EXHAUSTED,
+        "this node may use no more addresses of pool p (2 of 2): its node_limit",
+        Cause.NODE_LIMIT,
     )
     assert list(told_by(Allocate("k"), refused, [pool])) == ["node-limited"]
     assert list(told_by(Allocate("k"), None, [pool])) == []

@@ -169,7 +169,7 @@ class Claimer:
         try:
             found = ask("GET", target + query_of(**self._network))
         except Refused as refused:
-            return Why(*refused.message.split(": ", 1))
+            return Why(refused.reason, refused.detail)
         allocation, pool, owner = found["allocation"], found["pool"], found["owner"]
         if allocation is not None and allocation["key"] != key:
             return Why("in-use", f"key {allocation['key']} has it here")
@@ -220,7 +220,7 @@ class Claimer:
         try:
             ask("POST", "/v1/allocations", body)
         except Refused as refused:
-            return Why(*refused.message.split(": ", 1))
+            return Why(refused.reason, refused.detail)
         return None
 
 

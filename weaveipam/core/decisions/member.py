@@ -135,6 +135,7 @@ class DecisionMember:
             awaited=self.proposer.progress.awaited(proposal, now),
             agreed=proposal is not None and proposal.command is not None,
             detail=self.proposer.progress.obstacles(proposal, now),
+            needs_survivors=self.proposer.progress.needs_survivors(proposal),
             electors=state.config.electors,
         )
 

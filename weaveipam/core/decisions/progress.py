@@ -31,6 +31,17 @@ class Progress:
         """The last objection of each member, in a sentence. The proposer writes them."""
         self.advise: Advise = no_advice
         """Returns advice about members that do not answer. The node sets it."""
+        self._about_survivors = ""
+        """The last objection of this member that was about the survivors."""
+
+    def object_to_survivors(self, why: str) -> None:
+        """Notes this member's objection that a removal names no survivors, or the wrong ones."""
+        self.objections[self._acceptor.me] = self._about_survivors = why
+
+    def needs_survivors(self, proposal: Proposal | None) -> bool:
+        """Whether the survivors are among the `obstacles`."""
+        objects = self.objections.get(self._acceptor.me) == self._about_survivors
+        return objects or bool(survivors_problem(proposal))
 
     def obstacles(self, proposal: Proposal | None, now: float) -> str:
         """All reasons why the members cannot decide, in one text; empty if there is none."""

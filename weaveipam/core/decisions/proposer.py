@@ -114,13 +114,13 @@ class Proposer:
         if request.survivors is None and not RULES.electors_suffice(fenced, self._acceptor.state.electors):
             # Fencing cannot be undone, so it waits for the list of survivors.
             present = self.attendance.present() - fenced
-            self.progress.objections[self._acceptor.me] = ask_for_survivors({peer.name for peer in present})
+            self.progress.object_to_survivors(ask_for_survivors({peer.name for peer in present}))
             return []
         self.request = request
         steps = self._propose(now)
         if wrong_survivors and self.proposal is not None:
             # They may be right by now, but the client gets its answer before any promise arrives.
-            self.progress.objections[self._acceptor.me] = wrong_survivors
+            self.progress.object_to_survivors(wrong_survivors)
         return steps
 
     def change(self, request_id: int, change: Change, now: float) -> list[Step]:

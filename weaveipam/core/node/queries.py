@@ -16,6 +16,7 @@ from weaveipam.core.node.join import Joiner
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol.codec import WIRE_VERSION
 from weaveipam.core.protocol.decisions import REMOVED_MAX
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Answer, Query, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup
 from weaveipam.core.protocol.requests.conflicts import Check, Conflicts, GetCheck, GetConflicts, Problem
@@ -188,7 +189,7 @@ class Queries:
             if not its:
                 meant = did_you_mean(name, sorted({peer.name for peer in identities} - {self._me.name}))
                 detail = f"there is no member {name}.{meant} To list the members: weaveipam members"
-                return Refusal(Reason.NOT_FOUND, detail)
+                return Refusal(Reason.NOT_FOUND, detail, Cause.UNKNOWN_MEMBER, name)
             member = self._gossip.members.get(name)  # None for `name#incarnation`
             there = member is not None and member.present and len(its) > 1
             found.update(its[:-1] if there else its)

@@ -26,6 +26,7 @@ from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.effects import Reply, Step, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.remote import RemoteAnswer, RemoteMessage, RemoteRequest
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.remote import (
@@ -202,7 +203,7 @@ class RemoteRequests:
                 detail = (
                     f"there is no member {name}.{did_you_mean(name, known)} To list them: weaveipam members"
                 )
-                return Refusal(Reason.NOT_FOUND, detail)
+                return Refusal(Reason.NOT_FOUND, detail, Cause.UNKNOWN_MEMBER, name)
             found.append(member.peer)
         return found
 

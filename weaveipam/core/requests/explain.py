@@ -13,6 +13,7 @@ from ring.address import Range, format_range, meeting
 from ring.ring import Peer
 from ring.space import largest_block
 from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Allocation
@@ -150,7 +151,7 @@ def _why_limited(local: LocalState, pools: Sequence[str]) -> Refusal:
         f"this node has reached the node_limit of pool {listed(limits)}. Release addresses here, or raise "
         f"the limit: weaveipam pool change {pools[0]} --node-limit N"
     )
-    return Refusal(Reason.EXHAUSTED, detail)
+    return Refusal(Reason.EXHAUSTED, detail, Cause.NODE_LIMIT)
 
 
 def text_of(allocation: Allocation) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ring.address import Range, format_range, meeting
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Assigned, Pool, RingId
 from weaveipam.core.protocol.wording import listed
@@ -133,7 +134,7 @@ class NodeBlockLimits:
                 f"{wanted} is not in {format_range(family, block)}, this node's block of pool "
                 f"{pool_slice.pool}, or is set aside there. Ask the node that has its block."
             )
-            return Refusal(Reason.INVALID, detail)
+            return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, wanted)
         if not self._claims.serves(_open_slice(pool_slice)):
             selector = self._local.pools[pool_slice.pool].node_selector
             detail = (

@@ -13,6 +13,7 @@ from functools import partial
 from ring.address import Family, Range, format_range, meeting
 from weaveipam.core.protocol.keys import CLUSTER, KEPT
 from weaveipam.core.protocol.name_pools import automatic_name
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import (
@@ -348,14 +349,15 @@ class _Choice:
         found = self.pools.range_at(ring, met[0].start)
         pool = self.names[0] if found is None else found[0]
         if pool in self.names:
-            return Refusal(Reason.INVALID, f"{text} is set aside in pool {pool}. Ask for another address.")
+            detail = f"{text} is set aside in pool {pool}. Ask for another address."
+            return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
         why = why_unserved(self.request, self.want, self.pools, self.node_labels, pool)
         detail = (
             f"{text} is in pool {pool}, which {why}. Name the pool in the request."
             if why
             else f"{text} is in pool {pool}, not in {_pools(self.names)}. Name that pool."
         )
-        return Refusal(Reason.INVALID, detail)
+        return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
 
 
 def _no_pools(network: str) -> str:

@@ -91,7 +91,8 @@ class Routing:
             MemberAddresses(name, self._host_of(name), tuple(owned.get(name, ())), tuple(lent.get(name, ())))
             for name in sorted({**owned, **lent})
         )
-        return RoutingView(self._name, state, True, pools, unrouted, members)
+        missing = tuple(name for name, _ in unrouted if name not in local.pools)
+        return RoutingView(self._name, state, True, pools, unrouted, members, missing=missing)
 
 
 def _chosen(query: GetRouting, pools: Sequence[Pool]) -> tuple[tuple[Pool, ...], tuple[tuple[str, str], ...]]:

@@ -167,7 +167,9 @@ def _plain(value: Any) -> Any:  # noqa: C901 - one case for each kind of value
 def problem(refusal: Refusal) -> dict[str, Any]:
     """The problem document (RFC 9457) of a refusal."""
     status, title = PROBLEMS[refusal.reason]
-    return {"type": refusal.reason.value, "title": title, "status": status, "detail": refusal.detail}
+    document = {"type": refusal.reason.value, "title": title, "status": status, "detail": refusal.detail}
+    optional = {"cause": refusal.cause, "subject": refusal.subject}
+    return document | {name: str(value) for name, value in optional.items() if value}
 
 
 def _fields(view: Any, *others: str) -> dict[str, Any]:

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import TypeAlias
 
+from weaveipam.core.protocol.refusals import Cause
+from weaveipam.core.protocol.refusals import Reason as Reason
 from weaveipam.core.protocol.requests import (
     allocation,
     conflicts,
@@ -63,20 +64,6 @@ Request: TypeAlias = (
 )
 
 
-class Reason(StrEnum):
-    """Why a request was refused. HTTP's problem documents have it as `type`, so the values never change."""
-
-    EXHAUSTED = "exhausted"
-    IN_USE = "in-use"
-    NOT_OWNER = "not-owner"
-    NO_SUCH_POOL = "no-such-pool"
-    NOT_READY = "not-ready"
-    NOT_FOUND = "not-found"
-    CONFLICT = "conflict"
-    INVALID = "invalid"
-    OVERLOADED = "overloaded"
-
-
 @dataclass(frozen=True, slots=True)
 class Refusal:
     """The request was refused, and changed nothing."""
@@ -84,6 +71,9 @@ class Refusal:
     reason: Reason
     detail: str
     """One sentence: what is wrong, and what helps."""
+    cause: Cause | None = None
+    subject: str = ""
+    """The member or address that the cause is about."""
 
 
 Answer: TypeAlias = (

@@ -72,6 +72,8 @@ class DecisionProgress:
     """Advice about the members that a removal waits for. Empty if they all seem to run."""
     stalled: str = ""
     """For which dead members a change or a ballot waits, and what to do. Empty if for none."""
+    needs_survivors: bool = False
+    """Whether a removal waits until the request names all remaining daemons correctly."""
 
 
 @dataclass(frozen=True, slots=True)

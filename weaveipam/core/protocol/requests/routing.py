@@ -59,3 +59,5 @@ class RoutingView:
     """This daemon, and all that own or use addresses of the pools; sorted by name."""
     older: tuple[str, ...] = ()
     """Names of the members whose last packet showed an earlier wire version; sorted."""
+    missing: tuple[str, ...] = ()
+    """The names in `unrouted` that no pool has; sorted."""

@@ -5,38 +5,23 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
 
 import click
 
-from weaveipam.cli.common import Failure, common, configured, socket_flag
+from weaveipam.cli.common import common, configured, failing_on, note, socket_flag
+from weaveipam.cli.flags import Decorator, combined, config_option, setting_option
 from weaveipam.config.config import Config, load
-from weaveipam.config.options import OPTIONS
+from weaveipam.config.options import OPTIONS, Option
 from weaveipam.daemon.keyring import KeyringFile
 from weaveipam.daemon.lazy_imports import lean_imports
 from weaveipam.errors import ConfigError, WeaveipamError
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def _flags(function: F) -> F:
-    """Adds the flags of all options except `--socket`, which every command has."""
-    for option in reversed(OPTIONS):
-        if option.key == "socket":
-            continue
-        if option.kind == "switch":
-            names = f"{option.flag}/--no-{option.flag.removeprefix('--')}"
-            flag = click.option(names, option.key, default=None, help=option.help)
-        else:
-            multiple = option.kind in {"texts", "pools"}
-            flag = click.option(
-                option.flag, option.key, metavar=option.metavar, multiple=multiple, help=option.help
-            )
-        function = flag(function)
-    return function
+def _flag(option: Option) -> Decorator:
+    multiple = option.kind in {"texts", "pools"}
+    return setting_option(f"{option.flag} {option.metavar}", option.help, multiple=multiple)
 
 
 @common(
@@ -46,15 +31,9 @@ def _flags(function: F) -> F:
     remote=False,
 )
 @click.command()
-@click.option(
-    "--config",
-    metavar="FILE",
-    type=click.Path(path_type=Path),
-    envvar="WEAVEIPAM_CONFIG",
-    help="TOML, JSON or YAML; flags and WEAVEIPAM_ variables override it.",
-)
+@config_option("TOML, JSON or YAML; flags and WEAVEIPAM_ variables override it.")
 @click.option("--check-config", is_flag=True, help="Print OK or all problems, and exit.")
-@_flags
+@combined(*(_flag(option) for option in OPTIONS if option.key != "socket"))  # all commands have --socket
 def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
     """
     Run the daemon in the foreground.
@@ -76,16 +55,14 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
     loaded = configured(read)
     if check_config:
         for warning in loaded.warnings:
-            print(f"weaveipam: warning: {warning}", file=sys.stderr)
+            note(f"warning: {warning}")
         print("OK")
         return
     with lean_imports():
         from weaveipam.daemon.main import run  # noqa: PLC0415 - not needed to check a configuration
 
-    try:
+    with failing_on(WeaveipamError):
         run(loaded, read)
-    except WeaveipamError as error:
-        raise Failure(str(error)) from None
 
 
 def _problems_of_keys(config: Config) -> list[str]:

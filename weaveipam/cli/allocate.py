@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -11,7 +10,7 @@ import click
 
 from weaveipam.cli.allocations import allocation_table, user_of
 from weaveipam.cli.cluster_requests import ask_cluster, names_of
-from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common, duration, filled
+from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common, duration, filled, note
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import emit
 from weaveipam.client.blocking import path_of, query_of
@@ -193,8 +192,7 @@ def _name_holders(key: str | None, address: str | None, network: str | None) -> 
         if network is not None or found["network"] != DEFAULT_NETWORK:
             place += ["--network", found["network"]]
         command = shlex.join(["weaveipam", "release", *what, *place])
-        sentence = f"{found['node']} has {subject}. To release it there: {command}"
-        print(f"weaveipam: {sentence}", file=sys.stderr)
+        note(f"{found['node']} has {subject}. To release it there: {command}")
 
 
 def _allocate(body: dict[str, Any]) -> None:

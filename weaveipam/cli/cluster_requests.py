@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from weaveipam.cli.common import SECONDS, ask
+from weaveipam.cli.common import SECONDS, ask, note
 from weaveipam.client.blocking import query_of
 from weaveipam.client.unanswered import name_of
 
@@ -23,7 +22,7 @@ def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
     document = ask(method, path + query_of(**parameters))
     if document["unanswered"]:
         silent = names_of(document["unanswered"])
-        print(f"weaveipam: the answer may be incomplete: no answer from {silent}", file=sys.stderr)
+        note(f"the answer may be incomplete: no answer from {silent}")
     return document
 
 

@@ -5,28 +5,19 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import click
 
-from weaveipam.cli.common import Failure, common, socket_flag
+from weaveipam.cli.common import Failure, common, failing_on, socket_flag
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
+from weaveipam.errors import WeaveipamError
 
-_bin_dir = click.option(
-    "--bin-dir",
-    metavar="DIR",
-    type=click.Path(path_type=Path),
-    default=Path("/opt/cni/bin"),
-    show_default=True,
-    help="Where the runtime looks for plugins.",
-)
-conf_dir_option = click.option(
-    "--conf-dir",
-    metavar="DIR",
-    type=click.Path(path_type=Path),
-    default=Path("/etc/cni/net.d"),
-    show_default=True,
-    help="Where the runtime looks for networks.",
+_directory = partial(click.option, metavar="DIR", type=click.Path(path_type=Path), show_default=True)
+_bin_dir = _directory("--bin-dir", default=Path("/opt/cni/bin"), help="Where the runtime looks for plugins.")
+conf_dir_option = _directory(
+    "--conf-dir", default=Path("/etc/cni/net.d"), help="Where the runtime looks for networks."
 )
 
 
@@ -125,10 +116,8 @@ def uninstall(*, bin_dir: Path, conf_dir: Path, force: bool) -> None:
     """
     from cni.install import uninstall as remove  # noqa: PLC0415 - only needed here
 
-    try:
+    with failing_on(OSError):
         removed, kept = remove(bin_dir, conf_dir, force=force)
-    except OSError as error:
-        raise Failure(str(error)) from None
     for path in removed:
         print(f"removed {path}")
     for path, reason in kept.items():
@@ -181,8 +170,6 @@ def why_unused(conf_dir: Path) -> str | None:
 @contextmanager
 def _explained(directory: Path, option: str) -> Iterator[None]:
     """Turns errors about a directory into messages that say what to do."""
-    from weaveipam.errors import WeaveipamError  # noqa: PLC0415 - only needed here
-
     try:
         yield
     except WeaveipamError as error:

@@ -13,7 +13,17 @@ from typing import IO, TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from weaveipam.cli.flags import BUNDLE, FORMAT, FORMATS, HOST, SOCKET, TOKEN_FILE, common_options
+from weaveipam.cli.flags import (
+    BUNDLE,
+    FORMAT,
+    FORMATS,
+    HOST,
+    SOCKET,
+    TOKEN_FILE,
+    common_options,
+    timeout_option,
+)
+from weaveipam.errors import WeaveipamError
 
 if TYPE_CHECKING:
     from weaveipam.client.blocking import Client
@@ -31,7 +41,7 @@ EXIT_PROBLEMS = 4
 SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 """Seconds in each unit of time."""
 STALLED_POLL_S = 0.5
-"""Seconds between two questions why a change is not decided yet."""
+"""Seconds between two requests for the reason why a change is not decided yet."""
 
 
 class Failure(click.ClickException):
@@ -69,15 +79,7 @@ class Unreachable(Failure):
     exit_code = EXIT_UNREACHABLE
 
 
-until_agreed = click.option(
-    "--timeout",
-    type=click.FloatRange(0),
-    default=15.0,
-    show_default=True,
-    metavar="S",
-    help="How long to wait for the decision; after that, nothing is changed.",
-)
-"""How long a command waits for a decision."""
+until_agreed = timeout_option(15.0, "How long to wait for the decision; after that, nothing is changed.")
 
 
 def common(*examples: str, remote: bool = True) -> Callable[[C], C]:
@@ -127,6 +129,20 @@ def filled(_context: click.Context, _parameter: click.Parameter, value: str | No
     return value
 
 
+def note(text: str) -> None:
+    """Prints a message on standard error, after the program's name."""
+    print(f"weaveipam: {text}", file=sys.stderr, flush=True)
+
+
+@contextmanager
+def failing_on(*errors: type[Exception]) -> Iterator[None]:
+    """Converts these errors to a `Failure` with the same message."""
+    try:
+        yield
+    except errors as error:
+        raise Failure(str(error)) from None
+
+
 def socket_flag() -> str | None:
     """The value of `--socket`."""
     return _flag(SOCKET)
@@ -160,10 +176,8 @@ def client() -> Client:
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else "this is no token"
         raise Failure(f"{file}: {why}") from None
-    try:
+    with failing_on(ValueError):
         return Client.at(host, token.strip())
-    except ValueError as error:
-        raise Failure(str(error)) from None
 
 
 def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
@@ -219,10 +233,8 @@ def _ask_bundle(file: str, method: str, target: str) -> Any:
     """The answer in a support bundle."""
     from weaveipam.client.bundle import BundleError, read_bundle  # noqa: PLC0415 - as above
 
-    try:
+    with failing_on(BundleError):
         return read_bundle(file).ask(method, target)
-    except BundleError as error:
-        raise Failure(str(error)) from None
 
 
 def ask_members(
@@ -253,21 +265,14 @@ def _tell_if_stalled(daemon: Client, timeout_s: float, answered: threading.Event
         with suppress(DaemonError):  # the request itself reports these
             why = daemon.ask("GET", "/v1/decisions").get("stalled")  # earlier releases do not say it
             if why and why not in told and not answered.is_set():
-                print(f"weaveipam: {why}", file=sys.stderr, flush=True)
+                note(why)
                 if not told:
-                    print(f"weaveipam: {goes_on}", file=sys.stderr, flush=True)
+                    note(goes_on)
                 told.add(why)
 
 
 def configured(read: Callable[[], T]) -> T:
-    """
-    Returns the configuration that `read` returns.
-
-    Raises:
-        WrongConfiguration: the configuration has errors.
-    """
-    from weaveipam.errors import WeaveipamError  # noqa: PLC0415 - as above
-
+    """Returns the configuration that `read` returns. Raises `WrongConfiguration` if it has errors."""
     try:
         return read()
     except WeaveipamError as error:

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.common import Failure, ask, ask_members, common, format_flag
+from weaveipam.cli.flags import timeout_option
 from weaveipam.cli.output import Table, emit
 from weaveipam.config.options import OPTIONS
 
@@ -47,14 +48,7 @@ def config() -> None:
     "systemctl reload weaveipam",
 )
 @click.command()
-@click.option(
-    "--timeout",
-    type=click.FloatRange(0),
-    default=15.0,
-    show_default=True,
-    metavar="S",
-    help="How long to wait for the decisions on pools; other pools stay as they are.",
-)
+@timeout_option(15.0, "How long to wait for the decisions on pools; other pools stay as they are.")
 @click.option("--dry-run", is_flag=True, help="Show what would change, key by key, and change nothing.")
 def reload(*, timeout: float, dry_run: bool) -> None:
     """

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from weaveipam.cli.common import Failure, ask, common, filled, format_flag, socket_flag
+from weaveipam.cli.common import Failure, ask, client, common, filled, format_flag, note
 from weaveipam.cli.output import Table, emit, printable
 
 if TYPE_CHECKING:
@@ -63,7 +62,6 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
     # Imported here because they are slow, and help must be quick.
     import asyncio  # noqa: PLC0415 - see above
 
-    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
     from weaveipam.integrations.nephio.fill.main import Settings, run  # noqa: PLC0415 - see above
     from weaveipam.integrations.nephio.fill.resources import PIPE, Checkout  # noqa: PLC0415 - see above
     from weaveipam.integrations.nephio.fill.takeover import read_config_maps  # noqa: PLC0415 - see above
@@ -81,11 +79,11 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
         read_config_maps(checkout)
     if checkout.resources:
         ask("GET", "/v1/status")  # ends with the usual status if there is no daemon
-        asyncio.run(run(checkout, Client.of(socket_flag(), os.environ).path, settings))
+        asyncio.run(run(checkout, client().path, settings))
     elif not checkout.problems:
         checkout.notes.append("the files contain no NetworkInstance, IPPrefix or IPClaim")
     _print(checkout, dry_run=settings.dry_run, fills=not settings.from_k8s_ipam)
-    _complain(checkout)
+    _report_problems(checkout)
 
 
 def _print(checkout: Checkout, *, dry_run: bool, fills: bool) -> None:
@@ -113,7 +111,7 @@ def _row(resource: Resource) -> dict[str, Any]:
     }
 
 
-def _complain(checkout: Checkout) -> None:
+def _report_problems(checkout: Checkout) -> None:
     """Prints the notes, and raises Failure if there are problems."""
     notes, problems = list(checkout.notes), []
     for resource in checkout.resources:
@@ -122,7 +120,7 @@ def _complain(checkout: Checkout) -> None:
             problems.append(f"{subject}: {resource.problem}")
         elif resource.outcome == "unknown":
             notes.append(f"{subject}: a dry run cannot know what this gets, or whether it is refused")
-    for note in notes:
-        print(f"weaveipam: {printable(note)}", file=sys.stderr)
+    for text in notes:
+        note(printable(text))
     if problems or checkout.problems:
         raise Failure(*map(printable, problems + checkout.problems))

@@ -1,12 +1,13 @@
 """
-The options that all commands have.
+Options that several commands have.
 
-Their values are stored in the context, because users can write them before or after the subcommand.
+Users can write the `common_options` before or after the subcommand, so the context stores their values.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 import click
@@ -24,7 +25,7 @@ HOST = "weaveipam.host"
 TOKEN_FILE = "weaveipam.token-file"  # noqa: S105 - not a token
 FORMAT = "weaveipam.output"
 BUNDLE = "weaveipam.bundle"
-"""Where the context has the values."""
+"""The keys of the values in the context."""
 
 
 class Decorator(Protocol):
@@ -62,33 +63,30 @@ def setting_option(usage: str, text: str, *, key: str = "", **more: Any) -> Deco
     return click.option(flag, name, metavar=metavar, help=text, **more)
 
 
-def common_options(*, remote: bool) -> list[click.Option]:
-    """
-    The options that all commands have.
+def config_option(text: str) -> Decorator:
+    """`--config`, which names the daemon's configuration file. `text` is its help."""
+    path = click.Path(path_type=Path)
+    return click.option("--config", metavar="FILE", type=path, envvar="WEAVEIPAM_CONFIG", help=text)
 
-    Args:
-        remote: Whether the command works for daemons on other hosts.
-    """
+
+def timeout_option(default_s: float, text: str) -> Decorator:
+    """`--timeout`, in seconds. `text` is its help."""
+    return click.option(
+        "--timeout", type=click.FloatRange(0), default=default_s, show_default=True, metavar="S", help=text
+    )
+
+
+def common_options(*, remote: bool) -> list[click.Option]:
+    """The options that all commands have. `remote` says whether the command works with `--host`."""
+    socket = "The daemon's socket. Default: $WEAVEIPAM_SOCKET, else /run/weaveipam/api.sock."
     return [
-        click.Option(
-            ["--socket"],
-            metavar="PATH",
-            expose_value=False,
-            callback=_remember(SOCKET),
-            help="The daemon's socket. Default: $WEAVEIPAM_SOCKET, else /run/weaveipam/api.sock.",
-        ),
-        click.Option(
-            ["--bundle"],
-            metavar="FILE",
-            expose_value=False,
-            callback=_remember(BUNDLE),
-            help="Show what is in this support bundle, and ask no daemon.",
-        ),
+        _stored(SOCKET, "--socket PATH", socket),
+        _stored(BUNDLE, "--bundle FILE", "Show what is in this support bundle, and ask no daemon."),
         click.Option(
             ["--output", "-o"],
             metavar="FORMAT",
             expose_value=False,
-            callback=_remember_format,
+            callback=_store_format,
             shell_complete=_complete_format,
             help="table, wide, json, yaml, name, or jsonpath=TEMPLATE. Default: table.",
         ),
@@ -105,23 +103,12 @@ def common_options(*, remote: bool) -> list[click.Option]:
 
 
 def _remote_options() -> list[click.Option]:
-    return [
-        click.Option(
-            ["--host"],
-            metavar="HOST:PORT",
-            expose_value=False,
-            callback=_remember(HOST),
-            help="Ask the daemon whose option --http has this address, in place of the one on this host.",
-        ),
-        click.Option(
-            ["--token-file"],
-            metavar="FILE",
-            expose_value=False,
-            callback=_remember(TOKEN_FILE),
-            help="Has the token for --host, as http.token in that daemon's data directory. Default: "
-            "$WEAVEIPAM_TOKEN is the token.",
-        ),
-    ]
+    host = "Ask the daemon whose option --http has this address, in place of the one on this host."
+    file = (
+        "Has the token for --host, as http.token in that daemon's data directory. Default: "
+        "$WEAVEIPAM_TOKEN is the token."
+    )
+    return [_stored(HOST, "--host HOST:PORT", host), _stored(TOKEN_FILE, "--token-file FILE", file)]
 
 
 def _no_host() -> click.Option:
@@ -132,26 +119,30 @@ def _no_host() -> click.Option:
     return click.Option(["--host"], hidden=True, expose_value=False, callback=refuse)
 
 
-def _remember(key: str) -> Any:
-    def remember(context: click.Context, _option: click.Parameter, value: str | None) -> None:
+def _stored(key: str, usage: str, text: str) -> click.Option:
+    """An option whose value is stored under this key of the context. Subcommands share these values."""
+
+    def store(context: click.Context, _option: click.Parameter, value: str | None) -> None:
         if value is not None:
-            context.meta[key] = value  # subcommands share this dictionary
+            context.meta[key] = value
 
-    return remember
+    flag, metavar = usage.split()
+    return click.Option([flag], metavar=metavar, expose_value=False, callback=store, help=text)
 
 
-def _remember_format(context: click.Context, option: click.Parameter, value: str | None) -> None:
+def _store_format(context: click.Context, _option: click.Parameter, value: str | None) -> None:
     """Refuses a template with errors before the command does anything."""
     if value is not None and value not in FORMATS:
         if not value.startswith(JSONPATH):
             raise click.BadParameter(f"{value!r} is none of {', '.join(FORMATS)}, {JSONPATH}TEMPLATE.")
-        from weaveipam.cli.jsonpath_template import parse_template  # noqa: PLC0415 - slow to import, and rarely wanted
+        from weaveipam.cli.jsonpath_template import parse_template  # noqa: PLC0415 - slow to import
 
         try:
             parse_template(value.removeprefix(JSONPATH))
         except ValueError as error:
             raise click.BadParameter(f"{value!r}: {error}") from None
-    _remember(FORMAT)(context, option, value)
+    if value is not None:
+        context.meta[FORMAT] = value
 
 
 def _complete_format(_context: click.Context, _option: click.Parameter, begun: str) -> list[str]:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import grp
-import os
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
-from weaveipam.cli.common import Failure, common, socket_flag
+from weaveipam.cli.common import Failure, client, common, failing_on
 from weaveipam.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -119,15 +118,12 @@ def grpc(*, log_format: Literal["json", "console"] | None, **options: Any) -> No
         ) from None
     if log_format is None:
         log_format = "console" if sys.stderr.isatty() else "json"
-    try:
+    with failing_on(ConfigError):
         asyncio.run(run(_settings(options), Reporter(log_format, Level.INFO, sys.stderr)))
-    except ConfigError as error:
-        raise Failure(str(error)) from None
 
 
 def _settings(options: Mapping[str, Any]) -> Settings:
     """Refuses options that contradict each other."""
-    from weaveipam.client.blocking import Client  # noqa: PLC0415 - help must be quick
     from weaveipam.integrations.grpc.main import Settings  # noqa: PLC0415 - it needs the extra
     from weaveipam.integrations.grpc.tls import TlsPort  # noqa: PLC0415 - it needs the extra
 
@@ -148,7 +144,7 @@ def _settings(options: Mapping[str, Any]) -> Settings:
             "--nephio-namespace is for the port without TLS. Set --insecure-nephio HOST:PORT"
         )
     return Settings(
-        daemon=Client.of(socket_flag(), os.environ).path,
+        daemon=client().path,
         listen=listen,
         group=options["group"],
         tcp=tcp,

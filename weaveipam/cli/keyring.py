@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import secrets
-import sys
 from typing import IO
 
 import click
 
 from weaveipam.cli.cluster_requests import short_names
-from weaveipam.cli.common import Failure, ask, common
+from weaveipam.cli.common import Failure, ask, common, note
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.blocking import path_of
 from weaveipam.core.protocol.keyring import KEY_BYTES, Key, format_keyring
@@ -143,10 +142,9 @@ def _warn_of_dead() -> None:
         if member["state"] == "dead" and not member.get("removed") and not member.get("closed")
     ]
     if dead:
-        print(
-            f"weaveipam: no answer from {short_names(dead)}. A daemon without the key in use is locked out, "
-            "so copy the key file to its host before you start it",
-            file=sys.stderr,
+        note(
+            f"no answer from {short_names(dead)}. A daemon without the key in use is locked out, "
+            "so copy the key file to its host before you start it"
         )
 
 

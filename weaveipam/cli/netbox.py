@@ -7,12 +7,12 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, aclosing
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, socket_flag
+from weaveipam.cli.flags import combined, config_option, setting_option
 from weaveipam.cli.output import Table, emit, printable
 
 if TYPE_CHECKING:
@@ -22,42 +22,27 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 COLUMNS = "address vrf? kind detail"
-_SETTINGS = (
-    click.option(
-        "--config",
-        metavar="FILE",
-        type=click.Path(path_type=Path),
-        envvar="WEAVEIPAM_CONFIG",
-        help="The daemon's file, with a table [netbox]; flags and WEAVEIPAM_NETBOX_ variables override it.",
+_settings = combined(
+    config_option(
+        "The daemon's file, with a table [netbox]; flags and WEAVEIPAM_NETBOX_ variables override it."
     ),
-    click.option("--url", metavar="URL", help="Of NetBox."),
-    click.option("--netbox-token-file", metavar="FILE", help="Has the token. Default: $NETBOX_TOKEN."),
-    click.option("--ca-file", metavar="FILE", help="Certificates to trust. Default: those of the system."),
-    click.option("--cluster", metavar="NAME", help="Marks the records of this cluster. Default: its id."),
-    click.option("--tenant", metavar="SLUG", help="The tenant of new records."),
-    click.option("--tags", metavar="SLUG", multiple=True, help="A tag of new records; repeatable."),
-    click.option(
-        "--address-fields", metavar="JSON", help="More fields of new addresses, such as custom_fields."
-    ),
-    click.option("--prefix-fields", metavar="JSON", help="More fields of new prefixes."),
-    click.option(
-        "--source",
-        metavar="pool=NAME,prefix=CIDR[,KEY=VALUE]",
+    setting_option("--url URL", "Of NetBox."),
+    setting_option("--netbox-token-file FILE", "Has the token. Default: $NETBOX_TOKEN."),
+    setting_option("--ca-file FILE", "Certificates to trust. Default: those of the system."),
+    setting_option("--cluster NAME", "Marks the records of this cluster. Default: its id."),
+    setting_option("--tenant SLUG", "The tenant of new records."),
+    setting_option("--tags SLUG", "A tag of new records; repeatable.", multiple=True),
+    setting_option("--address-fields JSON", "More fields of new addresses, such as custom_fields."),
+    setting_option("--prefix-fields JSON", "More fields of new prefixes."),
+    setting_option(
+        "--source pool=NAME,prefix=CIDR[,KEY=VALUE]",
+        "Where a pool gets blocks; repeatable. Keys: block, low, subnet, gateway, network, manual.",
         multiple=True,
-        help="Where a pool gets blocks; repeatable. Keys: block, low, subnet, gateway, network, manual.",
     ),
-    click.option(
-        "--mirror", metavar="POOL", multiple=True, help="Write its allocations; repeatable. *: all."
-    ),
-    click.option("--vrfs", metavar="NETWORK=VRF", multiple=True, help="The VRF of a network; repeatable."),
-    click.option("--timeout", metavar="S", help="How long NetBox has for a request. Default: 30."),
+    setting_option("--mirror POOL", "Write its allocations; repeatable. *: all.", multiple=True),
+    setting_option("--vrfs NETWORK=VRF", "The VRF of a network; repeatable.", multiple=True),
+    setting_option("--timeout S", "How long NetBox has for a request. Default: 30."),
 )
-
-
-def _settings(command: Callable[..., None]) -> Callable[..., None]:
-    for option in reversed(_SETTINGS):
-        command = option(command)
-    return command
 
 
 @common(remote=False)
@@ -78,9 +63,9 @@ def netbox() -> None:
 )
 @netbox.command()
 @_settings
-@click.option("--interval", metavar="S", help="Pause between two rounds. Default: 5.")
-@click.option("--verify-interval", metavar="S", help="How often all records are read again. Default: 600.")
-@click.option("--http", metavar="HOST:PORT", help="Serve /metrics and /healthz, which show the backlog.")
+@setting_option("--interval S", "Pause between two rounds. Default: 5.")
+@setting_option("--verify-interval S", "How often all records are read again. Default: 600.")
+@setting_option("--http HOST:PORT", "Serve /metrics and /healthz, which show the backlog.")
 @click.option("--once", is_flag=True, help="Run one round and exit, with status 1 if it had problems.")
 @click.option("--dry-run", is_flag=True, help="Show the differences, change nothing, and exit.")
 def sync(*, once: bool, dry_run: bool, **flags: Any) -> None:
@@ -119,7 +104,7 @@ def _load(flags: dict[str, Any]) -> NetBoxConfig:
 
 
 def _show_differences(config: NetBoxConfig) -> bool:
-    """Returns whether there are any."""
+    """Prints the differences between the cluster and NetBox. Returns whether there are any."""
     rows = [found._asdict() for found in _run(config, lambda synchroniser: synchroniser.differences())]
     tables = [Table(COLUMNS, rows)] if rows else []
     emit({"differences": rows}, *tables, facts={} if rows else {"differences": "none"})

@@ -10,16 +10,19 @@ import json
 import os
 import re
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 from shutil import get_terminal_size
 from textwrap import wrap
 from typing import Any, NamedTuple
 
-from weaveipam.cli.common import Failure, output_format
+from weaveipam.cli.common import Failure, note, output_format
 from weaveipam.cli.flags import JSONPATH
 from weaveipam.core.protocol.wording import short_count
 
+PROGRESS_S = 2.0
+"""Seconds between two messages about the progress."""
 _UNBROKEN = re.compile(r"(?=.*[.:])[0-9a-fTZ.:/,-]+")
 """Addresses, ranges, lists of them, and times."""
 
@@ -35,6 +38,22 @@ class Table(NamedTuple):
     they are empty in every row.
     """
     rows: Sequence[Mapping[str, Any]]
+
+
+class Progress:
+    """Counts the steps of a long task, and prints their number every `PROGRESS_S`, before a text."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._count = 0
+        self._printed_at = time.monotonic()
+
+    def step(self) -> None:
+        """Counts one step."""
+        self._count += 1
+        if time.monotonic() - self._printed_at >= PROGRESS_S:
+            self._printed_at = time.monotonic()
+            note(f"{self._count} {self._text}")
 
 
 def emit(document: object, *tables: Table, facts: Mapping[str, Any] | None = None) -> None:
@@ -98,7 +117,7 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
 
 
 def _print_names(tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
-    """Prints what other commands take as arguments: names, otherwise keys, otherwise the first column."""
+    """Prints arguments for other commands: names, otherwise keys, otherwise the first column."""
     if "name" in facts:
         print(_cell(facts["name"]))
         return

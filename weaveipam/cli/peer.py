@@ -9,8 +9,9 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.common import Failure, ask, common
+from weaveipam.cli.common import Failure, ask, common, note
 from weaveipam.cli.completion import complete_member
+from weaveipam.cli.flags import timeout_option
 from weaveipam.cli.output import Table, emit, print_progress
 from weaveipam.client.blocking import path_of
 
@@ -54,14 +55,7 @@ def peer() -> None:
     is_flag=True,
     help="Also remove daemons that were heard from lately. You must type the names again.",
 )
-@click.option(
-    "--timeout",
-    type=click.FloatRange(0),
-    default=60.0,
-    show_default=True,
-    metavar="S",
-    help="How long to wait until they are removed.",
-)
+@timeout_option(60.0, "How long to wait until they are removed.")
 def remove(*, names: tuple[str, ...], survivors: str | None, force: bool, timeout: float) -> None:
     """
     Take over the addresses of daemons that are gone for good.
@@ -82,8 +76,10 @@ def remove(*, names: tuple[str, ...], survivors: str | None, force: bool, timeou
     if not all(names):
         raise click.UsageError("a NAME is empty. Check the variables of your script")
     if force:
-        _typed_again(names)
-    body = {"force": force, **_survivors(survivors)}
+        _confirm(names)
+    body: dict[str, Any] = {"force": force}
+    if survivors is not None:
+        body["survivors"] = [name for name in survivors.split(",") if name]
     until = time.monotonic() + timeout
     last = ""
     identities = names
@@ -98,11 +94,11 @@ def remove(*, names: tuple[str, ...], survivors: str | None, force: bool, timeou
                 raise
             last = print_progress(f"weaveipam: {failure.message}; asking again", last)
         else:
-            identities = _meant(identities, view["fenced"])
+            identities = _identities_of(identities, view["fenced"])
             if _is_done(view, identities):
                 if _finish(names, view["removed"], until):
                     return
-                identities = names  # a later one has just stopped too, and is meant once it is dead
+                identities = names  # a later identity has just stopped too. Remove it when it is dead
             last = _report(view, names, identities, last, is_late=time.monotonic() >= until)
         time.sleep(POLL_S)
 
@@ -127,19 +123,14 @@ def _report(
     return print_progress("\n".join(f"weaveipam: {line}" for line in (progress, *advice)), last)
 
 
-def _survivors(text: str | None) -> dict[str, list[str]]:
-    """The names in `--survivors`, for the request."""
-    return {} if text is None else {"survivors": [name for name in text.split(",") if name]}
-
-
-def _typed_again(names: Sequence[str]) -> None:
+def _confirm(names: Sequence[str]) -> None:
     print(RISK, file=sys.stderr, end="")
     typed = click.prompt("Type the names again to go on", err=True, default="", show_default=False)
     if typed.split() != list(names):
         raise Failure("you typed other names, so nothing was done")
 
 
-def _meant(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
+def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
     """
     Replaces each name by its identities that are being removed, as soon as they are known.
 
@@ -185,12 +176,7 @@ def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], until: f
 
 
 def _name_later(later: Sequence[Mapping[str, Any]]) -> None:
-    """
-    Names the later identities.
-
-    Raises:
-        Failure: one of them does not answer either.
-    """
+    """Names the later identities. Raises `Failure` if one of them does not answer either."""
     for member in later:
         remedy = f"weaveipam peer remove {_identity(member)}"
         if member["state"] != "alive":
@@ -198,11 +184,7 @@ def _name_later(later: Sequence[Mapping[str, Any]]) -> None:
                 f"only an earlier identity was removed. {member['name']} does not answer with its newer one "
                 f"either; if it is gone for good: {remedy}"
             )
-        print(
-            f"weaveipam: {member['name']} has a newer identity, which is not removed. "
-            f"If it is gone too: {remedy}",
-            file=sys.stderr,
-        )
+        note(f"{member['name']} has a newer identity, which is not removed. If it is gone too: {remedy}")
 
 
 def _named(identities: Sequence[Mapping[str, Any]]) -> set[str]:

@@ -13,6 +13,7 @@ import click
 
 from weaveipam.cli.cni import conf_dir_option, place_routed, why_unused
 from weaveipam.cli.common import Failure, common, configured, socket_flag
+from weaveipam.cli.flags import config_option, setting_option
 from weaveipam.config.routes import RoutesConfig, load_routes
 
 if TYPE_CHECKING:
@@ -27,54 +28,28 @@ if TYPE_CHECKING:
     remote=False,
 )
 @click.command()
-@click.option(
-    "--config",
-    metavar="FILE",
-    type=click.Path(path_type=Path),
-    envvar="WEAVEIPAM_CONFIG",
-    help="The daemon's file, with a table [routes]; flags and WEAVEIPAM_ROUTES_ variables override it.",
+@config_option("The daemon's file, with a table [routes]; flags and WEAVEIPAM_ROUTES_ variables override it.")
+@setting_option("--pool NAME", "Route its addresses; repeatable.", key="pools", multiple=True)
+@setting_option("--mode auto|direct|vxlan", "How packets reach other nodes. Default: auto.")
+@setting_option("--node-address ADDRESS", "Address of this node. Default: what its daemon advertises.")
+@setting_option("--vni N", "VNI of the vxlan tunnel. Default: 87.")
+@setting_option("--port N", "UDP port of the tunnel. Default: 6785.")
+@setting_option("--mtu BYTES", "MTU of tunnel and pods. Default: the largest that fits.")
+@setting_option("--masquerade", "Packets from pods to other networks leave with the node's address.")
+@setting_option("--masquerade-except CIDR", "Pods keep their address there; repeatable.", multiple=True)
+@setting_option("--forward-accept", "Accept pods' packets in FORWARD.")
+@setting_option("--close-ports", "Keep pods from the gossip and tunnel ports.")
+@setting_option("--protocol N", "Protocol number of the routes. Default: 87.")
+@setting_option("--metric N", "Metric of the routes. Default: 2087.")
+@setting_option("--export-table N", "Routing table for a BGP daemon. Default: none.")
+@setting_option("--interfaces REGEX", "Announce Services only on these; repeatable.", multiple=True)
+@setting_option("--service-device NAME", "For remote addresses of Services. Default: kube-lb0.")
+@setting_option("--gratuitous", "Tell neighbours when an address moves here.")
+@setting_option("--probe", "First ask whether another host has that address.")
+@setting_option(
+    "--ignore-exclude-label", "Announce in spite of the label exclude-from-external-load-balancers."
 )
-@click.option("--pool", "pools", metavar="NAME", multiple=True, help="Route its addresses; repeatable.")
-@click.option("--mode", metavar="auto|direct|vxlan", help="How packets reach other nodes. Default: auto.")
-@click.option(
-    "--node-address", metavar="ADDRESS", help="Address of this node. Default: what its daemon advertises."
-)
-@click.option("--vni", metavar="N", help="VNI of the vxlan tunnel. Default: 87.")
-@click.option("--port", metavar="N", help="UDP port of the tunnel. Default: 6785.")
-@click.option("--mtu", metavar="BYTES", help="MTU of tunnel and pods. Default: the largest that fits.")
-@click.option(
-    "--masquerade/--no-masquerade",
-    default=None,
-    help="Packets from pods to other networks leave with the node's address.",
-)
-@click.option(
-    "--masquerade-except", metavar="CIDR", multiple=True, help="Pods keep their address there; repeatable."
-)
-@click.option("--forward-accept/--no-forward-accept", default=None, help="Accept pods' packets in FORWARD.")
-@click.option(
-    "--close-ports/--no-close-ports", default=None, help="Keep pods from the gossip and tunnel ports."
-)
-@click.option("--protocol", metavar="N", help="Protocol number of the routes. Default: 87.")
-@click.option("--metric", metavar="N", help="Metric of the routes. Default: 2087.")
-@click.option("--export-table", metavar="N", help="Routing table for a BGP daemon. Default: none.")
-@click.option(
-    "--interfaces", metavar="REGEX", multiple=True, help="Announce Services only on these; repeatable."
-)
-@click.option("--service-device", metavar="NAME", help="For remote addresses of Services. Default: kube-lb0.")
-@click.option(
-    "--gratuitous/--no-gratuitous", default=None, help="Tell neighbours when an address moves here."
-)
-@click.option("--probe/--no-probe", default=None, help="First ask whether another host has that address.")
-@click.option(
-    "--ignore-exclude-label/--no-ignore-exclude-label",
-    default=None,
-    help="Announce in spite of the label exclude-from-external-load-balancers.",
-)
-@click.option(
-    "--remote-needs-endpoints/--no-remote-needs-endpoints",
-    default=None,
-    help="Withdraw a remote address while no endpoint is ready.",
-)
+@setting_option("--remote-needs-endpoints", "Withdraw a remote address while no endpoint is ready.")
 @click.option(
     "--remove", is_flag=True, help="Remove all routes, rules and devices of this command, and exit."
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -10,10 +9,10 @@ from typing import Any
 import click
 
 from weaveipam.cli.cluster_requests import ask_cluster, short_names
-from weaveipam.cli.common import Failure, Refused, ask, common, output_format
+from weaveipam.cli.common import Failure, Refused, ask, common, note, output_format
 from weaveipam.cli.completion import complete_network
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.watch_and_wait import repeat_until, waiting, watchable
+from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
 from weaveipam.client.blocking import query_of
 from weaveipam.core.protocol.name_pools import are_names
 
@@ -43,7 +42,7 @@ SHARE_COLUMNS = "owner network family owned percent owner_incarnation+"
     "weaveipam status --wait",
 )
 @click.command()
-@waiting("the daemon is ready")
+@wait_options("the daemon is ready")
 @watchable
 def status(*, wait: bool, timeout: float) -> None:
     """
@@ -54,11 +53,11 @@ def status(*, wait: bool, timeout: float) -> None:
     """
     document: dict[str, Any] = {}
 
-    def look() -> str:
+    def attempt() -> str:
         document.update(ask("GET", "/v1/status"))
         return "" if document["ready"] else str(document["why_not_ready"])
 
-    repeat_until(look, timeout if wait else 0)
+    repeat_until(attempt, timeout if wait else 0)
     show_status(document)
     if wait and not document["ready"]:
         raise Failure(f"the daemon is not ready after {timeout:g} s: {document['why_not_ready']}")
@@ -175,7 +174,7 @@ def _cluster_pools() -> list[dict[str, Any]]:
     try:
         return list(ask_cluster("GET", "/v1/cluster/pools")["pools"])
     except Refused as refused:
-        print(f"weaveipam: cannot count the whole cluster: {refused.message}", file=sys.stderr)
+        note(f"cannot count the whole cluster: {refused.message}")
         return []
 
 

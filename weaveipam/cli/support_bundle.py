@@ -1,4 +1,4 @@
-"""The command that collects what others need to find out why something does not work."""
+"""The command that writes a support bundle: an archive with the state of the daemon and the cluster."""
 
 from __future__ import annotations
 
@@ -21,11 +21,12 @@ from typing import Any
 import click
 
 from weaveipam import __version__
-from weaveipam.cli.common import Failure, common, socket_flag
+from weaveipam.cli.common import Failure, client, common
+from weaveipam.cli.flags import config_option
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.blocking import Client
 from weaveipam.client.bundle import NOTES
 from weaveipam.client.errors import DaemonError, UnreachableError
+from weaveipam.errors import WeaveipamError
 
 ANSWERS: Mapping[str, str] = {
     "/v1/status": "the state of this daemon",
@@ -48,7 +49,7 @@ ANSWERS: Mapping[str, str] = {
 }
 """The requests whose answers are in a bundle."""
 CONFIG_FILE = Path("/etc/weaveipam/config.toml")
-"""Where the manual puts the configuration."""
+"""The configuration file, as the manual names it."""
 TOKEN_NAME = "http.token"  # noqa: S105 - of the file
 LOG = "log.txt"
 """The name of the log in a bundle."""
@@ -61,11 +62,11 @@ _REMOVED = b"(removed)"
 
 @dataclass(slots=True)
 class _Contents:
-    """What goes into a bundle."""
+    """The files of a bundle."""
 
     files: dict[str, bytes] = field(default_factory=dict)
     meanings: dict[str, str] = field(default_factory=dict)
-    """What is in each file."""
+    """A description of each file."""
     missing: dict[str, str] = field(default_factory=dict)
     """Requests without an answer, with the reason."""
 
@@ -86,13 +87,7 @@ class _Contents:
 )
 @click.command("support-bundle")
 @click.argument("file", metavar="[FILE]", required=False)
-@click.option(
-    "--config",
-    metavar="FILE",
-    type=click.Path(path_type=Path),
-    envvar="WEAVEIPAM_CONFIG",
-    help=f"The configuration of a daemon that does not run. Default: {CONFIG_FILE}, if it exists.",
-)
+@config_option(f"The configuration of a daemon that does not run. Default: {CONFIG_FILE}, if it exists.")
 def support_bundle(*, file: str | None, config: Path | None) -> None:
     """
     Write the state of this daemon and of the cluster to an archive, without keys and tokens.
@@ -114,15 +109,15 @@ def support_bundle(*, file: str | None, config: Path | None) -> None:
     path = file or f"{name}.tar.gz"
     _write(path, name, _without_secrets(contents))
     if path != "-":
-        _tell(path, contents, trouble)
+        _list_files(path, contents, trouble)
 
 
 def _ask_daemon(contents: _Contents) -> str:
     """Collects the answers of the daemon. Returns why it does not show its status, or nothing."""
-    client = Client.of(socket_flag(), os.environ)
+    daemon = client()
     for path, meaning in ANSWERS.items():
         try:
-            contents.add(_file_of(path), client.fetch(path), meaning)
+            contents.add(_file_of(path), daemon.fetch(path), meaning)
         except DaemonError as error:
             if isinstance(error, UnreachableError) and not contents.files:
                 return str(error)
@@ -132,10 +127,8 @@ def _ask_daemon(contents: _Contents) -> str:
 
 def _read_disk(contents: _Contents, file: Path | None, trouble: str) -> None:
     """Adds what is on the disk of a daemon that does not run, or that refuses because the disk is full."""
-    # Only now, because these take long.
-    from weaveipam.config.config import load  # noqa: PLC0415 - as above
+    from weaveipam.config.config import load  # noqa: PLC0415 - slow to import
     from weaveipam.daemon.offline import stored_answers  # noqa: PLC0415 - see above
-    from weaveipam.errors import WeaveipamError  # noqa: PLC0415 - as above
 
     why = trouble
     try:
@@ -197,8 +190,8 @@ def _write(path: str, directory: str, files: Mapping[str, bytes]) -> None:
         raise Failure(f"cannot write {path}: {error.strerror}") from None
 
 
-def _tell(path: str, contents: _Contents, trouble: str) -> None:
-    """Prints what is in the archive."""
+def _list_files(path: str, contents: _Contents, trouble: str) -> None:
+    """Lists the files of the archive."""
     rows = [{"file": name, "contents": meaning} for name, meaning in sorted(contents.meanings.items())]
     facts = {"archive": path} | ({"the daemon did not answer": trouble} if trouble else {})
     if LOG not in contents.files:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import secrets
 import signal
 import socket
 
 import click
 
-from weaveipam.cli.common import Failure, ask, common, socket_flag
+from weaveipam.cli.common import Failure, ask, client, common
 
 HOST = "127.0.0.1"
 HINT = "Open the address that `weaveipam ui` has printed. It works once: for another browser, start it again."
@@ -38,17 +37,15 @@ def ui(*, port: int) -> None:
 async def _serve(listening: socket.socket) -> None:
     """Serves the page until the process is asked to end."""
     # Imported here because they are slow, and help must be quick.
-    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
     from weaveipam.daemon.http.application import serve  # noqa: PLC0415 - see above
     from weaveipam.daemon.http.page import Door  # noqa: PLC0415 - see above
     from weaveipam.daemon.http.proxy import application  # noqa: PLC0415 - see above
 
     token = secrets.token_urlsafe(24)
-    daemon = Client.of(socket_flag(), os.environ)
     ended = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
-    serving = await serve(application(daemon.path, Door(token, HINT, once=True)), [listening])
+    serving = await serve(application(client().path, Door(token, HINT, once=True)), [listening])
     try:
         # Browsers do not send what follows the sign #, so the token is in no log.
         print(f"http://{HOST}:{listening.getsockname()[1]}/#token={token}", flush=True)

@@ -9,11 +9,14 @@ from pathlib import Path
 
 import click
 
-from weaveipam.cli.common import Failure, common
+from cni import install
+from cni.attached import attached_pods
+from weaveipam.cli.common import Failure, common, failing_on
 from weaveipam.cli.output import print_progress
 from weaveipam.client.blocking import Client
 from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
+from weaveipam.config.routes import RoutesConfig
 
 PLACES = (
     ("opt/cni/bin", "etc/cni/net.d"),
@@ -46,7 +49,7 @@ def uninstall(*, root: Path, wait: bool, force: bool) -> None:
     daemon's data. Nothing is removed while the daemon runs or pods have addresses from it.
     """
     last = ""
-    try:
+    with failing_on(OSError):
         while (obstacle := _obstacle(root)) is not None:
             if not wait:
                 raise Failure(obstacle)
@@ -55,14 +58,11 @@ def uninstall(*, root: Path, wait: bool, force: bool) -> None:
             time.sleep(_PAUSE_S)
         for sentence in _remove_all(root, force=force):
             print(sentence.replace(f"{root}/", "/") if root != Path("/") else sentence, flush=True)
-    except OSError as error:
-        raise Failure(str(error)) from None
 
 
 def _obstacle(root: Path) -> str | None:
-    """What must end first, as a sentence; None if everything can be removed."""
-    from cni.attached import attached_pods  # noqa: PLC0415 - only needed here
-    from weaveipam.routing.state import NAME, StateFile  # noqa: PLC0415 - as above
+    """A sentence about a process or pod that must end first; None if everything can be removed."""
+    from weaveipam.routing.state import NAME, StateFile  # noqa: PLC0415 - slow to import
 
     socket = _below(root, DEFAULT_SOCKET)
     if _answers(socket):
@@ -78,14 +78,11 @@ def _obstacle(root: Path) -> str | None:
 
 def _let_runtimes_delete(root: Path) -> None:
     """Restores a missing network configuration: without one, runtimes cannot delete pods."""
-    from cni.attached import attached_pods  # noqa: PLC0415 - as above
-    from cni.install import put_back_conflist  # noqa: PLC0415 - as above
-
     if not attached_pods(root):
         return
     socket = Path(DEFAULT_SOCKET).with_name(CNI_SOCKET_NAME)
     for programs, networks in PLACES:
-        if put_back_conflist(root / programs, root / networks, socket):
+        if install.put_back_conflist(root / programs, root / networks, socket):
             print(
                 f"put a network configuration into /{networks}: runtimes need it to delete pods", flush=True
             )
@@ -103,12 +100,10 @@ def _answers(socket: Path) -> bool:
 
 def _remove_all(root: Path, *, force: bool) -> Iterator[str]:
     """Removes everything, and yields a sentence about each part."""
-    from cni.install import uninstall as remove  # noqa: PLC0415 - as above
-    from weaveipam.config.routes import RoutesConfig  # noqa: PLC0415 - as above
-    from weaveipam.routing.cleanup import undo_kernel  # noqa: PLC0415 - as above
+    from weaveipam.routing.cleanup import undo_kernel  # noqa: PLC0415 - slow to import
 
     for programs, networks in PLACES:
-        removed, kept = remove(root / programs, root / networks, force=force)
+        removed, kept = install.uninstall(root / programs, root / networks, force=force)
         yield from (f"removed {path}" for path in removed)
         yield from (f"kept {path}: {reason}. To remove it, use --force" for path, reason in kept.items())
     yield from undo_kernel(RoutesConfig())

@@ -8,14 +8,13 @@ import time
 from collections.abc import Callable
 from contextlib import redirect_stderr, redirect_stdout
 from functools import wraps
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from weaveipam.cli.common import Failure
+from weaveipam.cli.flags import Decorator, F, combined, timeout_option
 from weaveipam.cli.output import print_progress
-
-F = TypeVar("F", bound=Callable[..., None])
 
 WATCH_S = 2.0
 """Seconds between two answers with `--watch`."""
@@ -44,22 +43,12 @@ def watchable(command: F) -> F:
     return add(watch_or_run)  # type: ignore[return-value] # has one more option
 
 
-def waiting(until: str) -> Callable[[F], F]:
+def wait_options(until: str) -> Decorator:
     """Adds `--wait` and `--timeout`, for `repeat_until`. `until` completes the sentence 'Wait until'."""
-
-    def add(command: F) -> F:
-        wait = click.option("--wait", is_flag=True, help=f"Wait until {until}.")
-        timeout = click.option(
-            "--timeout",
-            type=click.FloatRange(0),
-            default=60.0,
-            show_default=True,
-            metavar="S",
-            help="How long --wait waits. After that, the exit status is not 0.",
-        )
-        return wait(timeout(command))
-
-    return add
+    return combined(
+        click.option("--wait", is_flag=True, help=f"Wait until {until}."),
+        timeout_option(60.0, "How long --wait waits. After that, the exit status is not 0."),
+    )
 
 
 def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:

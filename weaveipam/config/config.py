@@ -18,6 +18,8 @@ from weaveipam.config.netbox import netbox_problems
 from weaveipam.config.options import (
     CNI_SOCKET_NAME,
     DEFAULT_SOCKET,
+    LOG_FORMATS,
+    LOG_LEVELS,
     NETBOX_TABLE,
     ROUTES_TABLE,
     OptionValue,
@@ -45,7 +47,7 @@ WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - named, not bound
 HOST_LABEL = "kubernetes.io/hostname"
 """The label with which Kubernetes identifies a node. Pools can select nodes by it."""
 FIRST_WAIT = "asking the API server whether there is a cluster"
-"""What a daemon on Kubernetes waits for at first."""
+"""The first reason for which a daemon on Kubernetes is not ready."""
 NODE_ADDRESS = "NODE_ADDRESS"
 """The variable in which a manifest passes the node's address to a pod."""
 PRESETS = ("lan", "wan", "test")
@@ -151,7 +153,7 @@ def load(
         options["name"] = OptionValue("--name (by default the host name)", host_name)
     if options["kubernetes"].value and options["bind"].value is None and ":" in environ.get(NODE_ADDRESS, ""):
         options["bind"] = OptionValue(f"${NODE_ADDRESS}", "[::]:6783")
-    config = _Reading(options, problems).config("console" if on_terminal else "json")
+    config = _Reader(options, problems).config("console" if on_terminal else "json")
     problems += check(config)
     if problems:
         raise ConfigError("\n".join(problems))
@@ -188,7 +190,7 @@ def parse_endpoint(text: str, port_min: int = 1) -> Endpoint:
     return Endpoint(host, int(port))
 
 
-class _Reading:
+class _Reader:
     """Converts texts to values. An invalid text is added to the problems, and replaced by the default."""
 
     def __init__(self, options: Mapping[str, OptionValue], problems: list[str]) -> None:
@@ -225,8 +227,8 @@ class _Reading:
             create_key=self._value("create_key", bool, default=True),
             http=http,
             http_public=self._value("http_public", bool, default=False),
-            log_format=self._value("log_format", one_of("json", "console"), log_format),
-            log_level=self._value("log_level", one_of("debug", "info", "warning", "error"), "info"),
+            log_format=self._value("log_format", one_of(*LOG_FORMATS), log_format),
+            log_level=self._value("log_level", one_of(*LOG_LEVELS), "info"),
             uvloop=self._value("uvloop", bool, default=True),
         )
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import re
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 from weaveipam.core.protocol.text import decode_utf8
@@ -27,9 +28,10 @@ def read_table(content: bytes) -> dict[str, Any]:
     """
     text = decode_utf8(content)
     start = next(_statements(text), "")
-    name, load = "TOML", _toml
+    load: Callable[[str], object]
+    name, load = "TOML", tomllib.loads
     if _JSON_START.match(start):
-        name, load = "JSON", _json
+        name, load = "JSON", partial(json.loads, object_pairs_hook=no_doubles)
     elif _YAML_START.match(start):
         name, load = "YAML", _yaml
     try:
@@ -48,14 +50,6 @@ def _statements(text: str) -> Iterator[str]:
     """Lines without comments, empty lines and surrounding blanks."""
     lines = (line.strip() for line in text.split("\n"))
     return (line for line in lines if line and not line.startswith(("#", "//")))
-
-
-def _toml(text: str) -> object:
-    return tomllib.loads(text)
-
-
-def _json(text: str) -> object:
-    return json.loads(text, object_pairs_hook=no_doubles)
 
 
 def no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

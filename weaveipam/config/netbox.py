@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 from weaveipam.config.options import DEFAULT_SOCKET, NETBOX_TABLE, check_keys, normal, one_of
 from weaveipam.config.pool_settings import name_problem
-from weaveipam.config.sections import Section, parsed
+from weaveipam.config.sections import LogFormat, LogLevel, Section, Socket, Switch, parsed, parsers_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.errors import ConfigError
 
@@ -29,19 +29,19 @@ _PREFIX_FIELDS = ("custom_fields", "role", "scope_type", "scope_id", "site", "vl
 class Source:
     """A prefix in NetBox from which a pool takes blocks."""
 
-    pool: str
-    prefix: Network
-    block: int
+    pool: Annotated[str, _name]
+    prefix: Annotated[Network, _prefix]
+    block: Annotated[int, _count]
     """The prefix length of a block."""
-    low: int
+    low: Annotated[int, _count]
     """With fewer free addresses, the pool takes another block."""
-    subnet: str = "block"
-    """What the subnet of an address is: its `block`, the whole `prefix`, or `none`."""
-    gateway: str | None = None
-    """Of the whole prefix. None: its first usable address."""
-    network: str = DEFAULT_NETWORK
+    subnet: Annotated[str, one_of("block", "prefix", "none")] = "block"
+    """The subnet of an address: its `block`, the whole `prefix`, or `none`."""
+    gateway: Annotated[str | None, _gateway] = None
+    """The gateway of the whole prefix. None: its first usable address."""
+    network: Annotated[str, _name] = DEFAULT_NETWORK
     """For a pool that does not exist yet."""
-    manual: bool = False
+    manual: Switch = False
     """For a pool that does not exist yet."""
 
 
@@ -49,30 +49,34 @@ class Source:
 class NetBoxConfig:
     """All settings of the process."""
 
-    url: str
-    token_file: Path | None = None
-    ca_file: Path | None = None
-    cluster: str | None = None
+    url: Annotated[str, _text]
+    token_file: Annotated[Path | None, _path] = None
+    ca_file: Annotated[Path | None, _path] = None
+    cluster: Annotated[str | None, _name] = None
     """Marks our records. None: the id of the cluster."""
-    tenant: str | None = None
+    tenant: Annotated[str | None, _text] = None
     """The slug of the tenant of new records."""
-    tags: tuple[str, ...] = ()
+    tags: Annotated[tuple[str, ...], _names] = ()
     """The slugs of the tags of new records."""
-    address_fields: Mapping[str, Any] = field(default_factory=dict)
+    address_fields: Annotated[Mapping[str, Any], partial(_fields, _ADDRESS_FIELDS)] = field(
+        default_factory=dict
+    )
     """Further fields of new IP addresses, as the API of NetBox takes them."""
-    prefix_fields: Mapping[str, Any] = field(default_factory=dict)
+    prefix_fields: Annotated[Mapping[str, Any], partial(_fields, _PREFIX_FIELDS)] = field(
+        default_factory=dict
+    )
     """The same for new prefixes."""
-    source: tuple[Source, ...] = ()
-    mirror: tuple[str, ...] = ()
+    source: Annotated[tuple[Source, ...], _sources] = ()
+    mirror: Annotated[tuple[str, ...], _names] = ()
     """Names of pools, or `*`."""
-    vrfs: Mapping[str, str] = field(default_factory=dict)
-    interval: float = 5.0
-    verify_interval: float = 600.0
-    timeout: float = 30.0
-    http: tuple[str, int] | None = None
-    socket: str = DEFAULT_SOCKET
-    log_format: str | None = None
-    log_level: str = "info"
+    vrfs: Annotated[Mapping[str, str], _vrfs] = field(default_factory=dict)
+    interval: Annotated[float, _seconds] = 5.0
+    verify_interval: Annotated[float, _seconds] = 600.0
+    timeout: Annotated[float, _seconds] = 30.0
+    http: Annotated[tuple[str, int] | None, _endpoint] = None
+    socket: Socket = DEFAULT_SOCKET
+    log_format: LogFormat = None
+    log_level: LogLevel = "info"
 
     def vrf_of(self, network: str) -> str:
         """The name of the VRF of a network instance. Empty: the global table."""
@@ -93,7 +97,7 @@ def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: P
     """
     problems: list[str] = []
     variables = {name: text for name, text in environ.items() if text}
-    values = Section(NETBOX_TABLE, _PARSERS).read(flags, variables, file, problems)
+    values = _SECTION.read(flags, variables, file, problems)
     if not problems and not values.get("url"):
         problems.append("the URL of NetBox is missing: set --url, $WEAVEIPAM_NETBOX_URL, or url in [netbox]")
     if not problems and not values.get("source") and not values.get("mirror"):
@@ -105,7 +109,7 @@ def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: P
 
 def netbox_problems(table: object, where: str) -> list[str]:
     """A sentence for each problem of a table `[netbox]`. `where` is its place in the file."""
-    return Section(NETBOX_TABLE, _PARSERS).problems(table, where)
+    return _SECTION.problems(table, where)
 
 
 def _text(value: object) -> str:
@@ -116,6 +120,18 @@ def _name(value: object) -> str:
     if problem := name_problem(value):
         raise ValueError(problem)
     return str(value)
+
+
+def _path(value: object) -> Path:
+    return Path(_text(value))
+
+
+def _prefix(value: object) -> Network:
+    return ip_network(_text(value))
+
+
+def _gateway(value: object) -> str:
+    return "none" if value == "none" else str(ip_address(_text(value)))
 
 
 def _seconds(value: object) -> float:
@@ -207,34 +223,5 @@ def _source(entry: object) -> Source:
     return Source(**values)
 
 
-_OF_SOURCE: Mapping[str, Callable[[object], Any]] = {
-    "pool": _name,
-    "prefix": lambda value: ip_network(_text(value)),
-    "block": _count,
-    "low": _count,
-    "subnet": one_of("block", "prefix", "none"),
-    "gateway": lambda value: "none" if value == "none" else str(ip_address(_text(value))),
-    "network": _name,
-    "manual": partial(normal, "switch"),
-}
-_PARSERS: Mapping[str, Callable[[object], Any]] = {
-    "url": _text,
-    "token_file": lambda value: Path(_text(value)),
-    "ca_file": lambda value: Path(_text(value)),
-    "cluster": _name,
-    "tenant": _text,
-    "tags": _names,
-    "address_fields": partial(_fields, _ADDRESS_FIELDS),
-    "prefix_fields": partial(_fields, _PREFIX_FIELDS),
-    "source": _sources,
-    "mirror": _names,
-    "vrfs": _vrfs,
-    "interval": _seconds,
-    "verify_interval": _seconds,
-    "timeout": _seconds,
-    "http": _endpoint,
-    "socket": partial(normal, "text"),
-    "log_format": one_of("json", "console"),
-    "log_level": one_of("debug", "info", "warning", "error"),
-}
-"""By the names of `NetBoxConfig`."""
+_OF_SOURCE = parsers_of(Source)
+_SECTION = Section(NETBOX_TABLE, parsers_of(NetBoxConfig))

@@ -23,6 +23,9 @@ ROUTES_SOCKET_NAME = "net.sock"
 CNI_SOCKET_NAME = "cni.sock"
 """Name of the CNI socket, in the same directory."""
 
+LOG_FORMATS = ("json", "console")
+LOG_LEVELS = ("debug", "info", "warning", "error")
+
 Kind: TypeAlias = Literal["text", "texts", "number", "switch", "pools"]
 """`texts` and `pools` may be repeated. `normal` describes the form in each source."""
 

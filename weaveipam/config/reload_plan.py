@@ -70,7 +70,7 @@ def option_values(config: Config) -> dict[str, Any]:
     }
 
 
-def plan(running: Config, read: Config, in_force: Sequence[Pool] | None) -> Plan:
+def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) -> Plan:
     """
     The changes from one configuration to another.
 
@@ -80,17 +80,17 @@ def plan(running: Config, read: Config, in_force: Sequence[Pool] | None) -> Plan
     Args:
         running: The present configuration of the daemon.
         read: The new one.
-        in_force: The cluster's pools; None: there is no cluster yet.
+        cluster_pools: The cluster's pools; None: there is no cluster yet.
     """
     before, after = option_values(running), option_values(read)
     differ = [key for key in before if before[key] != after[key]]
-    silent = () if in_force is None else (*UNTIL_FORMED, "pool")
-    at_once = AT_RUN_TIME if in_force is not None else (*AT_RUN_TIME, *UNTIL_FORMED)
+    silent = () if cluster_pools is None else (*UNTIL_FORMED, "pool")
+    at_once = AT_RUN_TIME if cluster_pools is not None else (*AT_RUN_TIME, *UNTIL_FORMED)
     applied = tuple(key for key in differ if key in at_once)
     restart = tuple(key for key in differ if key not in (*at_once, *silent))
-    if in_force is None:
+    if cluster_pools is None:
         return Plan(applied, restart)
-    current = {pool.name: pool for pool in in_force}
+    current = {pool.name: pool for pool in cluster_pools}
     listed = {pool.name: pool for pool in read.pools}
     if read.options["pool"].source in {"flag", "environment"}:
         ignored = _ignored(read, listed.keys() - current.keys())
@@ -127,7 +127,7 @@ def _wanted(
     tables: Mapping[str, Sequence[Mapping[str, Any]]],
     formerly: Mapping[str, Sequence[Mapping[str, Any]]],
 ) -> tuple[list[Pool], list[PoolOutcome]]:
-    """The pools that a file wants, and those that are impossible, with the reason."""
+    """The pools as the file describes them, and the outcomes of those that contradict the present ones."""
     wanted: list[Pool] = []
     impossible: list[PoolOutcome] = []
     for name, pool in listed.items():
@@ -156,9 +156,9 @@ def with_former(config: Config, before: Config, names: Collection[str]) -> Confi
     tables, former = _tables(config), _tables(before)
     if not tables or not any(name in former for name in names):
         return config
-    owed = [table for name in names for table in former.get(name, ()) if table not in tables.get(name, ())]
+    earlier = [table for name in names for table in former.get(name, ()) if table not in tables.get(name, ())]
     pools = config.options["pool"]
-    return replace(config, options={**config.options, "pool": pools._replace(value=[*pools.value, *owed])})
+    return replace(config, options={**config.options, "pool": pools._replace(value=[*pools.value, *earlier])})
 
 
 def _tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
@@ -171,13 +171,11 @@ def _tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
 
 
 def _plain(value: Any) -> Any:
-    """Converts a value to what TOML has."""
+    """Converts a value to a type of TOML."""
     match value:
         case None | bool() | int() | float() | str():
             return value
-        case Endpoint():
-            return str(value)
-        case tuple():
+        case tuple() if not isinstance(value, Endpoint):
             return [_plain(item) for item in value]
         case _:
             return str(value)
@@ -205,15 +203,15 @@ def pool_differences(before: Pool | None, after: Pool) -> tuple[Difference, ...]
     Of the ranges, only those that differ are listed.
     """
     old, new = ({} if before is None else _settings(before)), _settings(after)
-    gone, come = old.pop("ranges", []), new.pop("ranges", [])
+    old_ranges, new_ranges = old.pop("ranges", []), new.pop("ranges", [])
     found = [
         Difference(key, old.get(key), new.get(key))
         for key in sorted({*old, *new})
         if old.get(key) != new.get(key)
     ]
-    if gone != come:
-        kept = {repr(entry) for entry in gone} & {repr(entry) for entry in come}
-        lists = [[part for part in ranges if repr(part) not in kept] for ranges in (gone, come)]
+    if old_ranges != new_ranges:
+        kept = {repr(entry) for entry in old_ranges} & {repr(entry) for entry in new_ranges}
+        lists = [[part for part in ranges if repr(part) not in kept] for ranges in (old_ranges, new_ranges)]
         found.insert(0, Difference("ranges", *lists))
     return tuple(found)
 

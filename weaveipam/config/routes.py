@@ -9,57 +9,54 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from pathlib import Path
-from typing import Any
+from typing import Annotated
 
 from weaveipam.config.options import DEFAULT_SOCKET, ROUTES_TABLE, normal, one_of
-from weaveipam.config.sections import Section
+from weaveipam.config.sections import LogFormat, LogLevel, Section, Socket, Switch, parsers_of
 from weaveipam.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoutesConfig:
-    """All settings of the process. docs/reference/config.md has the defaults."""
+    """All settings of the process. docs/reference/routes.md describes them."""
 
-    pools: tuple[str, ...] = ()
+    pools: Annotated[tuple[str, ...], _names] = ()
     """Names of the pools to route, or `*`."""
-    mode: str = "auto"
-    """`auto`, `direct` or `vxlan`."""
-    node_address: IPv4Address | IPv6Address | None = None
-    """Where other nodes send packets for this one. None: what the daemon advertises."""
-    vni: int = 87
-    port: int = 6785
-    mtu: int | None = None
+    mode: Annotated[str, one_of("auto", "direct", "vxlan")] = "auto"
+    node_address: Annotated[IPv4Address | IPv6Address | None, _address] = None
+    """Where other nodes send packets for this one. None: the address that the daemon advertises."""
+    vni: Annotated[int, _whole(1, 2**24 - 1)] = 87
+    port: Annotated[int, _whole(1, 65535)] = 6785
+    mtu: Annotated[int | None, _whole(576, 65535)] = None
     """MTU of the tunnel and of pods. None: the largest that the network between nodes allows."""
-    masquerade: bool = True
+    masquerade: Switch = True
     """The default for pools without this setting."""
-    masquerade_except: tuple[IPv4Network | IPv6Network, ...] = ()
+    masquerade_except: Annotated[tuple[IPv4Network | IPv6Network, ...], _networks] = ()
     """Networks towards which pods keep their addresses."""
-    forward_accept: bool = True
-    close_ports: bool = True
+    forward_accept: Switch = True
+    close_ports: Switch = True
     """Whether pods are kept from the ports of gossip and of the tunnel."""
-    protocol: int = 87
-    metric: int = 2087
-    export_table: int | None = None
+    protocol: Annotated[int, _whole(5, 255)] = 87
+    metric: Annotated[int, _whole(1, 2**32 - 1)] = 2087
+    export_table: Annotated[int | None, _whole(1, 2**32 - 1)] = None
     """A routing table for this node's own ranges; None for no such table."""
-    interfaces: tuple[str, ...] = ()
+    interfaces: Annotated[tuple[str, ...], _patterns] = ()
     """Regular expressions for the whole names of interfaces that get addresses of Services. Empty: all."""
-    service_device: str = "kube-lb0"
+    service_device: Annotated[str, _device] = "kube-lb0"
     """The device for remote addresses of Services."""
-    gratuitous: bool = True
+    gratuitous: Switch = True
     """Whether the node tells its neighbours when it takes an address of a Service."""
-    probe: bool = True
+    probe: Switch = True
     """Whether the node first asks if another host has that address."""
-    ignore_exclude_label: bool = False
+    ignore_exclude_label: Switch = False
     """Whether the node announces although it has the label `exclude-from-external-load-balancers`."""
-    remote_needs_endpoints: bool = False
+    remote_needs_endpoints: Switch = False
     """Whether the node has a remote address only while one of its Services has a ready endpoint."""
-    socket: str = DEFAULT_SOCKET
-    log_format: str | None = None
-    """`json` or `console`. None: depends on whether the log goes to a terminal."""
-    log_level: str = "info"
+    socket: Socket = DEFAULT_SOCKET
+    log_format: LogFormat = None
+    log_level: LogLevel = "info"
 
 
 def load_routes(
@@ -78,7 +75,7 @@ def load_routes(
         ConfigError: one line for each problem.
     """
     problems: list[str] = []
-    values = Section(ROUTES_TABLE, _PARSERS).read(flags, environ, file, problems)
+    values = _SECTION.read(flags, environ, file, problems)
     if not problems and not values.get("pools") and not may_be_none:
         problems.append(
             "no pool is to be routed: name one with --pool, $WEAVEIPAM_ROUTES_POOLS, or pools in the table "
@@ -91,7 +88,7 @@ def load_routes(
 
 def routes_problems(table: object, where: str) -> list[str]:
     """A sentence for each problem of a table `[routes]`. `where` is its place in the file."""
-    return Section(ROUTES_TABLE, _PARSERS).problems(table, where)
+    return _SECTION.problems(table, where)
 
 
 def _whole(least: int, greatest: int) -> Callable[[object], int]:
@@ -102,6 +99,14 @@ def _whole(least: int, greatest: int) -> Callable[[object], int]:
         raise ValueError(f"expected a whole number of {least} to {greatest}, not {value!r}")
 
     return parse
+
+
+def _names(value: object) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(normal("texts", value)))
+
+
+def _address(value: object) -> IPv4Address | IPv6Address:
+    return ip_address(str(value))
 
 
 def _patterns(value: object) -> tuple[str, ...]:
@@ -137,28 +142,4 @@ def _device(value: object) -> str:
     raise ValueError(f"expected the name of a device, with up to 15 letters, digits and _.-, not {value!r}")
 
 
-_PARSERS: Mapping[str, Callable[[object], Any]] = {
-    "pools": lambda value: tuple(dict.fromkeys(normal("texts", value))),
-    "mode": one_of("auto", "direct", "vxlan"),
-    "node_address": lambda value: ip_address(str(value)),
-    "vni": _whole(1, 2**24 - 1),
-    "port": _whole(1, 65535),
-    "mtu": _whole(576, 65535),
-    "masquerade": partial(normal, "switch"),
-    "masquerade_except": _networks,
-    "forward_accept": partial(normal, "switch"),
-    "close_ports": partial(normal, "switch"),
-    "protocol": _whole(5, 255),
-    "metric": _whole(1, 2**32 - 1),
-    "export_table": _whole(1, 2**32 - 1),
-    "interfaces": _patterns,
-    "service_device": _device,
-    "gratuitous": partial(normal, "switch"),
-    "probe": partial(normal, "switch"),
-    "ignore_exclude_label": partial(normal, "switch"),
-    "remote_needs_endpoints": partial(normal, "switch"),
-    "socket": partial(normal, "text"),
-    "log_format": one_of("json", "console"),
-    "log_level": one_of("debug", "info", "warning", "error"),
-}
-"""By the names of `RoutesConfig`."""
+_SECTION = Section(ROUTES_TABLE, parsers_of(RoutesConfig))

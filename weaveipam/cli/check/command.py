@@ -22,7 +22,7 @@ from weaveipam.cli.check.network_probes import network_document, probe_problems,
 from weaveipam.cli.check.notices import notices
 from weaveipam.cli.common import EXIT_PROBLEMS, Failure, ask, ask_entries, common
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.watch_and_wait import repeat_until, waiting, watchable
+from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
 from weaveipam.client.blocking import query_of
 from weaveipam.errors import ConfigError
 
@@ -43,7 +43,7 @@ TWICE_MAX = 100
 @click.command()
 @click.option("--all", "everywhere", is_flag=True, help="Check every daemon, and compare them.")
 @click.option("--network", is_flag=True, help="Send packets between the nodes, and show their times.")
-@waiting("there are no problems")
+@wait_options("there are no problems")
 @watchable
 def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> None:
     """
@@ -65,7 +65,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     document: list[dict[str, Any]] = []
     probed: dict[str, Any] = {}
 
-    def look() -> str:
+    def attempt() -> str:
         if network:
             answer = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)
             probed.update(network_document(answer))
@@ -81,7 +81,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         document.extend({**nodes, **problem} for problem in _of_kubernetes())
         return "there are problems" if document else ""
 
-    repeat_until(look, timeout if wait else 0)
+    repeat_until(attempt, timeout if wait else 0)
     rows = [{**problem, "node": _one_or_number(problem.get("nodes"))} for problem in document]
     tables = [Table(PROBLEM_COLUMNS, rows)] if document else []
     facts = {} if document else {"problems": "none"}

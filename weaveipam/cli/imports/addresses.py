@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import sys
-import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -13,13 +11,10 @@ from typing import Any, NamedTuple
 from cni.keys import attachment_key
 from ring.address import Family, Range, format_address, parse_address, parse_range
 from weaveipam.cli.common import Failure, Refused, ask
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Progress, Table, emit
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.entries import Address, Attachment, Findings, ImportClaim, claims_of
-
-PROGRESS_S = 2.0
-"""Seconds between two messages about the progress."""
 
 COLUMNS = "address key reason detail where"
 POOL_COLUMNS = "name ranges outcome detail?"
@@ -38,7 +33,7 @@ class Outcome(StrEnum):
     FAILED = "failed"
 
 
-class Why(NamedTuple):
+class Obstacle(NamedTuple):
     """Why an address cannot be taken over."""
 
     reason: str
@@ -63,17 +58,6 @@ class ImportOptions:
     """Whether to claim nothing, and only predict the result."""
 
 
-def take(found: Findings, options: ImportOptions) -> None:
-    """
-    Claims the addresses that were found, and prints the results. Without addresses it needs no daemon.
-
-    Raises:
-        Failure: an address could not be taken over, or the daemon is not ready.
-    """
-    rows = claim_all(found, options)
-    show(found.facts, rows, dry_run=options.dry_run)
-
-
 def claim_all(
     found: Findings, options: ImportOptions, planned: Sequence[tuple[Family, Range]] = ()
 ) -> list[dict[str, Any]]:
@@ -81,8 +65,8 @@ def claim_all(
     Claims the addresses that were found, and returns a row for each.
 
     Args:
-        found: At another address manager.
-        options: Of the import.
+        found: The addresses that another address manager has given out. Without any, no daemon is needed.
+        options: The options of the command.
         planned: Addresses of pools that do not exist yet, in a dry run.
 
     Raises:
@@ -97,12 +81,15 @@ def claim_all(
 
     claims, faults = claims_of(found.entries, key_of)
     rows = [
-        _row(fault.address, None, Why("invalid", fault.detail), fault.where)
+        _row(fault.address, None, Obstacle("invalid", fault.detail), fault.where)
         for fault in (*found.faults, *faults)
     ]
     if claims:
         claimer = Claimer(options, planned)
-        rows += [row for claim in _counted(claims) for row in claimer.take(claim)]
+        progress = Progress(f"of {len(claims)} keys")
+        for claim in claims:
+            rows += claimer.take(claim)
+            progress.step()
     return rows
 
 
@@ -110,12 +97,7 @@ class Claimer:
     """Claims addresses at the daemon on this host. Reads its members, allocations and pools once."""
 
     def __init__(self, options: ImportOptions, planned: Sequence[tuple[Family, Range]] = ()) -> None:
-        """
-        Asks the daemon for its state. `planned` is as in `claim_all`.
-
-        Raises:
-            Failure: the daemon is not ready, or does not answer.
-        """
+        """Asks the daemon for its state. The arguments and errors are those of `claim_all`."""
         self._options = options
         self._planned = planned
         self._network = {} if options.network is None else {"network": options.network}
@@ -149,48 +131,51 @@ class Claimer:
         """
         allocated = self._allocated.get(claim.key, ())
         left = tuple(address for address in claim.addresses if address not in allocated)
-        whys = {address: why for address in left if (why := self._why_not(claim.key, address)) is not None}
-        left = tuple(address for address in left if address not in whys)
+        obstacles = {
+            address: why for address in left if (why := self._obstacle(claim.key, address)) is not None
+        }
+        left = tuple(address for address in left if address not in obstacles)
         if allocated and left:
             has = ", ".join(format_address(*address) for address in allocated)
-            whys |= dict.fromkeys(left, Why("conflict", f"the key has {has} already. Release that first"))
+            obstacles |= dict.fromkeys(
+                left, Obstacle("conflict", f"the key has {has} already. Release that first")
+            )
         elif left and not self._options.dry_run:
-            whys |= self._claim(claim, left)
+            obstacles |= self._claim(claim, left)
         return [
-            _row(place, claim.key, whys.get(place), where, is_held=place in allocated)
+            _row(place, claim.key, obstacles.get(place), where, is_held=place in allocated)
             for place, where in claim.places
         ]
 
-    def _why_not(self, key: str, address: Address) -> Why | None:
+    def _obstacle(self, key: str, address: Address) -> Obstacle | None:
         """The reason why an address cannot be claimed, as far as this daemon knows; None if there is none."""
-        if any(family is address[0] and address[1] in whole for family, whole in self._planned):
+        if is_in(address, self._planned):
             return None
         target = path_of("v1", "lookup", format_address(*address))
         try:
             found = ask("GET", target + query_of(**self._network))
         except Refused as refused:
-            return Why(refused.reason, refused.detail)
+            return Obstacle(refused.reason, refused.detail)
         allocation, pool, owner = found["allocation"], found["pool"], found["owner"]
         if allocation is not None and allocation["key"] != key:
-            return Why("in-use", f"key {allocation['key']} has it here")
+            return Obstacle("in-use", f"key {allocation['key']} has it here")
         if pool is None:
-            return Why("not-found", "no pool contains it")
+            return Obstacle("not-found", "no pool contains it")
         if self._options.pool not in {None, pool}:
-            return Why("invalid", f"it is in pool {pool}")
-        excluded = self._excluded.get(pool, ())
-        if any(family is address[0] and address[1] in addresses for family, addresses in excluded):
-            return Why("invalid", f"it is never allocated in pool {pool}")
+            return Obstacle("invalid", f"it is in pool {pool}")
+        if is_in(address, self._excluded.get(pool, ())):
+            return Obstacle("invalid", f"it is never allocated in pool {pool}")
         if key.startswith(PREFIX) and address in self._gateways.get(pool, ()):
-            return Why("invalid", f"it is the gateway of pool {pool}. Restart the pod")
+            return Obstacle("invalid", f"it is the gateway of pool {pool}. Restart the pod")
         if pool in self._disabled:
-            return Why("invalid", f"pool {pool} is disabled")
+            return Obstacle("invalid", f"pool {pool} is disabled")
         if owner is not None and (owner, found["owner_incarnation"]) not in self._alive:
             runs = any(name == owner for name, _ in self._alive)
             who = f"an earlier identity of {owner}" if runs else f"{owner}, which is unreachable"
-            return Why("not-owner", f"it is owned by {who}; weaveipam check says what helps")
+            return Obstacle("not-owner", f"it is owned by {who}; weaveipam check says what helps")
         return None
 
-    def _claim(self, claim: ImportClaim, addresses: tuple[Address, ...]) -> dict[Address, Why]:
+    def _claim(self, claim: ImportClaim, addresses: tuple[Address, ...]) -> dict[Address, Obstacle]:
         """
         Claims several addresses of a key in one request, because a key cannot get more later.
 
@@ -208,7 +193,7 @@ class Claimer:
                 return {address: refused}
         return dict.fromkeys(addresses, refused)
 
-    def _refusal(self, claim: ImportClaim, addresses: tuple[Address, ...]) -> Why | None:
+    def _refusal(self, claim: ImportClaim, addresses: tuple[Address, ...]) -> Obstacle | None:
         body = {
             "key": claim.key,
             "addresses": [format_address(*address) for address in addresses],
@@ -220,8 +205,13 @@ class Claimer:
         try:
             ask("POST", "/v1/allocations", body)
         except Refused as refused:
-            return Why(refused.reason, refused.detail)
+            return Obstacle(refused.reason, refused.detail)
         return None
+
+
+def is_in(address: Address, ranges: Iterable[tuple[Family, Range]]) -> bool:
+    """Whether one of the ranges contains the address."""
+    return any(address[0] is family and address[1] in addresses for family, addresses in ranges)
 
 
 def _addresses(allocation: Mapping[str, Any]) -> tuple[Address, ...]:
@@ -233,7 +223,7 @@ def _addresses(allocation: Mapping[str, Any]) -> tuple[Address, ...]:
 
 
 def _row(
-    address: Address | None, key: str | None, why: Why | None, where: str, *, is_held: bool = False
+    address: Address | None, key: str | None, why: Obstacle | None, where: str, *, is_held: bool = False
 ) -> dict[str, Any]:
     outcome = Outcome.HELD if is_held else Outcome.TAKEN if why is None else Outcome.FAILED
     return {
@@ -244,16 +234,6 @@ def _row(
         "detail": None if why is None else why.detail,
         "where": where,
     }
-
-
-def _counted(claims: Sequence[ImportClaim]) -> Iterator[ImportClaim]:
-    """The claims, with a message about the progress now and then."""
-    printed_at = time.monotonic()
-    for count, claim in enumerate(claims):
-        if time.monotonic() - printed_at >= PROGRESS_S:
-            printed_at = time.monotonic()
-            print(f"weaveipam: {count} of {len(claims)} keys", file=sys.stderr)
-        yield claim
 
 
 def show(
@@ -268,8 +248,8 @@ def show(
     Prints the results.
 
     Args:
-        facts: One line each.
-        rows: Of the addresses.
+        facts: Lines to print above the tables.
+        rows: One for each address.
         dry_run: Whether nothing was changed.
         pools: Rows of the pools, if the import creates pools.
         more: Further fields of the document.

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
-from weaveipam.cli.common import Refused, ask, ask_entries
-from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
+from weaveipam.cli.common import Refused, ask, ask_entries, note
+from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, is_in, show
 from weaveipam.cli.imports.pod_pools import PoolAdopter
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.requests import Reason
@@ -18,20 +17,20 @@ from weaveipam.integrations.migration.entries import Address, Attachment, Findin
 
 LOOP = """\
   for pod in $(kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name); do
-    kubectl -n kube-system exec -i "$pod" -c weaveipam -- weaveipam import {what} - < {what}.json
+    kubectl -n kube-system exec -i "$pod" -c weaveipam -- weaveipam import {source} - < {source}.json
   done"""
 """Imports the addresses of all nodes on Kubernetes."""
 
 
-def adopt(found: SourceCluster, options: ImportOptions, node: str | None, what: str) -> None:
+def import_cluster(found: SourceCluster, options: ImportOptions, node: str | None, source: str) -> None:
     """
     Creates the pools that are missing, claims the addresses in use on a node, and prints the results.
 
     Args:
-        found: At the other address manager.
-        options: Of the import.
-        node: Its name there; None if it is that of this daemon.
-        what: The name of the other address manager, as in the command.
+        found: The pools and addresses of the other address manager.
+        options: The options of the command.
+        node: The name that this node has there; None if it is that of this daemon.
+        source: The name of the other address manager, as in the command.
 
     Raises:
         Failure: a pool or an address could not be taken over, or the daemon is not ready.
@@ -39,8 +38,8 @@ def adopt(found: SourceCluster, options: ImportOptions, node: str | None, what: 
     name = node or ask("GET", "/v1/status")["name"]
     adopter = PoolAdopter(options)
     withheld = adopter.withheld()
-    others = _Elsewhere(
-        (entry for entry in found.entries if entry.node != name and not _is_in(entry.address, withheld)),
+    others = _OtherNodes(
+        (entry for entry in found.entries if entry.node != name and not is_in(entry.address, withheld)),
         options.network or DEFAULT_NETWORK,
     )
     is_last = others.are_allocated()
@@ -56,7 +55,7 @@ def adopt(found: SourceCluster, options: ImportOptions, node: str | None, what: 
     elsewhere = found.elsewhere(name)
     facts = {"node": name, **found.facts, **_facts(entries, elsewhere, is_last=is_last)}
     if elsewhere:
-        _advise(elsewhere, options, what, "" if entries else name)
+        _advise(elsewhere, options, source, "" if entries else name)
     more = {"node": name, "elsewhere": dict(elsewhere), "complete": is_complete}
     show(facts, rows, dry_run=options.dry_run, pools=pools, **more)
 
@@ -68,15 +67,11 @@ def _needed(
     return tuple(
         entry
         for entry in entries
-        if isinstance(entry.holder, Attachment) or not _is_in(entry.address, excluded)
+        if isinstance(entry.holder, Attachment) or not is_in(entry.address, excluded)
     )
 
 
-def _is_in(address: Address, ranges: Iterable[tuple[Family, Range]]) -> bool:
-    return any(address[0] is family and address[1] in addresses for family, addresses in ranges)
-
-
-class _Elsewhere:
+class _OtherNodes:
     """Addresses in use on other nodes."""
 
     def __init__(self, entries: Iterable[SourceEntry], network: str) -> None:
@@ -99,7 +94,7 @@ def _is_unavailable(row: Mapping[str, Any], withheld: Collection[tuple[Family, R
     """Whether no new pod can get the address in a row, although the import has failed to take it over."""
     if row.get("address") is None:  # a pool, or an object that cannot be read
         return False
-    return row["reason"] == Reason.IN_USE or _is_in(parse_address(row["address"]), withheld)
+    return row["reason"] == Reason.IN_USE or is_in(parse_address(row["address"]), withheld)
 
 
 def _is_allocated(address: Address, network: str) -> bool:
@@ -143,12 +138,12 @@ def _facts(
     return facts
 
 
-def _advise(elsewhere: Mapping[str, int], options: ImportOptions, what: str, idle: str) -> None:
+def _advise(elsewhere: Mapping[str, int], options: ImportOptions, source: str, idle: str) -> None:
     """Says how to import the other addresses. `idle` is the node if it has none, otherwise empty."""
     if options.dry_run:
-        loop = LOOP.format(what=what)
-        print(f"weaveipam: run the import on every node. On Kubernetes:\n{loop}", file=sys.stderr)
+        loop = LOOP.format(source=source)
+        note(f"run the import on every node. On Kubernetes:\n{loop}")
     if idle:
         other = min(filter(None, elsewhere), default="NAME")
         advice = f"If this node has another name there, add --node, for example --node {other}"
-        print(f"weaveipam: no address is in use on node {idle}. {advice}", file=sys.stderr)
+        note(f"no address is in use on node {idle}. {advice}")

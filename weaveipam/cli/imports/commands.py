@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-from weaveipam.cli.common import Failure, ask, common
-
-F = TypeVar("F", bound=Callable[..., Any])
+from weaveipam.cli.common import Failure, ask, common, failing_on
+from weaveipam.cli.flags import combined
+from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
+from weaveipam.cli.imports.cluster_import import import_cluster
+from weaveipam.cli.imports.service_pools import create_pools
+from weaveipam.integrations.migration import calico, hostlocal, metallb, whereabouts
+from weaveipam.integrations.migration.address_list import read_list
+from weaveipam.integrations.migration.entries import Findings, FormatError
+from weaveipam.integrations.migration.weave import read_weave
 
 FILE_BYTES_MAX = 256 << 20
 """Most bytes of a file that is read whole. Weave Net's file has some hundred bytes for each address."""
@@ -19,27 +26,19 @@ FILES_MAX = 1 << 20
 """Most files in a directory. host-local has one for each address of a host."""
 
 _cni_network = functools.partial(click.option, "--cni-network", metavar="NAME")
-_ifname = click.option(
+_ifname = functools.partial(
+    click.option,
     "--ifname",
     metavar="NAME",
-    default="eth0",
     show_default=True,
     help="The interface of containers whose interface was not recorded.",
 )
-
-
-def _options(function: F) -> F:
-    """Adds the options that all imports have."""
-    for option in (
-        click.option("--durable", is_flag=True, help="Also survive a power cut."),
-        click.option("--dry-run", is_flag=True, help="Only show the result for each address."),
-        click.option(
-            "--pool", metavar="NAME", help="Only from this pool. Default: every pool of the network."
-        ),
-        click.option("--network", metavar="NAME", help="The network instance. Default: default."),
-    ):
-        function = option(function)
-    return function
+_options = combined(
+    click.option("--network", metavar="NAME", help="The network instance. Default: default."),
+    click.option("--pool", metavar="NAME", help="Only from this pool. Default: every pool of the network."),
+    click.option("--dry-run", is_flag=True, help="Only show the result for each address."),
+    click.option("--durable", is_flag=True, help="Also survive a power cut."),
+)
 
 
 @common(remote=False)
@@ -62,21 +61,18 @@ def imports() -> None:
 @imports.command("host-local")
 @click.argument("directory", metavar="DIR", type=click.Path(path_type=Path, exists=True, file_okay=False))
 @_cni_network(help="The CNI network's name. Default: the name of the directory.")
-@_ifname
+@_ifname(default="eth0")
 @_options
-def host_local(*, directory: Path, cni_network: str | None, ifname: str, **options: Any) -> None:
+def from_host_local(*, directory: Path, cni_network: str | None, **options: Any) -> None:
     """
     Take over the addresses of the CNI plugin host-local.
 
     DIRECTORY is that of one network. The keys are those that the CNI program uses for the same containers, so
     deleting the containers releases the addresses.
     """
-    from weaveipam.integrations.migration.hostlocal import FILE_BYTES_MAX as SIZE_MAX  # noqa: PLC0415 - help is quick
-    from weaveipam.integrations.migration.hostlocal import read_directory  # noqa: PLC0415 - as above
-
-    heads = ((path, _head(path, SIZE_MAX + 1)) for path in _files(directory))
-    found = read_directory((path.name, str(path), head) for path, head in heads if head is not None)
-    _take(found, cni_network or directory.resolve().name, ifname, **options)
+    heads = ((path, _head(path, hostlocal.FILE_BYTES_MAX + 1)) for path in _files(directory))
+    found = hostlocal.read_directory((path.name, str(path), head) for path, head in heads if head is not None)
+    _claim(found, ImportOptions(cni_network=cni_network or directory.resolve().name, **options))
 
 
 @common(
@@ -87,9 +83,9 @@ def host_local(*, directory: Path, cni_network: str | None, ifname: str, **optio
 @imports.command("weave")
 @click.argument("file", metavar="FILE", type=click.File("rb"))
 @_cni_network(default="weave", show_default=True, help="The CNI network's name.")
-@_ifname
+@_ifname(default="eth0")
 @_options
-def weave(*, file: Any, cni_network: str, ifname: str, **options: Any) -> None:
+def from_weave(*, file: Any, **options: Any) -> None:
     """
     Take over the addresses that the daemon of Weave Net on this host has given out.
 
@@ -98,14 +94,9 @@ def weave(*, file: Any, cni_network: str, ifname: str, **options: Any) -> None:
     their addresses. With the store or the JSON of `weave report`, the command also prints the range to
     configure.
     """
-    from weaveipam.integrations.migration.entries import FormatError  # noqa: PLC0415 - help is quick
-    from weaveipam.integrations.migration.weave import read_weave  # noqa: PLC0415 - as above
-
-    try:
+    with failing_on(FormatError):
         found = read_weave(_whole(file), file.name)
-    except FormatError as error:
-        raise Failure(str(error)) from None
-    _take(found, cni_network, ifname, **options)
+    _claim(found, ImportOptions(**options))
 
 
 @common(
@@ -116,7 +107,7 @@ def weave(*, file: Any, cni_network: str, ifname: str, **options: Any) -> None:
 @imports.command("addresses")
 @click.argument("file", metavar="FILE", type=click.File("rb"))
 @_options
-def addresses(*, file: Any, **options: Any) -> None:
+def from_addresses(*, file: Any, **options: Any) -> None:
     """
     Take over a list of addresses in use.
 
@@ -125,12 +116,10 @@ def addresses(*, file: Any, **options: Any) -> None:
     spreadsheets work too: a first line such as ip,name,comment names the columns. FILE may be - for standard
     input.
     """
-    from weaveipam.integrations.migration.address_list import read_list  # noqa: PLC0415 - help is quick
-
-    _take(read_list(_whole(file), file.name), "", "", **options)
+    _claim(read_list(_whole(file), file.name), ImportOptions(cni_network="", ifname="", **options))
 
 
-_objects = click.argument("files", metavar="[FILE]...", type=click.File("rb"), nargs=-1)
+_object_files = click.argument("files", metavar="[FILE]...", type=click.File("rb"), nargs=-1)
 _node = click.option(
     "--node", metavar="NAME", help="The name of this node in the cluster. Default: the name of the daemon."
 )
@@ -142,12 +131,12 @@ _node = click.option(
     remote=False,
 )
 @imports.command("calico")
-@_objects
+@_object_files
 @_node
 @_cni_network(default="weaveipam", show_default=True, help="The CNI network that replaces Calico's.")
-@_ifname
+@_ifname(default="eth0")
 @_options
-def calico(*, files: tuple[Any, ...], **options: Any) -> None:
+def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> None:
     """
     Take over the pools of Calico, and the addresses that it has given to the pods of this node.
 
@@ -155,11 +144,9 @@ def calico(*, files: tuple[Any, ...], **options: Any) -> None:
     for standard input, has IPPool, IPReservation and IPAMBlock objects, as kubectl prints them. Without a
     file, the command reads them from the API server that $KUBECONFIG names, or from that of the pod.
     """
-    from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - help is quick
-    from weaveipam.integrations.migration.calico import KINDS, PLACES, read_calico  # noqa: PLC0415 - as above
-
-    found = from_files(files, _whole) if files else from_server(dict.fromkeys(KINDS, PLACES))
-    _adopt("calico", functools.partial(read_calico, found), **options)
+    with _with_advice("calico"):
+        found = calico.read_calico(_objects(files, dict.fromkeys(calico.KINDS, calico.PLACES)))
+    import_cluster(found, ImportOptions(**options), node, "calico")
 
 
 @common(
@@ -168,18 +155,14 @@ def calico(*, files: tuple[Any, ...], **options: Any) -> None:
     remote=False,
 )
 @imports.command("whereabouts")
-@_objects
+@_object_files
 @_node
 @_cni_network(help="The CNI network of addresses whose network is not recorded.")
-@click.option(
-    "--ifname",
-    metavar="NAME",
-    default="net1",
-    show_default=True,
-    help="The interface of containers whose interface was not recorded.",
-)
+@_ifname(default="net1")
 @_options
-def whereabouts(*, files: tuple[Any, ...], node: str | None, cni_network: str | None, **options: Any) -> None:
+def from_whereabouts(
+    *, files: tuple[Any, ...], node: str | None, cni_network: str | None, **options: Any
+) -> None:
     """
     Take over the ranges of whereabouts, and the addresses that it has given to the pods of this node.
 
@@ -187,13 +170,11 @@ def whereabouts(*, files: tuple[Any, ...], node: str | None, cni_network: str | 
     objects, as kubectl prints them. Without a file, the command reads them from the API server that
     $KUBECONFIG names, or from that of the pod.
     """
-    from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - help is quick
-    from weaveipam.integrations.migration.whereabouts import PLACES, read_whereabouts, shortened  # noqa: PLC0415 - as above
-
     node = node or ask("GET", "/v1/status")["name"]
-    found = from_files(files, _whole) if files else from_server(PLACES, shortened, pods_of=node)
-    read = functools.partial(read_whereabouts, found)
-    _adopt("whereabouts", read, node=node, cni_network=cni_network or "", **options)
+    objects = _objects(files, whereabouts.PLACES, keep=whereabouts.shortened, pods_of=node)
+    with _with_advice("whereabouts"):
+        found = whereabouts.read_whereabouts(objects)
+    import_cluster(found, ImportOptions(cni_network=cni_network or "", **options), node, "whereabouts")
 
 
 @common(
@@ -202,9 +183,9 @@ def whereabouts(*, files: tuple[Any, ...], node: str | None, cni_network: str | 
     remote=False,
 )
 @imports.command("metallb")
-@_objects
+@_object_files
 @click.option("--dry-run", is_flag=True, help="Only show the result for each pool.")
-def metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
+def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
     """
     Take over the pools of MetalLB, as pools for Services.
 
@@ -213,38 +194,30 @@ def metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
     that $KUBECONFIG names, or from that of the pod. It lists all objects and settings that have no
     equivalent here, and changes no pool that exists.
     """
-    from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - help is quick
-    from weaveipam.cli.imports.service_pools import create_pools  # noqa: PLC0415 - as above
-    from weaveipam.integrations.migration.metallb import KINDS, VERSIONS, read_metallb  # noqa: PLC0415 - as above
-
-    found = from_files(files, _whole) if files else from_server(dict.fromkeys(KINDS, VERSIONS))
-    create_pools(_read("metallb", functools.partial(read_metallb, found)), dry_run=dry_run)
+    with _with_advice("metallb"):
+        found = metallb.read_metallb(_objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS)))
+    create_pools(found, dry_run=dry_run)
 
 
-def _adopt(what: str, read: Callable[[], Any], *, node: str | None, **options: Any) -> None:
-    """Takes over the pools, and the addresses of a node."""
-    from weaveipam.cli.imports.addresses import ImportOptions  # noqa: PLC0415 - as above
-    from weaveipam.cli.imports.cluster_import import adopt  # noqa: PLC0415 - help is quick
+def _objects(files: Sequence[Any], places: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
+    """The Kubernetes objects in the files. Without files, those that `from_server` returns."""
+    from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - slow to import
 
-    adopt(_read(what, read), ImportOptions(**options), node, what)
+    return from_files(files, _whole) if files else from_server(places, **more)
 
 
-def _read(what: str, read: Callable[[], Any]) -> Any:
-    """The result of a reader of objects. Raises Failure."""
-    from weaveipam.integrations.migration.entries import FormatError  # noqa: PLC0415 - help is quick
-
+@contextmanager
+def _with_advice(source: str) -> Iterator[None]:
+    """Converts an error in the objects to a `Failure` that names the help of the command."""
     try:
-        return read()
+        yield
     except FormatError as error:
-        raise Failure(
-            str(error), f"For the objects that are needed: weaveipam import {what} --help"
-        ) from None
+        advice = f"For the objects that are needed: weaveipam import {source} --help"
+        raise Failure(str(error), advice) from None
 
 
-def _take(found: Any, cni_network: str, ifname: str, **options: Any) -> None:
-    from weaveipam.cli.imports.addresses import ImportOptions, take  # noqa: PLC0415 - help is quick
-
-    take(found, ImportOptions(cni_network=cni_network, ifname=ifname, **options))
+def _claim(found: Findings, options: ImportOptions) -> None:
+    show(found.facts, claim_all(found, options), dry_run=options.dry_run)
 
 
 def _files(directory: Path) -> list[Path]:

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
-import sys
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from weaveipam.cli.common import Failure
+from weaveipam.cli.common import Failure, note
+from weaveipam.cli.output import Progress
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_environment
 from weaveipam.kube.client import PODS, ApiError, Client, Keep, Kind, NotFoundError, Object
 from weaveipam.kube.manifests import read_objects
 
-PROGRESS_S = 2.0
-"""Seconds between two messages about the progress."""
 SLOW_BYTES = 4 << 20
 """Reading a larger file takes seconds."""
 
@@ -32,7 +29,7 @@ def from_files(files: Sequence[Any], read: Callable[[Any], bytes]) -> list[Objec
     for file in files:
         content = read(file)
         if len(content) > SLOW_BYTES:
-            print(f"weaveipam: reading {file.name}, {len(content) >> 20} MiB", file=sys.stderr)
+            note(f"reading {file.name}, {len(content) >> 20} MiB")
         try:
             found += read_objects(content)
         except ValueError as error:
@@ -65,14 +62,10 @@ def from_server(
 
 async def _listed(places: Mapping[str, Sequence[str]], keep: Keep, pods_of: str) -> list[Object]:
     found: list[Object] = []
-    count, printed_at = 0, time.monotonic()
+    progress = Progress("objects read")
 
     def counted(item: Object) -> Object:
-        nonlocal count, printed_at
-        count += 1
-        if time.monotonic() - printed_at >= PROGRESS_S:
-            printed_at = time.monotonic()
-            print(f"weaveipam: {count} objects read", file=sys.stderr)
+        progress.step()
         return keep(item)
 
     async with Client(from_environment(os.environ)) as client:

@@ -35,7 +35,7 @@ class PoolAdopter:
         """The addresses of pools that a dry run did not create."""
 
     def excluded(self) -> list[tuple[Family, Range]]:
-        """Addresses that nobody can get."""
+        """Addresses that are never allocated."""
         return [parse_range(text) for pool in self._pools.values() for text in pool["excluded"]]
 
     def withheld(self) -> list[tuple[Family, Range]]:
@@ -78,7 +78,7 @@ class PoolAdopter:
                 return
 
     def _create(self, wanted: SourcePool, ranges: list[str]) -> str:
-        """Creates a pool. Returns why that is refused, otherwise nothing."""
+        """Creates a pool. Returns why that is refused, or an empty string."""
         reserved = texts(wanted.family, union((*wanted.reserved, *wanted.busy)))
         settings = {"name": wanted.name, "ranges": ranges, **wanted.settings}
         settings["reserve"] = [*settings.get("reserve", ()), *reserved]

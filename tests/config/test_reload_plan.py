@@ -13,8 +13,8 @@ from weaveipam.config.config import Config, load
 from weaveipam.config.options import OPTIONS
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.reload_plan import (
-    Plan,
     PoolOutcome,
+    ReloadPlan,
     applied_to,
     option_values,
     plan,
@@ -42,7 +42,7 @@ def table(name: str, *ranges: str, **more: Any) -> dict[str, Any]:
     return {"name": name, "ranges": list(ranges), **more}
 
 
-def steps(found: Plan) -> list[tuple[str, str]]:
+def steps(found: ReloadPlan) -> list[tuple[str, str]]:
     """The planned changes of pools, in order."""
     return [("create" if step.base is None else "change", step.wanted.name) for step in found.steps]
 

@@ -1,4 +1,4 @@
-"""The command line, and the code that puts a daemon together."""
+"""The commands and their output. `program` lists the module of each command."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from types import MappingProxyType
 MARKS: Mapping[str, bytes] = MappingProxyType(
     {"ring": b"The ring of weaveipam", "cni": b"The CNI plugin of weaveipam"}
 )
-"""How the `__init__.py` of our packages begins whose names other projects on PyPI use too."""
+"""The beginning of the `__init__.py` of each package whose name another project on PyPI has too."""
 
 
 def main() -> None:

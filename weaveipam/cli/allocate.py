@@ -22,10 +22,7 @@ _key = click.option(
     "--key", metavar="KEY", required=True, help="Names the user of the address: 1 to 512 bytes of UTF-8."
 )
 _network = click.option(
-    "--network",
-    metavar="NAME",
-    shell_complete=complete_network,
-    help="The network instance. Default: default.",
+    "--network", metavar="NAME", shell_complete=complete_network, help="The network. Default: default."
 )
 _kind = click.option(
     "--kind",

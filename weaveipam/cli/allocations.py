@@ -18,19 +18,18 @@ from weaveipam.client.blocking import path_of, query_of
 ALLOCATION_COLUMNS = (
     "key range pool network prefix_length gateway node? durable+ ttl+ expires_at+ since+ labels?"
 )
-"""For one allocation."""
 LIST_COLUMNS = (
     "range pod_or_key node? since pool key+ network+ prefix_length+ gateway+ durable+ ttl+ expires_at+ "
     "labels+"
 )
-"""For allocations of several users."""
+"""The columns for allocations of several users."""
 FREE_COLUMNS = "range key? pool owner owner_incarnation+"
-"""For an address that is not in use, so it has no key."""
+"""The columns for an address that is not in use."""
 SET_APART = {
     "gateways": "as the gateway of its pool",
     "excluded": "no, and its pool never allocates it",
 }
-"""How addresses in these lists of a pool are used, if no key has them."""
+"""The answer to "in use" for the addresses in these fields of a pool, if no key has them."""
 NOT_KNOWN = "not known, as a member that may have it does not answer"
 
 
@@ -75,7 +74,7 @@ def allocations(*, pool: str | None, namespace: str | None, node: str | None, ev
     "--network",
     metavar="NAME",
     shell_complete=complete_network,
-    help="The network instance. Default: default for addresses, and all of them for keys and pods.",
+    help="The network. Default: default for addresses, and all of them for keys and pods.",
 )
 @watchable
 def lookup(subject: str, network: str | None) -> None:
@@ -92,7 +91,7 @@ def lookup(subject: str, network: str | None) -> None:
         emit(document, Table(f"{LIST_COLUMNS} owner+ owner_incarnation+", rows))
     elif document["pool"] is None:
         who = "no member that answered" if document["unanswered"] else "no member"
-        raise Failure(f"not-found: {who} has {_meant(subject)}")
+        raise Failure(f"not-found: {who} has {_not_found(subject)}")
     else:
         address = parse_address(subject)
         answer = NOT_KNOWN if document["unanswered"] else "no"
@@ -102,7 +101,7 @@ def lookup(subject: str, network: str | None) -> None:
 
 
 def _set_apart(name: str, address: tuple[Family, int]) -> str | None:
-    """How an address is used that clients do not get. None: they get it."""
+    """The text in `SET_APART` for an address of a pool; None if clients can get it."""
     pools = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
     for field, use in SET_APART.items():
         ranges = [parse_range(text) for pool in pools for text in pool[field]]
@@ -111,8 +110,8 @@ def _set_apart(name: str, address: tuple[Family, int]) -> str | None:
     return None
 
 
-def _meant(subject: str) -> str:
-    """A key or pod that nobody has, with the command that may help."""
+def _not_found(subject: str) -> str:
+    """Describes a key or pod that was not found, with the command that may help."""
     address = _address_in(subject)
     if address is not None:
         return f"a key {subject}. To look up the address: weaveipam lookup {address}"

@@ -1,4 +1,4 @@
-"""Requests that other daemons answer as well."""
+"""Requests below `/v1/cluster`, and the words for members that do not answer them."""
 
 from __future__ import annotations
 

@@ -23,6 +23,7 @@ from weaveipam.cli.flags import (
     common_options,
     timeout_option,
 )
+from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
 from weaveipam.errors import WeaveipamError
 
 if TYPE_CHECKING:
@@ -185,7 +186,7 @@ def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> 
     Sends a request to the daemon, and returns the decoded JSON of its answer.
 
     Args:
-        method: Of HTTP.
+        method: The HTTP method.
         target: Path and query.
         body: Sent as JSON.
         waits_s: How long the daemon may wait before it answers, as the request says.
@@ -216,8 +217,6 @@ def ask_entries(target: str) -> Iterator[tuple[str, Any]]:
 @contextmanager
 def _failures() -> Iterator[None]:
     """Converts errors of the client to messages for users."""
-    from weaveipam.client.errors import RefusedError, UnreachableError  # noqa: PLC0415 - as above
-
     try:
         yield
     except RefusedError as error:
@@ -231,7 +230,7 @@ def _failures() -> Iterator[None]:
 
 def _ask_bundle(file: str, method: str, target: str) -> Any:
     """The answer in a support bundle."""
-    from weaveipam.client.bundle import BundleError, read_bundle  # noqa: PLC0415 - as above
+    from weaveipam.client.bundle import BundleError, read_bundle  # noqa: PLC0415 - slow to import
 
     with failing_on(BundleError):
         return read_bundle(file).ask(method, target)
@@ -245,20 +244,18 @@ def ask_members(
 
     Says on standard error if the decision waits for a dead member.
     """
-    from weaveipam.client.blocking import query_of  # noqa: PLC0415 - as above
+    from weaveipam.client.blocking import query_of  # noqa: PLC0415 - slow to import
 
     answered = threading.Event()
-    threading.Thread(target=_tell_if_stalled, args=(client(), timeout_s, answered), daemon=True).start()
+    threading.Thread(target=_report_stalls, args=(client(), timeout_s, answered), daemon=True).start()
     try:
         return ask(method, path + query_of(wait=f"{timeout_s:g}", **parameters), body, waits_s=timeout_s)
     finally:
         answered.set()
 
 
-def _tell_if_stalled(daemon: Client, timeout_s: float, answered: threading.Event) -> None:
+def _report_stalls(daemon: Client, timeout_s: float, answered: threading.Event) -> None:
     """Prints each new reason for which changes wait, until the request is answered."""
-    from weaveipam.client.errors import DaemonError  # noqa: PLC0415 - as above
-
     goes_on = f"the command goes on by itself if the answer comes within {timeout_s:g} s"
     told: set[str] = set()
     while not answered.wait(STALLED_POLL_S):

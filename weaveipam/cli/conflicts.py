@@ -57,7 +57,7 @@ def conflicts(context: click.Context) -> None:
     required=True,
     help="The daemon that should own the range.",
 )
-@click.option("--network", metavar="NAME", help="The network instance. Default: default.")
+@click.option("--network", metavar="NAME", help="The network. Default: default.")
 def resolve(*, contested: str, owner: str, network: str | None) -> None:
     """
     Say which daemon owns a range.

@@ -83,10 +83,12 @@ def controller(  # noqa: PLR0913 - one for each option
     log_format: Literal["json", "console"] | None,
 ) -> None:
     """
-    Follow the nodes and pools of a Kubernetes cluster.
+    Serve a Kubernetes cluster: its nodes, pools, Services, machines and network instances.
 
     It removes the daemons of deleted nodes, so that other daemons take over their addresses, and keeps pools
     and WeavePool objects equal. With deploy/services, it gives addresses to Services of type LoadBalancer.
+    It also serves the claims of Cluster API and Metal3, and the network instances of Nephio, if their kinds
+    are installed.
 
     You can run several controllers: one of them works, and the others wait. Each
     needs the daemon on its host and the API server, with the pod's own account or $KUBECONFIG. Logs go to

@@ -1,4 +1,4 @@
-"""The command that shows what has happened."""
+"""The command that shows the events of a daemon."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from weaveipam.client.blocking import query_of
 
 COLUMNS = "at level+ event+ text"
 WAIT_S = 60.0
-"""How long one request waits for an event."""
+"""Seconds for which one request waits for an event."""
 PAUSE_S = 1.0
-"""Between two attempts to reach a daemon that has ended."""
+"""Seconds between two attempts to reach a daemon that has ended."""
 
 
 @common(

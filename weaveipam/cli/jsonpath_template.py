@@ -17,14 +17,14 @@ import jsonpath
 
 Path: TypeAlias = jsonpath.JSONPath | jsonpath.CompoundJSONPath
 
-Node: TypeAlias = "str | Path | Repeated"
+Piece: TypeAlias = "str | Path | Repeated"
 
 
 class Repeated(NamedTuple):
     """The part between `{range PATH}` and `{end}`."""
 
     path: Path
-    nodes: list[Node]
+    pieces: list[Piece]
 
 
 _QUOTED = r"""\"(?:\\.|[^\"\\])*\"|'(?:\\.|[^'\\])*'"""
@@ -33,7 +33,7 @@ _DOTTED = re.compile(r"\.((?:[^.\[\]\\\s]|\\.)*\\\.(?:[^.\[\]\\\s]|\\.)*)")
 """A field whose name contains dots, which are written with a backslash."""
 
 
-def parse_template(text: str) -> list[Node]:
+def parse_template(text: str) -> list[Piece]:
     """
     Parses a template, to be filled by `fill_template`.
 
@@ -42,19 +42,19 @@ def parse_template(text: str) -> list[Node]:
     """
     if "{" not in text:
         raise ValueError(f"write the path in braces: {{{text}}}")
-    nodes, at = _parse(text, 0, is_repeated=False)
+    pieces, at = _parse(text, 0, is_repeated=False)
     assert at == len(text)
-    return nodes
+    return pieces
 
 
-def fill_template(nodes: list[Node], document: Any) -> str:
+def fill_template(pieces: list[Piece], document: Any) -> str:
     """The text of a template for a document. Fields that are missing are empty."""
-    return "".join(_fill(nodes, document))
+    return "".join(_fill(pieces, document))
 
 
-def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Node], int]:
-    """The nodes from a position to the end of the part, and where that is."""
-    nodes: list[Node] = []
+def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Piece], int]:
+    """The pieces from a position to the end of the part, and where that is."""
+    pieces: list[Piece] = []
     while at < len(text):
         token = _TOKEN.match(text, at)
         if token is None:
@@ -62,20 +62,20 @@ def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Node], int]:
         at = token.end()
         expression = token[1]
         if expression is None:
-            nodes.append(token[2])
+            pieces.append(token[2])
         elif expression == "end" and is_repeated:
-            return nodes, at
+            return pieces, at
         elif expression.startswith("range "):
             path = _path(expression.removeprefix("range "))
             repeated, at = _parse(text, at, is_repeated=True)
-            nodes.append(Repeated(path, repeated))
+            pieces.append(Repeated(path, repeated))
         elif expression[:1] in {'"', "'"}:
-            nodes.append(_string(expression))
+            pieces.append(_string(expression))
         else:
-            nodes.append(_path(expression))
+            pieces.append(_path(expression))
     if is_repeated:
         raise ValueError("{end} is missing after {range}")
-    return nodes, at
+    return pieces, at
 
 
 def _string(expression: str) -> str:
@@ -102,15 +102,15 @@ def _path(expression: str) -> Path:
         raise ValueError(f"{{{expression}}}: {error.args[0]}") from None
 
 
-def _fill(nodes: list[Node], document: Any) -> Iterator[str]:
-    for node in nodes:
-        if isinstance(node, str):
-            yield node
-        elif isinstance(node, Repeated):
-            for value in _values(node.path, document):
-                yield from _fill(node.nodes, value)
+def _fill(pieces: list[Piece], document: Any) -> Iterator[str]:
+    for piece in pieces:
+        if isinstance(piece, str):
+            yield piece
+        elif isinstance(piece, Repeated):
+            for value in _values(piece.path, document):
+                yield from _fill(piece.pieces, value)
         else:
-            yield " ".join(map(_text, _values(node, document)))
+            yield " ".join(map(_text, _values(piece, document)))
 
 
 def _values(path: Path, document: Any) -> list[Any]:

@@ -20,7 +20,7 @@ from weaveipam.kube.client import ApiError, Client, ConflictError
 from weaveipam.kube.keys import KeySecret, Shared
 
 PAUSE_S = 2.0
-"""Seconds between two questions to all members."""
+"""Seconds between two requests to all members."""
 
 
 def rotate(timeout_s: float) -> None:

@@ -22,7 +22,7 @@ from weaveipam.core.forming.waiting_reasons import same_reason
 PATH = "/v1/leave"
 POLL_S = 0.25
 """Seconds between two requests. A daemon that has left answers for about two more seconds."""
-GIFT_COLUMNS = "heir network range size leases"
+TRANSFER_COLUMNS = "heir network range size leases"
 
 
 @common(
@@ -100,14 +100,14 @@ def _show(document: dict[str, Any]) -> None:
         facts["why"] = document["why"]
     tables = []
     if document["gifts"]:
-        tables.append(Table(GIFT_COLUMNS, document["gifts"]))
+        tables.append(Table(TRANSFER_COLUMNS, document["gifts"]))
     if document["obstacles"]:
         tables.append(allocation_table(document["obstacles"]))
     emit(document, *tables, facts=facts)
 
 
 def _progress(document: dict[str, Any]) -> str:
-    """One line: what is left, and what the daemon waits for."""
+    """One line with the remaining addresses, and the reason for which the daemon waits."""
     waits = ", ".join(f"{name} ({count})" for name, count in sorted(document["unacknowledged"].items()))
     under_way = f"; grants under way to {waits}" if waits else ""
     return (

@@ -14,6 +14,7 @@ import click
 from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, socket_flag
 from weaveipam.cli.flags import combined, config_option, setting_option
 from weaveipam.cli.output import Table, emit, printable
+from weaveipam.client.errors import UnreachableError
 
 if TYPE_CHECKING:
     from weaveipam.config.netbox import NetBoxConfig
@@ -141,7 +142,6 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     import asyncio  # noqa: PLC0415 - as above
 
     from weaveipam.client.blocking import Client  # noqa: PLC0415 - as above
-    from weaveipam.client.errors import UnreachableError  # noqa: PLC0415 - as above
     from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.cluster import Cluster  # noqa: PLC0415 - as above

@@ -1,4 +1,4 @@
-"""The commands for network instances."""
+"""The commands for networks."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CHANGED_COLUMNS = "name exists"
 @click.group()
 def network() -> None:
     """
-    Create, delete and list network instances.
+    Create, delete and list networks.
 
     Each network has its own address space: pools of two networks may have the same addresses. The network
     `default` always exists. Most electors must agree to a change.

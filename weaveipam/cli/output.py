@@ -61,9 +61,9 @@ def emit(document: object, *tables: Table, facts: Mapping[str, Any] | None = Non
     Prints a document in the chosen format.
 
     Args:
-        document: For `json` and `yaml`.
-        tables: For the other formats, separated by empty lines.
-        facts: One line each, above the tables.
+        document: The answer in the formats `json` and `yaml`.
+        tables: The answer in the other formats, separated by empty lines.
+        facts: Lines to print above the tables.
 
     Raises:
         Failure: standard output cannot be written.
@@ -230,7 +230,7 @@ def _one_a_line(cell: str) -> str:
 
 
 def _short(value: object) -> str:
-    """As `_cell`, but counts of IPv6 addresses are rounded, except with `-o wide`."""
+    """The text of a cell, with large counts rounded."""
     return short_count(value) if type(value) is int else _cell(value)
 
 

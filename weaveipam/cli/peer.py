@@ -166,7 +166,7 @@ def _later(names: Sequence[str], removed: Sequence[Mapping[str, Any]]) -> list[M
 
 
 def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], until: float) -> bool:
-    """Prints what was removed. False: a later identity does not answer, and can be removed in time."""
+    """Prints the removed identities. False: a later identity does not answer, and can be removed in time."""
     later = _later(names, removed)
     if any(member["state"] != "alive" for member in later) and time.monotonic() < until:
         return False

@@ -52,7 +52,7 @@ def pool() -> None:
 )
 @click.option("--selector", metavar="S", help="Take it from a pool with these labels, such as purpose=racks.")
 @click.option(
-    "--network", metavar="N", shell_complete=complete_network, help="The network instance. Default: default."
+    "--network", metavar="N", shell_complete=complete_network, help="The network. Default: default."
 )
 @click.option("--disabled", is_flag=True, help="Allocate no addresses from the pool yet.")
 @until_agreed

@@ -1,4 +1,4 @@
-"""The commands that only show the state."""
+"""The commands that show the state: status, members, ring and pools."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ POOL_COLUMNS = (
     "name ranges size owned used cooling free unreachable network+ withheld+ kind+ parent+ gateways+ "
     "excluded+ blocks+ disabled?"
 )
-"""For pools as this daemon sees them."""
+"""The columns for pools as this daemon sees them."""
 CLUSTER_POOL_COLUMNS = (
     "name family size used free cooling unreachable set_apart+ network+ ranges+ kind+ parent+ gateways+ "
     "excluded+ blocks+ disabled?"
 )
 _UNCOUNTED = {"used": None, "free": None, "cooling": None, "set_apart": None, "family": None, "nodes": ()}
-"""For a pool while this daemon cannot ask the others."""
+"""The counts of a pool while this daemon cannot ask the others."""
 NODE_COLUMNS = "node pool family owned used free refill_below cooling incarnation"
-"""For the part of a pool that a node owns."""
+"""The columns for the addresses that a node owns of a pool."""
 MEMBER_COLUMNS = "name endpoint state seconds_in_state owned self incarnation+ closed?"
 RING_COLUMNS = (
     "range size owner family network+ generation+ epoch+ author+ owner_incarnation+ author_incarnation+"
@@ -77,7 +77,7 @@ def show_status(document: Mapping[str, Any]) -> None:
         "members": f"{document['members_alive']} alive of {document['members_total']}",
         "waiting requests": document["pending"],
         "grants under way": document["outgoing"],
-        "conflicts": _withheld(document),
+        "conflicts": _conflict_counts(document),
         "packets": "sealed" if document["sealed"] else "NOT SEALED: see weaveipam keyring --help",
         "version": document["version"],
     }
@@ -114,7 +114,7 @@ def members() -> None:
     "--network",
     metavar="NAME",
     shell_complete=complete_network,
-    help="The network instance. Default: all of them.",
+    help="The network. Default: all of them.",
 )
 @click.option("--family", type=click.Choice(["4", "6"]), help="Default: both.")
 @watchable
@@ -179,7 +179,7 @@ def _cluster_pools() -> list[dict[str, Any]]:
 
 
 def _shares(runs: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """How much of each network and family each daemon owns."""
+    """The share that each daemon owns of each network and family."""
     owned: Counter[tuple[str, int, str, str]] = Counter()
     sizes: Counter[tuple[str, int]] = Counter()
     for run in runs:
@@ -198,7 +198,7 @@ def _shares(runs: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
     ]
 
 
-def _withheld(status: Mapping[str, Any]) -> str:
+def _conflict_counts(status: Mapping[str, Any]) -> str:
     """The number of conflicts, as `weaveipam conflicts` lists them."""
     counts = [f"{status[name]} {name}" for name in ("contested", "foreign", "lent") if status[name]]
     counts += [f"{status['unadopted']} of the foreign not adopted yet"] if status["unadopted"] else []

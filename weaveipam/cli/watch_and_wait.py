@@ -56,8 +56,8 @@ def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:
     Repeats an attempt until it returns an empty string, or the time is over.
 
     Args:
-        attempt: Returns what is missing, which is shown as progress. It may also raise a `Failure`.
-        timeout_s: Seconds.
+        attempt: Returns the reason to wait, which is shown as progress. It may also raise a `Failure`.
+        timeout_s: The longest time to wait.
 
     Raises:
         Failure: that of the last attempt, if the time is over.
@@ -80,14 +80,14 @@ def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:
 
 
 class _Screen(io.StringIO):
-    """Keeps what a command prints, as if it printed to standard output."""
+    """Collects the output of a command. It is a terminal if standard output is one."""
 
     def isatty(self) -> bool:
         return sys.__stdout__ is not None and sys.__stdout__.isatty()
 
 
 def _show_again(command: Callable[[], None], last: str) -> str:
-    """Runs a command, and shows what it prints if that is new. Returns it."""
+    """Runs a command, and prints its output if that differs from `last`. Returns the output."""
     screen, notes = _Screen(), io.StringIO()
     with redirect_stdout(screen), redirect_stderr(notes):
         try:

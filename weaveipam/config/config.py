@@ -67,7 +67,7 @@ class Config:
     bind: Endpoint
     """With port 0, any free port is used."""
     advertise: Endpoint | None
-    """Where peers reach this daemon. None: found out from `bind` and the host's addresses."""
+    """The address for peers. None: the daemon derives it from `bind` and the host's addresses."""
     join: tuple[Endpoint, ...]
     seeds: tuple[str, ...]
     consensus: int
@@ -80,7 +80,7 @@ class Config:
     """Labels of this node, sorted, with its name as one of them."""
     preset: str
     sync_wait_s: float | None
-    """How long a daemon waits for members after a restart before it allocates alone. None: see `preset`."""
+    """The time that a restarted daemon waits for members before it allocates alone. None: see `preset`."""
     keyring: Path | None
     """The file with the keys, as `weaveipam.core.protocol.keyring` describes it. None: no file."""
     http: Endpoint | None
@@ -265,7 +265,7 @@ class _Reader:
         return tuple(sorted(labels.items()))
 
     def _init(self, name: str, join: tuple[Endpoint, ...]) -> Init:
-        """Which daemons form the cluster, from `init`, or from whether there are peers to join."""
+        """The daemons that form the cluster, from `init`, or from whether there are peers to join."""
         finds_others = bool(join) or self._value("kubernetes", bool, default=False)
         if self._options["init"].value is None:
             return NOT_TO_FORM if finds_others else Init((name,))

@@ -12,7 +12,7 @@ from typing import Any
 from weaveipam.core.protocol.text import decode_utf8
 
 _YAML_START = re.compile(r"""(?:---(?:\s|$)|%YAML|-\s|(?:[\w.-]+|"[^"]*"|'[^']*')\s*:(?:\s|$))""")
-"""How YAML documents begin, but TOML documents never do."""
+"""The beginnings of YAML documents that no TOML document has."""
 _JSON_START = re.compile(r"""\{|\[\s*(?:\{|$)""")
 
 

@@ -190,7 +190,7 @@ def gateway_entries(
     ranges: Sequence[PoolRange], *, subnets: bool
 ) -> tuple[dict[str, Any], list[dict[str, Any]]]:
     """
-    What the tables of a pool and its ranges must have as gateways to describe the same pool again.
+    The `gateway` entries for the table of a pool and for those of its ranges, which describe the same pool.
 
     An empty list stands for no gateway.  Programs may expect a list there, and every format and every release
     can express it, unlike null and `none`.
@@ -225,7 +225,7 @@ def _link(part: PoolRange) -> _Link:
 
 
 def _is_silent(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
-    """Whether ranges without a gateway, and ranges with one, need not mention it in their tables."""
+    """Whether a link's tables can omit `gateway`: for ranges without a gateway, and for those with one."""
     gateways = {member.gateway for member in members} - {None}
     defaults = len(gateways) == 1 and any(is_default(member) for member in members)
     cidrs = [

@@ -40,9 +40,8 @@ class Source:
     gateway: Annotated[str | None, _gateway] = None
     """The gateway of the whole prefix. None: its first usable address."""
     network: Annotated[str, _name] = DEFAULT_NETWORK
-    """For a pool that does not exist yet."""
+    """This and `manual` only apply to a pool that does not exist yet."""
     manual: Switch = False
-    """For a pool that does not exist yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +78,7 @@ class NetBoxConfig:
     log_level: LogLevel = "info"
 
     def vrf_of(self, network: str) -> str:
-        """The name of the VRF of a network instance. Empty: the global table."""
+        """The name of the VRF of a network. Empty: the global table."""
         return self.vrfs.get(network, "" if network == DEFAULT_NETWORK else network)
 
 

@@ -26,7 +26,7 @@ CNI_SOCKET_NAME = "cni.sock"
 LOG_FORMATS = ("json", "console")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
-Kind: TypeAlias = Literal["text", "texts", "number", "switch", "pools"]
+OptionKind: TypeAlias = Literal["text", "texts", "number", "switch", "pools"]
 """`texts` and `pools` may be repeated. `normal` describes the form in each source."""
 
 
@@ -35,7 +35,7 @@ class Option(NamedTuple):
 
     key: str
     """The key in the file."""
-    kind: Kind
+    kind: OptionKind
     metavar: str
     help: str
 
@@ -96,7 +96,7 @@ _OF_KUBERNETES = re.compile(
 """Variables that Kubernetes sets in a namespace with a Service called weaveipam-something."""
 
 
-Source: TypeAlias = Literal["flag", "environment", "file", "default"]
+Origin: TypeAlias = Literal["flag", "environment", "file", "default"]
 
 
 class OptionValue(NamedTuple):
@@ -110,7 +110,7 @@ class OptionValue(NamedTuple):
 
     None: the option is not set.
     """
-    source: Source = "default"
+    source: Origin = "default"
     overridden: Any = None
     """The value in the file, if a flag or variable overrides it."""
 
@@ -191,7 +191,7 @@ def _unknown(name: str, known: Collection[str]) -> str:
     return f"there is no {name!r}; {hint}"
 
 
-def normal(kind: Kind, value: object) -> Any:
+def normal(kind: OptionKind, value: object) -> Any:
     """
     Converts the value of a flag, variable or file to its common form.
 

@@ -1,5 +1,5 @@
 """
-Changes an existing pool to what a configuration file wants.
+Applies the table of a configuration file to an existing pool.
 
 Keys in the file change the pool.  Keys that were never in the file stay as they are in the cluster.  Keys
 that were removed from the file return to their default.
@@ -19,13 +19,13 @@ from weaveipam.config.range_drafts import cidr_length, overlapping, range_tables
 from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.core.protocol.values import Pool, PoolRange
 
-Table: TypeAlias = Mapping[str, Any]
+_Values: TypeAlias = Mapping[str, Any]
 _Place: TypeAlias = tuple[Family, Range]
 
 
-def merged(current: Pool, settings: Table, formerly: Sequence[Table]) -> Pool:
+def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Pool:
     """
-    The pool that a file wants in place of an existing one.
+    The pool after a reload of the file.
 
     Args:
         current: The present pool.
@@ -45,11 +45,11 @@ def merged(current: Pool, settings: Table, formerly: Sequence[Table]) -> Pool:
         elif key not in ("ranges", *LINK_KEYS) and not any(key in table for table in tables):
             wanted[key] = value
     open_keys = [key for key in LINK_KEYS if not any(key in table for table in tables)]
-    present, ended = _Present(current), _Ended(formerly)
+    present, former = _Present(current), _Former(formerly)
     wanted["ranges"] = [
         {
             **present.entry(
-                place, [key for key in open_keys if key not in entry and not ended.has(key, place)]
+                place, [key for key in open_keys if key not in entry and not former.has(key, place)]
             ),
             **entry,
         }
@@ -58,15 +58,15 @@ def merged(current: Pool, settings: Table, formerly: Sequence[Table]) -> Pool:
     return parse_pool(wanted, current)
 
 
-def _entries(table: Table) -> list[tuple[dict[str, Any], _Place]]:
+def _entries(table: _Values) -> list[tuple[dict[str, Any], _Place]]:
     """The settings of each range in a table, with its addresses."""
     return [(entry, parse_range(entry["range"])) for entry in range_tables(table["ranges"])]
 
 
-class _Ended:
+class _Former:
     """The settings of single ranges in earlier tables."""
 
-    def __init__(self, tables: Sequence[Table]) -> None:
+    def __init__(self, tables: Sequence[_Values]) -> None:
         found: dict[tuple[str, Family], list[Range]] = {}
         for table in tables:
             for entry, (family, addresses) in _entries(table):

@@ -59,7 +59,7 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
 
 def _range(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str | dict[str, Any]:
     """
-    A range, as a string if its addresses are all that there is to say.
+    The table of a range, or only its addresses if it has no settings.
 
     Args:
         part: The range.

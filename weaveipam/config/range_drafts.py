@@ -1,4 +1,4 @@
-"""One range of a pool while its table is read: its addresses, its link, and what it sets aside."""
+"""One range of a pool while its table is read, with its link and the addresses that it sets aside."""
 
 from __future__ import annotations
 

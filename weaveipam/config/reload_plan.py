@@ -37,11 +37,11 @@ class PoolOutcome:
     detail: str = ""
     """Why the pool was refused or ignored."""
     differences: tuple[Difference, ...] = field(default=(), compare=False)
-    """How the pool changes. Only in a preview."""
+    """The settings that change. Only a preview has them."""
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ReloadPlan:
     """The changes from the present configuration to a new one."""
 
     applied: tuple[str, ...]
@@ -70,7 +70,7 @@ def option_values(config: Config) -> dict[str, Any]:
     }
 
 
-def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) -> Plan:
+def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) -> ReloadPlan:
     """
     The changes from one configuration to another.
 
@@ -89,19 +89,19 @@ def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) ->
     applied = tuple(key for key in differ if key in at_once)
     restart = tuple(key for key in differ if key not in (*at_once, *silent))
     if cluster_pools is None:
-        return Plan(applied, restart)
+        return ReloadPlan(applied, restart)
     current = {pool.name: pool for pool in cluster_pools}
     listed = {pool.name: pool for pool in read.pools}
     if read.options["pool"].source in {"flag", "environment"}:
         ignored = _ignored(read, listed.keys() - current.keys())
         left = sorted(current.keys() - {pool.name for pool in ignored})
         kept = [PoolOutcome(name, "unchanged" if name in listed else "unlisted") for name in left]
-        return Plan(applied, restart, others=(*kept, *ignored))
+        return ReloadPlan(applied, restart, others=(*kept, *ignored))
     wanted, impossible = _wanted(listed, current, _tables(read), _tables(running))
     changed = {target.name for target in wanted if not is_identical([current.get(target.name)], [target])}
     same = [PoolOutcome(target.name, "unchanged") for target in wanted if target.name not in changed]
     unlisted = [PoolOutcome(name, "unlisted") for name in sorted(current.keys() - listed.keys())]
-    return Plan(
+    return ReloadPlan(
         applied,
         restart,
         in_order(current, [target for target in wanted if target.name in changed]),
@@ -186,7 +186,7 @@ class Difference(NamedTuple):
 
     key: str
     before: Any
-    """As in a file; None: not set."""
+    """The value as in a file; None if it is not set."""
     after: Any
 
 

@@ -26,7 +26,7 @@ class RoutesConfig:
     """Names of the pools to route, or `*`."""
     mode: Annotated[str, one_of("auto", "direct", "vxlan")] = "auto"
     node_address: Annotated[IPv4Address | IPv6Address | None, _address] = None
-    """Where other nodes send packets for this one. None: the address that the daemon advertises."""
+    """The address to which other nodes send packets. None: the address that the daemon advertises."""
     vni: Annotated[int, _whole(1, 2**24 - 1)] = 87
     port: Annotated[int, _whole(1, 65535)] = 6785
     mtu: Annotated[int | None, _whole(576, 65535)] = None

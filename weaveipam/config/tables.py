@@ -30,7 +30,7 @@ class Table:
     """
 
     noun = "table"
-    """What the format calls a table."""
+    """The format's word for a table."""
     takes_single = True
     """Whether a single string may stand for a list with this string."""
 

@@ -24,9 +24,10 @@ def toml_text(options: Mapping[str, tuple[Any, str]], pools: Sequence[Mapping[st
     lines = []
     for key, (value, origin) in options.items():
         comment = "".join(character if character.isprintable() else "?" for character in origin)
-        lines.append(
-            f"# {key}: none ({comment})" if value is None else f"{key} = {_value(value)}  # {comment}"
-        )
+        if value is None:
+            lines.append(f"# {key}: none ({comment})")
+        else:
+            lines.append(f"{key} = {tomlkit.item(value).as_string()}  # {comment}")
     lines += ["", f"# {note}", ""]
     return "\n".join(lines) + (tomlkit.dumps({"pool": [_sorted(pool) for pool in pools]}) if pools else "")
 
@@ -41,8 +42,3 @@ def _sorted(value: Any) -> Any:
         case list():
             return [_sorted(item) for item in value]
     return value
-
-
-def _value(value: Any) -> str:
-    text: str = tomlkit.item(value).as_string()
-    return text

@@ -146,7 +146,7 @@ def _line(event: Any) -> int:
 
 @dataclass(slots=True)
 class _Extent:
-    """Of a value, as if its aliases were written out."""
+    """The size of a value, as if its aliases were written out."""
 
     anchor: str | None
     characters: int = 1

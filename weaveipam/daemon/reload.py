@@ -16,8 +16,8 @@ from weaveipam.config.config import Config
 from weaveipam.config.pool_change_order import PoolStep
 from weaveipam.config.reload_plan import (
     Difference,
-    Plan,
     PoolOutcome,
+    ReloadPlan,
     applied_to,
     option_differences,
     plan,
@@ -166,7 +166,7 @@ class Reloader:
         self._tell(done)
         return done
 
-    async def _take_keys(self, todo: Plan) -> tuple[str, ...]:
+    async def _take_keys(self, todo: ReloadPlan) -> tuple[str, ...]:
         """Returns `keyring` if its file has other keys than before."""
         if self.running.keyring is None or "keyring" in todo.restart:
             return ()
@@ -176,7 +176,7 @@ class Reloader:
             raise ConfigError(after.detail)
         return ("keyring",) if _ids(before) != _ids(after) else ()
 
-    async def _change_pools(self, todo: Plan, wait_s: float) -> tuple[PoolOutcome, ...]:
+    async def _change_pools(self, todo: ReloadPlan, wait_s: float) -> tuple[PoolOutcome, ...]:
         clock = asyncio.get_running_loop().time
         deadline = clock() + wait_s
         outcomes = [*todo.others]

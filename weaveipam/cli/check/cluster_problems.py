@@ -1,5 +1,5 @@
 """
-Finds what is wrong in a cluster by comparing its members.
+Finds the problems of a cluster by comparing its members.
 
 A problem has `kind` and `detail`, like those that a daemon finds itself, and `nodes`, a list of names.
 """
@@ -25,7 +25,7 @@ SORTED_AT_ONCE = 100_000
 """Addresses that are sorted in memory (about 50 MB). If there are more, each such part goes to a file."""
 
 
-class Use(NamedTuple):
+class AddressUse(NamedTuple):
     """Addresses that a key has on a node."""
 
     network: str
@@ -106,7 +106,7 @@ def full_pools(pools: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
 
 def used_twice(
     allocations: Iterable[Mapping[str, Any]], at_once: int = SORTED_AT_ONCE
-) -> Iterator[tuple[Use, Use]]:
+) -> Iterator[tuple[AddressUse, AddressUse]]:
     """
     Pairs of allocations that share an address.
 
@@ -123,27 +123,27 @@ def used_twice(
             file.writelines(part)
             file.seek(0)
             parts.append(file)
-        before: Use | None = None
+        before: AddressUse | None = None
         for line in heapq.merge(*parts):
-            use = Use(*json.loads(line))
+            use = AddressUse(*json.loads(line))
             if before is not None and before[:2] == use[:2] and use.first <= before.last:
                 yield before, use
             if before is None or before[:2] != use[:2] or use.last > before.last:
                 before = use
 
 
-def twice_problem(uses: Sequence[Use]) -> Problem:
+def twice_problem(uses: Sequence[AddressUse]) -> Problem:
     """The problem of a pair that `used_twice` has found."""
     users = " and ".join(f"{use.key} on {use.node}" for use in uses)
     detail = f"{uses[-1].range} is in use twice: by {users}. Release one of them: weaveipam release --help"
     return _problem([use.node for use in uses], "in-use-twice", detail)
 
 
-def _uses(allocation: Mapping[str, Any]) -> Iterator[Use]:
+def _uses(allocation: Mapping[str, Any]) -> Iterator[AddressUse]:
     for address in allocation["addresses"]:
         text = address["range"]
         place = allocation["network"], *_bounds(text), text
-        yield Use(*place, allocation["key"], allocation["node"])
+        yield AddressUse(*place, allocation["key"], allocation["node"])
 
 
 def _bounds(text: str) -> tuple[int, str, str]:

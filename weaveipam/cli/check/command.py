@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.check.cluster_problems import (
-    Use,
+    AddressUse,
     full_pools,
     member_problems,
     silent_problem,
@@ -78,7 +78,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
                 _check_all(ask("GET", "/v1/cluster/check")) if everywhere else ask("GET", "/v1/check")
             )
         nodes: dict[str, Any] = {"nodes": []} if everywhere or network else {}
-        document.extend({**nodes, **problem} for problem in _of_kubernetes())
+        document.extend({**nodes, **problem} for problem in _kubernetes_problems())
         return "there are problems" if document else ""
 
     repeat_until(attempt, timeout if wait else 0)
@@ -96,7 +96,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         raise click.exceptions.Exit(EXIT_PROBLEMS)
 
 
-def _of_kubernetes() -> list[dict[str, Any]]:
+def _kubernetes_problems() -> list[dict[str, Any]]:
     """The problems at the API server, if the command runs in the pod of a daemon."""
     if (
         "KUBERNETES_SERVICE_HOST" not in os.environ
@@ -145,7 +145,7 @@ def _contested(problem: Mapping[str, Any]) -> str | None:
     return str(problem["detail"]).split()[0] if problem["kind"] == "in-use-twice" else None
 
 
-def _is_present(uses: Iterable[Use]) -> bool:
+def _is_present(uses: Iterable[AddressUse]) -> bool:
     """Whether all of these exist at the same time. An address can change its user while others are listed."""
     for use in uses:
         query = query_of(node=use.node, network=use.network, range=use.range)

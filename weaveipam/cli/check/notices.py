@@ -1,4 +1,4 @@
-"""Notices of `weaveipam check`: things that an operator should know, but may have chosen."""
+"""Notices of `weaveipam check`: settings that are risky, but may be intended."""
 
 from __future__ import annotations
 

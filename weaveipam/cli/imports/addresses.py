@@ -43,14 +43,14 @@ class Obstacle(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ImportOptions:
-    """Options of an import."""
+    """The options of an import."""
 
     cni_network: str
     """Name of the CNI network, which is part of the keys of containers."""
     ifname: str
     """Interface of containers whose interface is not recorded."""
     network: str | None
-    """The network instance; None for the default."""
+    """The network; None for the default."""
     pool: str | None
     """The pool that the addresses must be in; None for any."""
     durable: bool

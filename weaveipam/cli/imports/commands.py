@@ -34,7 +34,7 @@ _ifname = functools.partial(
     help="The interface of containers whose interface was not recorded.",
 )
 _options = combined(
-    click.option("--network", metavar="NAME", help="The network instance. Default: default."),
+    click.option("--network", metavar="NAME", help="The network. Default: default."),
     click.option("--pool", metavar="NAME", help="Only from this pool. Default: every pool of the network."),
     click.option("--dry-run", is_flag=True, help="Only show the result for each address."),
     click.option("--durable", is_flag=True, help="Also survive a power cut."),

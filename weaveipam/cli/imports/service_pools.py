@@ -1,4 +1,4 @@
-"""Creates the pools for Services that another load balancer has, and lists what has no equivalent."""
+"""Creates the pools for Services that another load balancer has, and lists settings without an equivalent."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _SETTINGS = {
 """Keys that an import sets, with their attributes in `Pool`."""
 
 
-def create_pools(setup: Conversion, *, dry_run: bool) -> None:
+def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
     """
     Creates the pools that are missing, and prints the results. It changes no existing pool.
 
@@ -39,18 +39,18 @@ def create_pools(setup: Conversion, *, dry_run: bool) -> None:
         with suppress(ValueError):  # the daemon still refuses a pool that overlaps this one
             present[found["name"]] = parse_pool(found["definition"])
     rows = []
-    for table in setup.pools:
+    for table in conversion.pools:
         outcome, detail = _create(table, present, dry_run=dry_run)
         row = {"name": table["name"], "ranges": table["ranges"], "outcome": str(outcome)}
         rows.append({**row, "detail": detail or None, "definition": table})
-    gaps = [gap._asdict() for gap in setup.gaps]
+    gaps = [gap._asdict() for gap in conversion.gaps]
     created = sum(row["outcome"] == CREATED for row in rows)
     emit(
-        {"dry_run": dry_run, "facts": dict(setup.facts), "pools": rows, "no_equivalent": gaps},
+        {"dry_run": dry_run, "facts": dict(conversion.facts), "pools": rows, "no_equivalent": gaps},
         Table(POOL_COLUMNS, rows),
         *([Table(GAP_COLUMNS, gaps)] if gaps else []),
         facts={
-            **setup.facts,
+            **conversion.facts,
             "would be created" if dry_run else "created": created,
             "no equivalent": len(gaps),
         },

@@ -10,16 +10,8 @@ from typing import Literal
 import click
 
 from weaveipam.cli.common import Failure, common, duration, socket_flag
+from weaveipam.cli.flags import endpoint, log_format_of, log_format_option
 from weaveipam.errors import ConfigError
-
-
-def _place(_context: click.Context, _option: click.Parameter, value: str | None) -> tuple[str, int] | None:
-    from weaveipam.config.config import parse_endpoint  # noqa: PLC0415 - help is quick
-
-    try:
-        return None if value is None else parse_endpoint(value)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
 
 
 @common(
@@ -57,7 +49,9 @@ def _place(_context: click.Context, _option: click.Parameter, value: str | None)
 @click.option(
     "--namespace", metavar="NAME", help="Namespace of the controller's objects. Default: the pod's own."
 )
-@click.option("--http", metavar="HOST:PORT", callback=_place, help="Answer GET /healthz there. Default: off.")
+@click.option(
+    "--http", metavar="HOST:PORT", callback=endpoint, help="Answer GET /healthz there. Default: off."
+)
 @click.option(
     "--webhook-port",
     type=click.IntRange(1, 65535),
@@ -66,11 +60,7 @@ def _place(_context: click.Context, _option: click.Parameter, value: str | None)
     metavar="PORT",
     help="Serve the admission webhook for the pools of machines there, if it is installed.",
 )
-@click.option(
-    "--log-format",
-    type=click.Choice(["json", "console"]),
-    help="Default: console on a terminal, else json.",
-)
+@log_format_option
 def controller(  # noqa: PLR0913 - one for each option
     *,
     grace: int,
@@ -80,7 +70,7 @@ def controller(  # noqa: PLR0913 - one for each option
     namespace: str | None,
     http: tuple[str, int] | None,
     webhook_port: int,
-    log_format: Literal["json", "console"] | None,
+    log_format: str | None,
 ) -> None:
     """
     Serve a Kubernetes cluster: its nodes, pools, Services, machines and network instances.
@@ -106,8 +96,6 @@ def controller(  # noqa: PLR0913 - one for each option
     from weaveipam.system.clock import Clock  # noqa: PLC0415 - see above
     from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - see above
 
-    if log_format is None:
-        log_format = "console" if sys.stderr.isatty() else "json"
     try:
         access = from_environment(os.environ)
         settings = Settings(
@@ -121,7 +109,9 @@ def controller(  # noqa: PLR0913 - one for each option
             http=http,
             webhook_port=webhook_port,
         )
-        asyncio.run(until_stopped(run(settings, Reporter(log_format, Level.INFO, sys.stderr), Clock())))
+        asyncio.run(
+            until_stopped(run(settings, Reporter(log_format_of(log_format), Level.INFO, sys.stderr), Clock()))
+        )
     except ConfigError as error:
         raise Failure(str(error)) from None
     except OSError as error:

@@ -6,13 +6,17 @@ Users can write the `common_options` before or after the subcommand, so the cont
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 import click
 
 from weaveipam import __version__
+
+if TYPE_CHECKING:
+    from weaveipam.core.protocol.values import Endpoint
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -74,6 +78,27 @@ def timeout_option(default_s: float, text: str) -> Decorator:
     return click.option(
         "--timeout", type=click.FloatRange(0), default=default_s, show_default=True, metavar="S", help=text
     )
+
+
+log_format_option = click.option(
+    "--log-format", type=click.Choice(["json", "console"]), help="Default: console on a terminal, else json."
+)
+
+
+def log_format_of(chosen: str | None) -> Literal["json", "console"]:
+    """The format of the log: the chosen one, otherwise `console` on a terminal and `json` elsewhere."""
+    is_console = sys.stderr.isatty() if chosen is None else chosen == "console"
+    return "console" if is_console else "json"
+
+
+def endpoint(_context: click.Context, _option: click.Parameter, value: str | None) -> Endpoint | None:
+    """The callback of an option that takes `HOST:PORT`."""
+    from weaveipam.config.config import parse_endpoint  # noqa: PLC0415 - slow to import
+
+    try:
+        return None if value is None else parse_endpoint(value)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
 
 
 def common_options(*, remote: bool) -> list[click.Option]:

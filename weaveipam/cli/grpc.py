@@ -6,17 +6,17 @@ import asyncio
 import grp
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from weaveipam.cli.common import Failure, client, common, failing_on
+from weaveipam.cli.flags import endpoint, log_format_of, log_format_option
 from weaveipam.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from weaveipam.core.protocol.values import Endpoint
     from weaveipam.integrations.grpc.main import Settings
 
 GROUP_MAX = (1 << 32) - 2
@@ -33,15 +33,6 @@ def _group(_context: click.Context, _option: click.Parameter, value: str | None)
         return grp.getgrnam(value).gr_gid
     except KeyError:
         raise click.BadParameter(f"this host has no group {value!r}. Give its number") from None
-
-
-def _endpoint(_context: click.Context, _option: click.Parameter, value: str | None) -> Endpoint | None:
-    from weaveipam.config.config import parse_endpoint  # noqa: PLC0415 - help must be quick
-
-    try:
-        return None if value is None else parse_endpoint(value)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
 
 
 @common(
@@ -62,7 +53,7 @@ def _endpoint(_context: click.Context, _option: click.Parameter, value: str | No
     callback=_group,
     help="Name or number of a group that may use the socket too. Default: only this user and root.",
 )
-@click.option("--tcp", metavar="HOST:PORT", callback=_endpoint, help="A port to serve on, with TLS.")
+@click.option("--tcp", metavar="HOST:PORT", callback=endpoint, help="A port to serve on, with TLS.")
 @click.option("--tls-cert", metavar="FILE", type=_PATH, help="The certificate of --tcp, as PEM.")
 @click.option("--tls-key", metavar="FILE", type=_PATH, help="Its private key.")
 @click.option("--client-ca", metavar="FILE", type=_PATH, help="Clients need a certificate of this authority.")
@@ -70,7 +61,7 @@ def _endpoint(_context: click.Context, _option: click.Parameter, value: str | No
 @click.option(
     "--insecure-nephio",
     metavar="HOST:PORT",
-    callback=_endpoint,
+    callback=endpoint,
     help="A port without TLS for clients of k8s-ipam. Anybody who reaches it can change network instances.",
 )
 @click.option(
@@ -93,12 +84,8 @@ def _endpoint(_context: click.Context, _option: click.Parameter, value: str | No
     type=click.IntRange(min=1),
     help="Calls at once, and as many streams. More are refused.",
 )
-@click.option(
-    "--log-format",
-    type=click.Choice(["json", "console"]),
-    help="Default: console on a terminal, else json.",
-)
-def grpc(*, log_format: Literal["json", "console"] | None, **options: Any) -> None:
+@log_format_option
+def grpc(*, log_format: str | None, **options: Any) -> None:
     """
     Serve the gRPC API, beside the daemon on this host.
 
@@ -116,10 +103,8 @@ def grpc(*, log_format: Literal["json", "console"] | None, **options: Any) -> No
             f"this command needs the extra weaveipam[grpc] ({error}). "
             f"Install it: {sys.executable} -m pip install 'weaveipam[grpc]'"
         ) from None
-    if log_format is None:
-        log_format = "console" if sys.stderr.isatty() else "json"
     with failing_on(ConfigError):
-        asyncio.run(run(_settings(options), Reporter(log_format, Level.INFO, sys.stderr)))
+        asyncio.run(run(_settings(options), Reporter(log_format_of(log_format), Level.INFO, sys.stderr)))
 
 
 def _settings(options: Mapping[str, Any]) -> Settings:

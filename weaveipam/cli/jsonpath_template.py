@@ -17,14 +17,14 @@ import jsonpath
 
 Path: TypeAlias = jsonpath.JSONPath | jsonpath.CompoundJSONPath
 
-Piece: TypeAlias = "str | Path | Repeated"
+Element: TypeAlias = "str | Path | Repeated"
 
 
 class Repeated(NamedTuple):
     """The part between `{range PATH}` and `{end}`."""
 
     path: Path
-    pieces: list[Piece]
+    elements: list[Element]
 
 
 _QUOTED = r"""\"(?:\\.|[^\"\\])*\"|'(?:\\.|[^'\\])*'"""
@@ -33,7 +33,7 @@ _DOTTED = re.compile(r"\.((?:[^.\[\]\\\s]|\\.)*\\\.(?:[^.\[\]\\\s]|\\.)*)")
 """A field whose name contains dots, which are written with a backslash."""
 
 
-def parse_template(text: str) -> list[Piece]:
+def parse_template(text: str) -> list[Element]:
     """
     Parses a template, to be filled by `fill_template`.
 
@@ -42,19 +42,19 @@ def parse_template(text: str) -> list[Piece]:
     """
     if "{" not in text:
         raise ValueError(f"write the path in braces: {{{text}}}")
-    pieces, at = _parse(text, 0, is_repeated=False)
+    elements, at = _parse(text, 0, is_repeated=False)
     assert at == len(text)
-    return pieces
+    return elements
 
 
-def fill_template(pieces: list[Piece], document: Any) -> str:
+def fill_template(elements: list[Element], document: Any) -> str:
     """The text of a template for a document. Fields that are missing are empty."""
-    return "".join(_fill(pieces, document))
+    return "".join(_fill(elements, document))
 
 
-def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Piece], int]:
-    """The pieces from a position to the end of the part, and where that is."""
-    pieces: list[Piece] = []
+def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Element], int]:
+    """The elements from a position to the end of the part, and where that is."""
+    elements: list[Element] = []
     while at < len(text):
         token = _TOKEN.match(text, at)
         if token is None:
@@ -62,20 +62,20 @@ def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Piece], int]:
         at = token.end()
         expression = token[1]
         if expression is None:
-            pieces.append(token[2])
+            elements.append(token[2])
         elif expression == "end" and is_repeated:
-            return pieces, at
+            return elements, at
         elif expression.startswith("range "):
             path = _path(expression.removeprefix("range "))
             repeated, at = _parse(text, at, is_repeated=True)
-            pieces.append(Repeated(path, repeated))
+            elements.append(Repeated(path, repeated))
         elif expression[:1] in {'"', "'"}:
-            pieces.append(_string(expression))
+            elements.append(_string(expression))
         else:
-            pieces.append(_path(expression))
+            elements.append(_path(expression))
     if is_repeated:
         raise ValueError("{end} is missing after {range}")
-    return pieces, at
+    return elements, at
 
 
 def _string(expression: str) -> str:
@@ -102,15 +102,15 @@ def _path(expression: str) -> Path:
         raise ValueError(f"{{{expression}}}: {error.args[0]}") from None
 
 
-def _fill(pieces: list[Piece], document: Any) -> Iterator[str]:
-    for piece in pieces:
-        if isinstance(piece, str):
-            yield piece
-        elif isinstance(piece, Repeated):
-            for value in _values(piece.path, document):
-                yield from _fill(piece.pieces, value)
+def _fill(elements: list[Element], document: Any) -> Iterator[str]:
+    for element in elements:
+        if isinstance(element, str):
+            yield element
+        elif isinstance(element, Repeated):
+            for value in _values(element.path, document):
+                yield from _fill(element.elements, value)
         else:
-            yield " ".join(map(_text, _values(piece, document)))
+            yield " ".join(map(_text, _values(element, document)))
 
 
 def _values(path: Path, document: Any) -> list[Any]:

@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, socket_flag
-from weaveipam.cli.flags import combined, config_option, setting_option
+from weaveipam.cli.flags import combined, config_option, log_format_of, setting_option
 from weaveipam.cli.output import Table, emit, printable
 from weaveipam.client.errors import UnreachableError
+from weaveipam.core.protocol.reports import Level
+from weaveipam.system.log import Log
 
 if TYPE_CHECKING:
     from weaveipam.config.netbox import NetBoxConfig
@@ -142,16 +144,17 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     import asyncio  # noqa: PLC0415 - as above
 
     from weaveipam.client.blocking import Client  # noqa: PLC0415 - as above
-    from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.cluster import Cluster  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - as above
-    from weaveipam.system.log import Log  # noqa: PLC0415 - as above
 
     token = token_reader(config.token_file, os.environ)
     client = configured(lambda: NetBox(config.url, token, config.ca_file, config.timeout))
-    style = config.log_format or ("console" if sys.stderr.isatty() else "json")
-    log = Log(style, Level.ERROR if quiet else Level[config.log_level.upper()], sys.stderr)
+    log = Log(
+        log_format_of(config.log_format),
+        Level.ERROR if quiet else Level[config.log_level.upper()],
+        sys.stderr,
+    )
 
     async def main() -> T:
         async with aclosing(client):

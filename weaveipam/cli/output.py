@@ -40,7 +40,7 @@ class Table(NamedTuple):
     rows: Sequence[Mapping[str, Any]]
 
 
-class Progress:
+class StepCounter:
     """Counts the steps of a long task, and prints their number every `PROGRESS_S`, before a text."""
 
     def __init__(self, text: str) -> None:

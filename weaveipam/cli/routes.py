@@ -7,18 +7,15 @@ import signal
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.cni import conf_dir_option, place_routed, why_unused
 from weaveipam.cli.common import Failure, common, configured, socket_flag
-from weaveipam.cli.flags import config_option, setting_option
+from weaveipam.cli.flags import config_option, log_format_of, setting_option
 from weaveipam.config.routes import RoutesConfig, load_routes
-
-if TYPE_CHECKING:
-    from weaveipam.core.protocol.reports import Report
-    from weaveipam.system.log import Log
+from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.system.log import Log
 
 
 @common(
@@ -107,12 +104,9 @@ def _follow(config: RoutesConfig, conf_dir: Path, *, installs: bool) -> None:
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - has to come before the others
 
     import_messages_only()
-    from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
     from weaveipam.routing.main import Follower, end_with_threads  # noqa: PLC0415 - slow to import
-    from weaveipam.system.log import Log  # noqa: PLC0415 - as above
 
-    style = config.log_format or ("console" if sys.stderr.isatty() else "json")
-    log = Log(style, Level[config.log_level.upper()], sys.stderr)
+    log = Log(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
     ready = partial(_install, Path(config.socket), conf_dir, log) if installs else (lambda _: None)
     follower = Follower(config, log, ready, partial(_cni_findings, conf_dir))
     end_with_threads()
@@ -125,16 +119,12 @@ def _follow(config: RoutesConfig, conf_dir: Path, *, installs: bool) -> None:
 
 
 def _cni_findings(conf_dir: Path) -> list[Report]:
-    from weaveipam.core.protocol.reports import Report  # noqa: PLC0415 - slow to import
-
     why = why_unused(conf_dir)
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
 def _install(socket: Path, conf_dir: Path, log: Log, mtu: int) -> None:
     """Writes the runtime's network configuration unless it exists."""
-    from weaveipam.core.protocol.reports import Report  # noqa: PLC0415 - slow to import
-
     try:
         path = place_routed(conf_dir, socket, mtu)
     except OSError as error:

@@ -25,7 +25,7 @@ SORTED_AT_ONCE = 100_000
 """Addresses that are sorted in memory (about 50 MB). If there are more, each such part goes to a file."""
 
 
-class AddressUse(NamedTuple):
+class RangeUse(NamedTuple):
     """Addresses that a key has on a node."""
 
     network: str
@@ -106,7 +106,7 @@ def full_pools(pools: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
 
 def used_twice(
     allocations: Iterable[Mapping[str, Any]], at_once: int = SORTED_AT_ONCE
-) -> Iterator[tuple[AddressUse, AddressUse]]:
+) -> Iterator[tuple[RangeUse, RangeUse]]:
     """
     Pairs of allocations that share an address.
 
@@ -123,27 +123,27 @@ def used_twice(
             file.writelines(part)
             file.seek(0)
             parts.append(file)
-        before: AddressUse | None = None
+        before: RangeUse | None = None
         for line in heapq.merge(*parts):
-            use = AddressUse(*json.loads(line))
+            use = RangeUse(*json.loads(line))
             if before is not None and before[:2] == use[:2] and use.first <= before.last:
                 yield before, use
             if before is None or before[:2] != use[:2] or use.last > before.last:
                 before = use
 
 
-def twice_problem(uses: Sequence[AddressUse]) -> Problem:
+def twice_problem(uses: Sequence[RangeUse]) -> Problem:
     """The problem of a pair that `used_twice` has found."""
     users = " and ".join(f"{use.key} on {use.node}" for use in uses)
     detail = f"{uses[-1].range} is in use twice: by {users}. Release one of them: weaveipam release --help"
     return _problem([use.node for use in uses], "in-use-twice", detail)
 
 
-def _uses(allocation: Mapping[str, Any]) -> Iterator[AddressUse]:
+def _uses(allocation: Mapping[str, Any]) -> Iterator[RangeUse]:
     for address in allocation["addresses"]:
         text = address["range"]
         place = allocation["network"], *_bounds(text), text
-        yield AddressUse(*place, allocation["key"], allocation["node"])
+        yield RangeUse(*place, allocation["key"], allocation["node"])
 
 
 def _bounds(text: str) -> tuple[int, str, str]:

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.check.cluster_problems import (
-    AddressUse,
+    RangeUse,
     full_pools,
     member_problems,
     silent_problem,
@@ -145,7 +145,7 @@ def _contested(problem: Mapping[str, Any]) -> str | None:
     return str(problem["detail"]).split()[0] if problem["kind"] == "in-use-twice" else None
 
 
-def _is_present(uses: Iterable[AddressUse]) -> bool:
+def _is_present(uses: Iterable[RangeUse]) -> bool:
     """Whether all of these exist at the same time. An address can change its user while others are listed."""
     for use in uses:
         query = query_of(node=use.node, network=use.network, range=use.range)

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from cni.keys import attachment_key
 from ring.address import Family, Range, format_address, parse_address, parse_range
 from weaveipam.cli.common import Failure, Refused, ask
-from weaveipam.cli.output import Progress, Table, emit
+from weaveipam.cli.output import StepCounter, Table, emit
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.entries import Address, Attachment, Findings, ImportClaim, claims_of
@@ -86,7 +86,7 @@ def claim_all(
     ]
     if claims:
         claimer = Claimer(options, planned)
-        progress = Progress(f"of {len(claims)} keys")
+        progress = StepCounter(f"of {len(claims)} keys")
         for claim in claims:
             rows += claimer.take(claim)
             progress.step()

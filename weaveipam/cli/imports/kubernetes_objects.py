@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from weaveipam.cli.common import Failure, note
-from weaveipam.cli.output import Progress
+from weaveipam.cli.output import StepCounter
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_environment
 from weaveipam.kube.client import PODS, ApiError, Client, Keep, Kind, NotFoundError, Object
@@ -62,7 +62,7 @@ def from_server(
 
 async def _listed(places: Mapping[str, Sequence[str]], keep: Keep, pods_of: str) -> list[Object]:
     found: list[Object] = []
-    progress = Progress("objects read")
+    progress = StepCounter("objects read")
 
     def counted(item: Object) -> Object:
         progress.step()

@@ -16,6 +16,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Answer, Ask, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release, Released
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.tasks import run_beside
 
 SETTLED_S = 10.0
 """Seconds after a start in which spooled deletions are carried out, and runtimes have usually called."""
@@ -47,9 +48,7 @@ def plugin_of_host(
         claims = ClaimStatuses(directory.client, boots.ask, report)
         stack.callback(claims.close)
     vanished = Vanished(boots.ask, report, interval_s=interval_s, pods=pods)
-    watch = _watch(boots, vanished, claims, report, settled_s)
-    watching = asyncio.get_running_loop().create_task(watch, name="pods")
-    stack.callback(watching.cancel)
+    run_beside(stack, _watch(boots, vanished, claims, report, settled_s), "pods")
     plugin = WatchedPlugin(boots.ask, vanished, None if directory is None else directory.find)
     plugin.claims = claims
     return plugin

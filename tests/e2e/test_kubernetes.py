@@ -28,12 +28,12 @@ from simulations.testbeds.installation import NAMESPACE, install, install_contro
 from weaveipam.client.blocking import Client as ApiClient
 from weaveipam.controller.nodes.bindings import NAME as BINDINGS
 from weaveipam.core.protocol.keyring import parse_keyring
+from weaveipam.daemon.kubernetes.node_watch import UID_NAME
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, PODS, Client, NotFoundError
 from weaveipam.kube.client import NODES as OF_NODES
 from weaveipam.kube.discovery import OBJECT
 from weaveipam.kube.keys import SECRET, SECRETS
-from weaveipam.kube.node import FILE_NAME
 
 NODES = {f"node-{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
 READY_S = 60.0
@@ -334,7 +334,7 @@ def leave(stage: Stage, cluster: str) -> None:
     stage.create_node("node-3")
     stage.restart("node-3")
     assert cluster == stage.wait_one_cluster()
-    stage.wait_file("node-3", FILE_NAME)
+    stage.wait_file("node-3", UID_NAME)
     stage.run("node-3", "leave")
     for _ in range(2):  # as the kubelet does
         stage.wait_outside("node-3")

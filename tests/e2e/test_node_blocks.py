@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.hosts.cluster import Cluster
-from weaveipam.kube.node import POD_CIDRS_NAME
+from weaveipam.daemon.kubernetes.node_watch import POD_CIDRS_NAME
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ import secrets
 import signal
 import sys
 import traceback
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -35,15 +35,9 @@ from weaveipam.daemon.identity import (
     warn_of_host_name,
 )
 from weaveipam.daemon.keyring import Keeper, KeyringFile
-from weaveipam.daemon.kubernetes.bootstrap import (
-    accompany,
-    follow_node,
-    follow_pods,
-    follow_services,
-    with_node,
-)
-from weaveipam.daemon.kubernetes.node_address import NodeAddresses
+from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.daemon.kubernetes.startup import start_kubernetes
 from weaveipam.daemon.lazy_imports import lasting
 from weaveipam.daemon.listeners import LongPolls, open_listeners
 from weaveipam.daemon.lock import DaemonLock
@@ -53,6 +47,7 @@ from weaveipam.daemon.notify import Notifier
 from weaveipam.daemon.reload import Reloader, report_warnings
 from weaveipam.daemon.report import Reporter
 from weaveipam.daemon.store import Opened, Store
+from weaveipam.daemon.tasks import Work, start_task
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.kube.access import from_pod
@@ -128,10 +123,10 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             records = opened.store.read()
             identity = identity_record(records)
             assert identity is not None, "a node that restarts has stored its next identity"
-            settings = with_node(reloader.running.settings(place.endpoint), config.data_dir)
+            settings = with_stored_node(reloader.running.settings(place.endpoint), config.data_dir)
             return _node(identity.peer, settings, restart.keyring, records, loop.time())
 
-        settings = with_node(config.settings(place.endpoint), config.data_dir)
+        settings = with_stored_node(config.settings(place.endpoint), config.data_dir)
         ring = ring if shared is None else shared.first_ring()
         node = _node(me, settings, ring, opened.records, loop.time())
         inspector = Inspector(config.socket)
@@ -143,11 +138,9 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         keeper = Keeper(keyring, driver.ask)
         reloader = Reloader(config, read, driver.ask, keeper, reporter)
         reloader.on_change = partial(_follow, reporter, place)
-        pods = await follow_pods(stack, config, reporter)
-        announcements, note_addresses = await follow_services(stack, config, driver.ask, place, metrics)
-        of_node = NodeAddresses(config.socket, place, note_addresses)
-        polls = LongPolls(driver.turned, announcements, driver.changes)
-        cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, pods)
+        kubernetes = await start_kubernetes(stack, reloader, driver.ask, reporter, place, metrics, shared)
+        polls = LongPolls(driver.turned, kubernetes.announcements, driver.changes)
+        cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, kubernetes.pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
         # container runtimes start after this unit.
         notifier.ready("not ready: calls wait until the daemon is part of a cluster")
@@ -158,10 +151,9 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         beside = {
             "reload": _reload_on_signal(reloader, reload_signal),
             "watchdog": notifier.feed_watchdog(),
-            "kubernetes": accompany(config, driver.ask, reporter, lambda: reloader.running.join, shared),
-            "node": follow_node(config, driver.ask, reporter, of_node.note),
+            **kubernetes.tasks(),
             "addresses": follow(place, transport, driver.ask, reporter),
-            "inspector": inspector.run(of_node.with_findings(driver.ask)),
+            "inspector": inspector.run(driver.ask, kubernetes.findings),
         }
         await _until_stopped(driving, stop_signal, beside)
         notifier.stopping()
@@ -204,12 +196,11 @@ def _event_of(*signals: signal.Signals) -> asyncio.Event:
 
 
 async def _until_stopped(
-    driving: asyncio.Task[None], stop_signal: asyncio.Event, beside: Mapping[str, Coroutine[Any, Any, None]]
+    driving: asyncio.Task[None], stop_signal: asyncio.Event, beside: Mapping[str, Work]
 ) -> None:
     """Runs these tasks, by name, until the driver ends or the daemon is told to stop."""
-    loop = asyncio.get_running_loop()
-    tasks = [loop.create_task(work, name=name) for name, work in beside.items()]
-    stopping = loop.create_task(stop_signal.wait(), name="signals")
+    tasks = [start_task(work, name) for name, work in beside.items()]
+    stopping = asyncio.get_running_loop().create_task(stop_signal.wait(), name="signals")
     try:
         await asyncio.wait((driving, stopping), return_when=asyncio.FIRST_COMPLETED)
     finally:

@@ -11,8 +11,9 @@ import asyncio
 import json
 import math
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -128,13 +129,13 @@ class Inspector:
             self._wanted[depth].append(Inspection(depth, int(fields["number"])))
             self._due[depth].set()
 
-    async def run(self, ask: Ask) -> None:
-        """Runs until it is cancelled."""
+    async def run(self, ask: Ask, more: Callable[[], Iterable[Problem]] = tuple) -> None:
+        """Runs until it is cancelled. `more` returns findings that are added to each report."""
         self._probed_at = asyncio.get_running_loop().time()  # at first, no other member is known
         # Each depth has its own task, because two nodes that send probes wait for each other's addresses.
-        await asyncio.gather(*(self._serve(ask, depth) for depth in Depth))
+        await asyncio.gather(*(self._serve(ask, depth, more) for depth in Depth))
 
-    async def _serve(self, ask: Ask, depth: Depth) -> None:
+    async def _serve(self, ask: Ask, depth: Depth, more: Callable[[], Iterable[Problem]]) -> None:
         """Does one inspection for all that are wanted when it begins."""
         due = self._due[depth]
         while True:
@@ -142,7 +143,8 @@ class Inspector:
                 await due.wait()
             due.clear()
             done, self._wanted[depth] = tuple(self._wanted[depth]), []
-            await ask(ReportNetwork(await self._inspect(ask, depth), done))
+            network = await self._inspect(ask, depth)
+            await ask(ReportNetwork(replace(network, findings=(*network.findings, *more())), done))
             if depth is Depth.LAST:
                 await asyncio.sleep(INTERVAL_S)
 

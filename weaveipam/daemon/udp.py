@@ -22,6 +22,7 @@ from asyncio_dgram.aio import DatagramServer
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.flood_filter import FloodFilter, shut_out
+from weaveipam.daemon.tasks import start_task
 
 COUNTERS = (
     "packets.in.datagram",
@@ -94,12 +95,9 @@ class Datagrams:
         self._counters = counters
         self._outbound: asyncio.Queue[tuple[bytes, tuple[str, int]]] = asyncio.Queue(OUTBOUND_MAX)
         self._closing = False
-        loop = asyncio.get_running_loop()
-        self._filter = FloodFilter(lambda hosts: shut_out(stream.socket, hosts), loop)
-        self._receiver = loop.create_task(self._receive(), name="udp-receiver")
-        self._sender = loop.create_task(self._transmit(), name="udp-sender")
-        for task in (self._receiver, self._sender):
-            task.add_done_callback(_complain)
+        self._filter = FloodFilter(lambda hosts: shut_out(stream.socket, hosts), asyncio.get_running_loop())
+        self._receiver = start_task(self._receive(), "udp-receiver")
+        self._sender = start_task(self._transmit(), "udp-sender")
 
     @classmethod
     async def open(
@@ -238,11 +236,3 @@ class Datagrams:
     def _count_error(self, error: OSError | ValueError) -> None:
         number = error.errno if isinstance(error, OSError) else None
         self._counters[f"errors.{errno.errorcode.get(number or 0, 'other')}"] += 1
-
-
-def _complain(task: asyncio.Task[None]) -> None:
-    """Reports at once if a task has failed: without it the daemon could not send or receive."""
-    if not task.cancelled() and (error := task.exception()) is not None:
-        task.get_loop().call_exception_handler(
-            {"message": f"{task.get_name()} has failed", "exception": error, "task": task}
-        )

@@ -35,7 +35,8 @@ async def test_a_node_says_what_it_waits_for(api_server: ApiServer) -> None:
             later = (replace(WAITING, why_not_ready="waiting for n2"), replace(WAITING, ready=True))
             return (WAITING, *later)[len(await events())]
 
-        await tell_why_waiting("node-20", access, ask, look_s=0.05)
+        async with Client(access) as daemon:
+            await tell_why_waiting(daemon, "node-20", ask, look_s=0.05)
 
         assert [
             ("Normal", "weaveipam gives out addresses"),

@@ -95,7 +95,7 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(PODS, pod("known"), "default")
         await until(lambda: bool(directory.pods()))
-        await until(lambda: directory._namespaces.recall("", "default") is not None)
+        await until(lambda: ("", "default") in directory._namespaces.objects)
         found = await directory.find("default", "known")
         directory.wait_s = SHORT_S
         own_api_server.stop()

@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import os
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random
-from typing import Any
 
 from weaveipam.config.config import Config, parse_endpoint
 from weaveipam.core.protocol.effects import Report
@@ -17,9 +15,6 @@ from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetInit, SetJoin, SetWaitReason
 from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.core.settings import NodeSettings
-from weaveipam.daemon.advertise import AdvertisedEndpoint
-from weaveipam.daemon.http.announcements import PollAnnouncements, without_kubernetes
 from weaveipam.daemon.kubernetes.formation import (
     PAUSE_S,
     CountAgents,
@@ -31,18 +26,11 @@ from weaveipam.daemon.kubernetes.formation import (
     Step,
     WriteEntry,
 )
-from weaveipam.daemon.kubernetes.labels import NoteAddresses, follow_labels, with_labels
-from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
-from weaveipam.daemon.kubernetes.pod_cache import PodCache
-from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.waiting_reasons import why_differing, why_waiting
-from weaveipam.daemon.metrics import Metrics
 from weaveipam.errors import ConfigError
-from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import ApiError, Client
 from weaveipam.kube.discovery import OBJECT, Discovery
-from weaveipam.kube.node import FILE_NAME, learn_pod_cidrs, notice_new_node, with_pod_cidrs
 from weaveipam.system import files
 
 PEERS_NAME = "kubernetes-peers"
@@ -53,7 +41,7 @@ SAY_S = 5.0
 
 class Bootstrap:
     """
-    Keeps one daemon in contact with the API server.
+    Performs the steps of a `FormationPlanner`, and tells the node its peers.
 
     Args:
         client: Connected to the API server, with the rights of the daemon's pod.
@@ -86,8 +74,10 @@ class Bootstrap:
         self._events: set[str] = set()
         """Events that were reported and still apply."""
 
-    async def follow(self) -> None:
-        """Runs until it is cancelled."""
+    async def run(self, keys: SharedKeys | None) -> None:
+        """Waits until the daemon has the shared keys, if it uses them. Then runs until it is cancelled."""
+        if keys is not None:
+            await keys.known.wait()
         while True:
             node = await self._ask(GetForming())
             if not isinstance(node, Forming):  # it has left the cluster, or is about to take another identity
@@ -156,93 +146,6 @@ class Bootstrap:
             self._report(Report.warning(event, detail=detail))
         elif not detail:
             self._events.discard(event)
-
-
-async def accompany(
-    config: Config,
-    ask: Ask,
-    report: Callable[[Report], None],
-    join: Callable[[], tuple[Endpoint, ...]],
-    keys: SharedKeys | None,
-) -> None:
-    """Runs a `Bootstrap`, and follows the `keys`, until cancelled. Returns at once without `--kubernetes`."""
-    if config.kubernetes:
-        async with Client(from_pod(os.environ)) as client, contextlib.AsyncExitStack() as stack:
-            if keys is not None:
-                _run_beside(stack, keys.follow(ask), "keys of kubernetes")
-                await keys.known.wait()
-            await Bootstrap(client, config, ask, report, join).follow()
-
-
-async def follow_node(
-    config: Config, ask: Ask, report: Callable[[Report], None], addresses: NoteAddresses
-) -> None:
-    """Tells the daemon what its Node object says, until cancelled. Returns at once without `--kubernetes`."""
-    if config.kubernetes:
-        access, folder = from_pod(os.environ), config.data_dir
-        labels = asyncio.ensure_future(follow_labels(config.name, folder, access, ask, report, addresses))
-        waiting = asyncio.ensure_future(tell_why_waiting(config.name, access, ask))
-        try:
-            await notice_new_node(config.name, folder / FILE_NAME, access, ask, report)
-            await learn_pod_cidrs(config.name, folder, access, ask, report)
-            await labels
-        finally:
-            labels.cancel()
-            waiting.cancel()
-
-
-def with_node(settings: NodeSettings, data_dir: Path) -> NodeSettings:
-    """The settings of a daemon, with what it last knew about its Node object."""
-    return with_labels(with_pod_cidrs(settings, data_dir), data_dir)
-
-
-async def follow_pods(
-    stack: contextlib.AsyncExitStack, config: Config, report: Callable[[Report], None]
-) -> PodCache | None:
-    """Opens the directory of pods, which is up to date until the stack ends. None without `--kubernetes`."""
-    if not config.kubernetes:
-        return None
-    directory = PodCache(await stack.enter_async_context(Client(from_pod(os.environ))), config.name, report)
-    _run_beside(stack, directory.follow(), "pods of kubernetes")
-    return directory
-
-
-async def follow_services(
-    stack: contextlib.AsyncExitStack, config: Config, ask: Ask, place: AdvertisedEndpoint, metrics: Metrics
-) -> tuple[PollAnnouncements, NoteAddresses]:
-    """
-    Chooses the nodes for Services until the stack ends, and keeps `place` off their addresses.
-
-    The second result is for `follow_node`.
-    """
-    if not config.kubernetes:
-        return without_kubernetes, lambda _: None
-    client = await stack.enter_async_context(Client(from_pod(os.environ)))
-    announcements = ElectionLoop(client, config.name, config.data_dir, ask)
-    place.is_of_service = announcements.has
-    metrics.count_unannounced = announcements.outages
-    _run_beside(stack, announcements.follow(), "services of kubernetes")
-    return announcements.answer, announcements.note_node_addresses
-
-
-def _run_beside(stack: contextlib.AsyncExitStack, work: Coroutine[Any, Any, None], name: str) -> None:
-    """Runs a task until the stack ends. If it fails before, the log gets the error."""
-    loop = asyncio.get_running_loop()
-    following = loop.create_task(work, name=name)
-
-    def report(task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and task.exception() is not None:
-            loop.call_exception_handler(
-                {"message": f"the task `{name}` failed", "exception": task.exception()}
-            )
-
-    following.add_done_callback(report)
-
-    async def stop() -> None:
-        following.cancel()
-        await asyncio.wait((following,))
-
-    stack.push_async_callback(stop)
 
 
 def read_peers(file: Path) -> tuple[Endpoint, ...]:

@@ -7,17 +7,12 @@ kernel would skip them too when it masquerades for kube-proxy.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
-from weaveipam.core.protocol.requests import Answer, Ask, Request
 from weaveipam.core.protocol.requests.conflicts import Problem
-from weaveipam.core.protocol.requests.network import ReportNetwork
-from weaveipam.daemon.advertise import AdvertisedEndpoint
-from weaveipam.daemon.kubernetes.labels import NoteAddresses
 from weaveipam.routing.state import read_state
 
 KIND = "node-address-in-pool"
@@ -28,40 +23,18 @@ _DETAIL = (
 )
 
 
-class NodeAddresses:
-    """The addresses in the status of this daemon's Node."""
+def addresses_in_pools(reported: Iterable[str], own: str, socket: Path) -> list[Problem]:
+    """
+    One finding for each address of the Node that is in a routed pool.
 
-    def __init__(self, socket: Path, place: AdvertisedEndpoint, pass_on: NoteAddresses) -> None:
-        """`socket` is the daemon's own. `pass_on` gets the addresses too."""
-        self._socket = socket
-        self._place = place
-        self._pass_on = pass_on
-        self._texts: Sequence[str] = ()
-
-    def note(self, texts: Sequence[str]) -> None:
-        """Takes the present addresses and host names."""
-        self._texts = texts
-        self._pass_on(texts)
-
-    def with_findings(self, ask: Ask) -> Ask:
-        """Passes requests to the node, and adds these findings to each report about its network."""
-
-        async def amend(request: Request) -> Answer:
-            if isinstance(request, ReportNetwork):
-                findings = (*request.network.findings, *self._findings())
-                request = replace(request, network=replace(request.network, findings=findings))
-            return await ask(request)
-
-        return amend
-
-    def _findings(self) -> list[Problem]:
-        """One for each address in a routed pool, unless the daemon uses it: that is `pool-overlaps`."""
-        own = self._place.endpoint.host
-        others = [text for text in dict.fromkeys(self._texts) if text != own]
-        prefixes = [ip_network(text) for text in read_state(str(self._socket)).prefixes] if others else []
-        found = []
-        for text in others:
-            with suppress(ValueError):  # a host name
-                if any(ip_address(text) in prefix for prefix in prefixes):
-                    found.append(Problem(KIND, _DETAIL.format(address=text, own=own)))
-        return found
+    The address `own`, which the daemon advertises, is left out: that finding is `pool-overlaps`. `socket` is
+    the daemon's own.
+    """
+    others = [text for text in dict.fromkeys(reported) if text != own]
+    prefixes = [ip_network(text) for text in read_state(str(socket)).prefixes] if others else []
+    found = []
+    for text in others:
+        with suppress(ValueError):  # a host name
+            if any(ip_address(text) in prefix for prefix in prefixes):
+                found.append(Problem(KIND, _DETAIL.format(address=text, own=own)))
+    return found

@@ -15,7 +15,6 @@ from weaveipam.core.forming.waiting_reasons import same_reason
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.errors import ConfigError
-from weaveipam.kube.access import Access
 from weaveipam.kube.client import NODES, ApiError, Client
 from weaveipam.kube.events import REPEAT_S, Event, write_event
 
@@ -23,31 +22,30 @@ LOOK_S = 15.0
 """Seconds between two looks at the daemon. After a usual start it is ready at the first."""
 
 
-async def tell_why_waiting(name: str, access: Access, ask: Ask, look_s: float = LOOK_S) -> None:
+async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = LOOK_S) -> None:
     """
     Writes an event whenever the daemon waits for something else, and one when that is over. Then it returns.
 
     Args:
+        client: Without the right to write events, only the log has the reason.
         name: Of the Node.
-        access: To the API server. Without the right to write events, only the log has the reason.
         ask: Sends requests to the daemon.
         look_s: Seconds between two looks at the daemon.
     """
     said, repeat_at = "", -math.inf
-    async with Client(access) as client:
-        while True:
-            await asyncio.sleep(look_s)
-            status = await ask(GetStatus())
-            if not isinstance(status, Status):
-                continue
-            if status.ready:
-                if said:
-                    await _write(client, name, "AddressesAvailable", "weaveipam gives out addresses")
-                return
-            why = f"pods get no addresses, as weaveipam is not ready: {status.why_not_ready or status.state}"
-            is_due = not same_reason(why, said) or time.monotonic() >= repeat_at
-            if is_due and await _write(client, name, "AddressesUnavailable", why, is_warning=True):
-                said, repeat_at = why, time.monotonic() + REPEAT_S
+    while True:
+        await asyncio.sleep(look_s)
+        status = await ask(GetStatus())
+        if not isinstance(status, Status):
+            continue
+        if status.ready:
+            if said:
+                await _write(client, name, "AddressesAvailable", "weaveipam gives out addresses")
+            return
+        why = f"pods get no addresses, as weaveipam is not ready: {status.why_not_ready or status.state}"
+        is_due = not same_reason(why, said) or time.monotonic() >= repeat_at
+        if is_due and await _write(client, name, "AddressesUnavailable", why, is_warning=True):
+            said, repeat_at = why, time.monotonic() + REPEAT_S
 
 
 async def _write(client: Client, name: str, reason: str, message: str, *, is_warning: bool = False) -> bool:

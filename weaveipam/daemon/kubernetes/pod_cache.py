@@ -1,5 +1,5 @@
 """
-What the API server knows of the pods of one node, and of all namespaces.
+The pods of one node and all namespaces, as the API server has them.
 
 Watches keep both in memory, so an answer is usually there before a pod asks for addresses. Only the parts
 that matter for addresses are kept.
@@ -14,17 +14,8 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import (
-    NAMESPACES,
-    PODS,
-    ApiError,
-    Client,
-    ForbiddenError,
-    Kind,
-    NotFoundError,
-    Object,
-)
-from weaveipam.kube.watch import watch
+from weaveipam.kube.client import NAMESPACES, PODS, ApiError, Client, ForbiddenError, NotFoundError, Object
+from weaveipam.kube.informer import Informer, Source
 
 WAIT_S = 2.0
 """Seconds that `PodCache.find` may wait for the API server."""
@@ -41,9 +32,6 @@ LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 RENAMING = ("DaemonSet", "Job", "ReplicaSet", "ReplicationController")
 """Kinds of controllers that give each new pod another name. Deployments have ReplicaSets."""
-
-Wanted = Callable[[Object], bool]
-"""Whether an object is the one that is looked for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,18 +93,17 @@ class PodCache:
         self.client = client
         self.wait_s = wait_s
         self._report = report
-        self._fields = f"spec.nodeName={node}"
-        self._pods = _Objects(client, PODS, self._fields, self._warn_of_rights)
-        self._namespaces = _Objects(client, NAMESPACES, "", self._warn_of_rights)
+        self._pods = Informer(client, Source(PODS, _reduced, fields=f"spec.nodeName={node}"), self._warn)
+        self._namespaces = Informer(client, Source(NAMESPACES, _reduced), self._warn)
         self._has_warned = False
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
-        await asyncio.gather(self._pods.follow(), self._namespaces.follow())
+        await asyncio.gather(self._pods.run(), self._namespaces.run())
 
     def pods(self) -> tuple[Pod, ...]:
         """The pods in memory. While the API server is away, new ones are missing and deleted ones remain."""
-        return tuple(map(_pod, self._pods.known.values()))
+        return tuple(map(_pod, self._pods.objects.values()))
 
     async def list_pods(self) -> tuple[Pod, ...]:
         """
@@ -125,7 +112,7 @@ class PodCache:
         Raises:
             ApiError, ConfigError: as `Client`.
         """
-        listing = await self.client.listing(PODS, fields=self._fields, keep=_reduced)
+        listing = await self.client.listing(PODS, fields=self._pods.source.fields, keep=_reduced)
         return tuple(map(_pod, listing.items))
 
     async def find(self, namespace: str, name: str, uid: str = "") -> Found:
@@ -142,83 +129,51 @@ class PodCache:
                 Empty: any pod that is not being deleted.
         """
 
-        def is_wanted(item: Object) -> bool:
-            pod = _pod(item)
-            return pod.has_uid(uid) if uid else not pod.deleted_at
+        def wanted(item: Object | None) -> Pod | None:
+            pod = _pod(item) if item else None
+            return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
 
-        pod = self._pods.recall(namespace, name, is_wanted)
-        space = self._namespaces.recall("", namespace)
+        pod = wanted(self._pods.objects.get((namespace, name)))
+        space = self._namespaces.objects.get(("", namespace))
         try:
             async with asyncio.timeout(self.wait_s):
-                pod = pod or await self._pods.read(namespace, name, is_wanted)
-                space = space or await self._namespaces.read("", namespace)
+                pod = pod or wanted(await self._read(self._pods, name, namespace))
+                space = space or await self._read(self._namespaces, namespace)
         except TimeoutError:
             detail = (
                 f"the API server did not describe this pod within {self.wait_s:g} s. So its labels and "
                 "annotations, or those of its namespace, have no effect on its addresses"
             )
             self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))
-        return Found(None if pod is None else _pod(pod), None if space is None else _namespace(space))
+        return Found(pod, None if space is None else _namespace(space))
 
-    def _warn_of_rights(self, error: ForbiddenError) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            detail = (
-                f"{error}. So labels and annotations of pods and namespaces have no effect on addresses. To "
-                "grant the rights, apply the manifest of this version"
-            )
-            self._report(Report.warning("pods-unread", detail=detail))
-
-
-class _Objects:
-    """The objects of one kind. Calls `denied` when a right is missing."""
-
-    def __init__(
-        self, client: Client, kind: Kind, fields: str, denied: Callable[[ForbiddenError], None]
-    ) -> None:
-        self._client = client
-        self._kind = kind
-        self._fields = fields
-        self._denied = denied
-        self._is_denied = False
-        self.known: dict[tuple[str, str], Object] = {}
-        """By namespace, which can be empty, and name."""
-
-    async def follow(self) -> None:
-        """Runs until it is cancelled."""
-        changes = watch(self._client, self._kind, fields=self._fields, keep=_reduced, failed=self._fail)
-        async for objects in changes:
-            self._is_denied = False
-            self.known = {_key(item): item for item in objects.values()}
-
-    def recall(self, namespace: str, name: str, is_wanted: Wanted = lambda _: True) -> Object | None:
-        """An object in memory; None if there is none, or not the wanted one."""
-        known = self.known.get((namespace, name))
-        return known if known is not None and is_wanted(known) else None
-
-    async def read(self, namespace: str, name: str, is_wanted: Wanted = lambda _: True) -> Object | None:
+    async def _read(self, informer: Informer, name: str, namespace: str | None = None) -> Object | None:
         """
         An object from the API server, which is asked again until it answers.
 
         None: there is no such object, or the right to read it is missing.
         """
         pause_s = PAUSE_S
-        while not self._is_denied:
+        while informer.synced.is_set() or not informer.answered.is_set():  # else the list was forbidden
             try:
-                found = _reduced(await self._client.get(self._kind, name, namespace or None))
-                return found if is_wanted(found) else None
-            except NotFoundError:
-                return None
-            except (ApiError, ConfigError) as error:
-                self._fail(error)
-            await asyncio.sleep(pause_s)
-            pause_s *= 2
+                return _reduced(await self.client.get(informer.source.kind, name, namespace))
+            except (NotFoundError, ForbiddenError) as error:
+                self._warn(error)
+                break
+            except (ApiError, ConfigError):
+                await asyncio.sleep(pause_s)
+                pause_s *= 2
         return None
 
-    def _fail(self, error: ApiError | ConfigError) -> None:
-        if isinstance(error, ForbiddenError):
-            self._is_denied = True
-            self._denied(error)
+    def _warn(self, error: ApiError | ConfigError) -> None:
+        """Reports once that a right is missing. Other errors are not reported."""
+        if isinstance(error, ForbiddenError) and not self._has_warned:
+            self._has_warned = True
+            detail = (
+                f"{error}. So labels and annotations of pods and namespaces have no effect on addresses. To "
+                "grant the rights, apply the manifest of this version"
+            )
+            self._report(Report.warning("pods-unread", detail=detail))
 
 
 def _reduced(item: Object) -> Object:
@@ -234,11 +189,6 @@ def _reduced(item: Object) -> Object:
         "spec": {"hostNetwork": spec.get("hostNetwork", False)},
         "status": {"phase": status.get("phase", ""), "podIPs": status.get("podIPs") or []},
     }
-
-
-def _key(item: Object) -> tuple[str, str]:
-    about = item["metadata"]
-    return about.get("namespace", ""), about["name"]
 
 
 def _pod(item: Object) -> Pod:

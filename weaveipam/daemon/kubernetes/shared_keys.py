@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable, Sequence
 
 from weaveipam.config.config import Config
@@ -21,7 +20,6 @@ from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.formation import LOOKS_PER_S, PAUSE_S
 from weaveipam.errors import ConfigError
-from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import ApiError, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT, Discovery
 from weaveipam.kube.keys import KeySecret, Role, to_write
@@ -63,22 +61,21 @@ class SharedKeys:
         """The keys to start with. While they are unknown, a random key keeps all packets out."""
         return self._own or KeyRing((new_key(),))
 
-    async def follow(self, ask: Ask) -> None:
+    async def follow(self, client: Client, ask: Ask) -> None:
         """Gives the node the keys of the Secret, until it is cancelled."""
         pause_s = PAUSE_S
-        async with Client(from_pod(os.environ)) as client:
-            while True:
-                answer = await ask(GetForming())
-                node = answer if isinstance(answer, Forming) else None
-                try:
-                    await self.look(client, ask, is_member=node is not None and bool(node.cluster_id))
-                    self._trouble = ""
-                except ConflictError:
-                    continue  # another daemon was faster
-                except (ApiError, ConfigError) as error:
-                    await self._complain(ask, error)
-                await asyncio.sleep(max(pause_s, node.others_alive / LOOKS_PER_S if node else 0))
-                pause_s = min(2 * pause_s, self._read_s)
+        while True:
+            answer = await ask(GetForming())
+            node = answer if isinstance(answer, Forming) else None
+            try:
+                await self.look(client, ask, is_member=node is not None and bool(node.cluster_id))
+                self._trouble = ""
+            except ConflictError:
+                continue  # another daemon was faster
+            except (ApiError, ConfigError) as error:
+                await self._complain(ask, error)
+            await asyncio.sleep(max(pause_s, node.others_alive / LOOKS_PER_S if node else 0))
+            pause_s = min(2 * pause_s, self._read_s)
 
     async def look(self, client: Client, ask: Ask, *, is_member: bool) -> None:
         """

@@ -32,7 +32,7 @@ from weaveipam.kube.service_status import (
     announcers_in,
     ports_of,
 )
-from weaveipam.kube.watch import LONGEST_S, follow
+from weaveipam.kube.watch import LONGEST_S, Changes, follow
 from weaveipam.system import files
 
 FILE_NAME = "announced-services"
@@ -151,16 +151,16 @@ class ServiceCache:
             with contextlib.suppress(_OtherVersionError):
                 async with contextlib.aclosing(following):
                     async for changes in following:
-                        self._note(name, changes.items, changes.deleted, is_whole=bool(changes.version))
+                        self._note(name, changes)
             await asyncio.sleep(LONGEST_S if kind is versions[-1] else 0)
 
-    def _note(self, name: str, items: Iterable[Object], deleted: Iterable[Object], *, is_whole: bool) -> None:
-        if is_whole:
+    def _note(self, name: str, changes: Changes) -> None:
+        if changes.version:
             self._objects[name] = {}
         objects = self._objects[name]
-        for item in deleted:
+        for item in changes.deleted:
             objects.pop(item["metadata"]["uid"], None)
-        objects.update((item["metadata"]["uid"], item) for item in items)
+        objects.update((item["metadata"]["uid"], item) for item in changes.items)
         self._allowed.set()
         if self._objects["services"]:
             self._needed.set()

@@ -8,7 +8,7 @@ import hashlib
 import json
 import math
 import time
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import lru_cache, partial
 from ipaddress import ip_address
 from pathlib import Path
@@ -83,12 +83,21 @@ class ElectionLoop:
         name: Of this node.
         data_dir: The daemon's data directory.
         ask: Sends requests to the node.
+        reported: Returns the addresses that the kubelet reports for this node.
     """
 
-    def __init__(self, client: Client, name: str, data_dir: Path, ask: Ask) -> None:
+    def __init__(
+        self,
+        client: Client,
+        name: str,
+        data_dir: Path,
+        ask: Ask,
+        reported: Callable[[], Sequence[str]] = tuple,
+    ) -> None:
         self._name = name
         self._file = data_dir / FILE_NAME
         self._ask = ask
+        self._reported = reported
         self._due = asyncio.Event()
         self._unstored = asyncio.Event()
         self._services = ServiceCache(client, self._note_news)
@@ -120,10 +129,6 @@ class ElectionLoop:
     def outages(self) -> int | None:
         """As `EncodedAnswer.outages`, for the latest answer."""
         return self._answer.outages
-
-    def note_node_addresses(self, texts: Iterable[str]) -> None:
-        """Takes the addresses in the status of this Node."""
-        self._node_addresses = tuple(filter(None, map(_address, texts)))
 
     async def answer(self, report: Abilities | None, after: str | None, wait_s: float) -> EncodedAnswer:
         """See `weaveipam.daemon.http.announcements.PollAnnouncements`."""
@@ -201,22 +206,12 @@ class ElectionLoop:
         views = [
             (view.peer.name, view.endpoint.host, view.profile, _is_earlier(view)) for view in members or ()
         ]
-        gateways = report.gateways if report else ()
-        given = (
-            snapshot,
-            own,
-            gateways,
-            why,
-            members is None,
-            live,
-            views,
-            self._pools,
-            self._node_addresses,
-        )
+        gateways, reported = report.gateways if report else (), self._reported()
+        given = (snapshot, own, gateways, why, members is None, live, views, self._pools, reported)
         answer = self._answer
         if given != self._input:
             self._input = given
-            self._gateways = gateways
+            self._gateways, self._node_addresses = gateways, tuple(filter(None, map(_address, reported)))
             answer, self._profile = await asyncio.to_thread(self._choose, snapshot, own, members, live, why)
         published = next((member.profile for member in members or () if member.is_self), self._profile)
         if published != self._profile and (own is not None or not is_on):

@@ -1,0 +1,145 @@
+"""
+Watches the Node of this daemon, and tells the daemon its labels, its `podCIDRs` and whether it is cordoned.
+
+Labels and `podCIDRs` are stored for the next start. The cordon is not: a daemon that starts without the API
+server should have addresses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from ring.address import Family, Range, format_range, parse_cidr
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask, Refusal
+from weaveipam.core.protocol.requests.settings import Join, SetCordoned, SetNodeLabels, SetPodCidrs, Setting
+from weaveipam.core.settings import NodeSettings
+from weaveipam.errors import ConfigError
+from weaveipam.kube.client import (
+    NODES,
+    ApiError,
+    Client,
+    ForbiddenError,
+    NotFoundError,
+    Object,
+    UnreachableError,
+)
+from weaveipam.kube.informer import Informer, Source
+from weaveipam.kube.node import is_cordoned
+from weaveipam.system import files
+
+UID_NAME = "node-uid"
+"""Name of the file in the data directory with the UID that the Node had at the last start."""
+LABELS_NAME = "node-labels"
+"""Name of the file with its labels, as a JSON object."""
+POD_CIDRS_NAME = "pod-cidrs"
+"""Name of the file with its `podCIDRs`, one a line."""
+RETRY_S = 5.0
+"""Seconds until a request is repeated that the daemon has refused."""
+
+
+class NodeWatch:
+    """The watch of the Node `name`. The client needs the rights to list and watch nodes."""
+
+    def __init__(
+        self, client: Client, name: str, data_dir: Path, ask: Ask, report: Callable[[Report], None]
+    ) -> None:
+        self.addresses: Sequence[str] = ()
+        """The addresses of the type `InternalIP` in the status of the Node."""
+        self.retry_s = RETRY_S
+        self._informer = Informer(client, Source(NODES, _reduced, fields=f"metadata.name={name}"), self._warn)
+        self._name = name
+        self._data_dir = data_dir
+        self._ask = ask
+        self._report = report
+        self._warned_of: set[type[Exception]] = set()
+        self._labels: dict[str, str] | None = None
+        """None until the Node is read."""
+        self._has_pod_cidrs = False
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        informer, changed = self._informer, asyncio.Event()
+        with informer.subscribed(lambda _: changed.set()):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(informer.run())
+                await informer.synced.wait()
+                if not informer.objects:
+                    self._warn(NotFoundError(f"there is no Node {self._name}"))
+                while await changed.wait():
+                    changed.clear()
+                    if node := informer.objects.get(("", self._name)):
+                        await self._apply(node)
+
+    async def _apply(self, node: Object) -> None:
+        self.addresses = node["addresses"]
+        if self._labels is None:  # only once: a new Node gets new pods, and so another process
+            await self._join_if_new(node["metadata"]["uid"])
+        if (labels := node["metadata"]["labels"]) != self._labels:
+            self._labels = labels
+            await self._store(LABELS_NAME, json.dumps(labels, sort_keys=True))
+            await self._tell(SetNodeLabels(tuple(sorted(labels.items()))))
+        if node["spec"]["podCIDRs"] and not self._has_pod_cidrs:  # they never change for one Node
+            self._has_pod_cidrs, ranges = True, _parsed(node["spec"]["podCIDRs"])
+            await self._store(POD_CIDRS_NAME, "".join(f"{format_range(*part)}\n" for part in ranges))
+            await self._tell(SetPodCidrs(ranges))
+        # At each change of the Node, because a daemon loses this setting when it takes a new identity.
+        await self._tell(SetCordoned(is_cordoned(node)))
+
+    async def _join_if_new(self, uid: str) -> None:
+        """Makes a daemon that has left its cluster join again if its Node is new since the last start."""
+        before = await asyncio.to_thread(_read, self._data_dir / UID_NAME)
+        # The UID is stored last. If the daemon refuses or is killed, the next process joins.
+        if uid != before and not (before and isinstance(await self._ask(Join()), Refusal)):
+            await self._store(UID_NAME, uid)
+
+    async def _tell(self, request: Setting) -> None:
+        """Repeats a request until the daemon accepts it. It refuses all requests while its disk is full."""
+        while isinstance(await self._ask(request), Refusal):  # noqa: ASYNC110 - the daemon has no signal
+            await asyncio.sleep(self.retry_s)
+
+    async def _store(self, name: str, text: str) -> None:
+        with suppress(OSError):  # of a full disk: the next start asks the API server
+            await asyncio.to_thread(files.replace, self._data_dir / name, text.encode(), 0o600)
+
+    def _warn(self, error: ApiError | ConfigError) -> None:
+        """Reports each kind of refusal once. After the Node was read, only a missing right is reported."""
+        is_unread = self._labels is None and not isinstance(error, UnreachableError)
+        if (is_unread or isinstance(error, ForbiddenError)) and type(error) not in self._warned_of:
+            self._warned_of.add(type(error))
+            self._report(Report.warning("node-unread", node=self._name, detail=str(error)))
+
+
+def with_stored_node(settings: NodeSettings, data_dir: Path) -> NodeSettings:
+    """Adds the stored labels and `podCIDRs` to the settings of a daemon. A damaged file is ignored."""
+    allocation = settings.allocation
+    with suppress(OSError, ValueError, AttributeError):
+        labels = json.loads(_read(data_dir / LABELS_NAME))
+        allocation = replace(allocation, object_labels=tuple(sorted(labels.items())))
+    with suppress(OSError, ValueError):
+        allocation = replace(allocation, pod_cidrs=_parsed(_read(data_dir / POD_CIDRS_NAME).split()))
+    return replace(settings, allocation=allocation)
+
+
+def _parsed(cidrs: Iterable[str]) -> tuple[tuple[Family, Range], ...]:
+    return tuple(parse_cidr(cidr)[:2] for cidr in cidrs)
+
+
+def _read(file: Path) -> str:
+    return file.read_text().strip() if file.exists() else ""
+
+
+def _reduced(node: Object) -> Object:
+    """A Node with only the parts that this module and `is_cordoned` read."""
+    about = node["metadata"]
+    kept = {key: about.get(key) for key in ("name", "uid", "resourceVersion", "deletionTimestamp")}
+    spec = {key: (node.get("spec") or {}).get(key) for key in ("unschedulable", "taints", "podCIDRs")}
+    entries = (node.get("status") or {}).get("addresses") or ()
+    # A kubelet finds only these by itself. An operator may give a Service's address as an `ExternalIP`.
+    addresses = [entry["address"] for entry in entries if entry["type"] == "InternalIP"]
+    return {"metadata": {**kept, "labels": about.get("labels") or {}}, "spec": spec, "addresses": addresses}

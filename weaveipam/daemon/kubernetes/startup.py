@@ -1,0 +1,73 @@
+"""Starts the parts of a daemon that use the API server. They share one client."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable
+from contextlib import AsyncExitStack
+from typing import NamedTuple
+
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.daemon.advertise import AdvertisedEndpoint
+from weaveipam.daemon.http.announcements import PollAnnouncements, without_kubernetes
+from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
+from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
+from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
+from weaveipam.daemon.kubernetes.node_watch import NodeWatch
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.daemon.metrics import Metrics
+from weaveipam.daemon.reload import Reloader
+from weaveipam.daemon.tasks import Work, run_beside
+from weaveipam.kube.access import from_pod
+from weaveipam.kube.client import Client
+
+
+class KubernetesParts(NamedTuple):
+    """The parts that the rest of the daemon uses. The defaults are for a daemon without `--kubernetes`."""
+
+    pods: PodCache | None = None
+    announcements: PollAnnouncements = without_kubernetes
+    findings: Callable[[], Iterable[Problem]] = tuple
+    """Returns problems of the Node, for `weaveipam check`."""
+    tasks: Callable[[], dict[str, Work]] = dict
+    """Returns the tasks that change the node, by name. Run them only while the driver runs."""
+
+
+async def start_kubernetes(
+    stack: AsyncExitStack,
+    reloader: Reloader,
+    ask: Ask,
+    report: Callable[[Report], None],
+    advertised: AdvertisedEndpoint,
+    metrics: Metrics,
+    keys: SharedKeys | None,
+) -> KubernetesParts:
+    """Opens the client, and follows pods and Services until the stack ends."""
+    config = reloader.running
+    if not config.kubernetes:
+        return KubernetesParts()
+    client = await stack.enter_async_context(Client(from_pod(os.environ)))
+    node = NodeWatch(client, config.name, config.data_dir, ask, report)
+    pods = PodCache(client, config.name, report)
+    services = ElectionLoop(client, config.name, config.data_dir, ask, lambda: node.addresses)
+    advertised.is_of_service = services.has
+    metrics.count_unannounced = services.outages
+    run_beside(stack, pods.follow(), "pods of kubernetes")
+    run_beside(stack, services.follow(), "services of kubernetes")
+
+    def findings() -> list[Problem]:
+        return addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
+
+    def tasks() -> dict[str, Work]:
+        return {
+            **({"keys of kubernetes": keys.follow(client, ask)} if keys else {}),
+            "bootstrap": Bootstrap(client, config, ask, report, lambda: reloader.running.join).run(keys),
+            "node": node.run(),
+            "node events": tell_why_waiting(client, config.name, ask),
+        }
+
+    return KubernetesParts(pods, services.answer, findings, tasks)

@@ -1,0 +1,30 @@
+"""Background tasks whose failure is logged at once. asyncio would log it only when the task is collected."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from contextlib import AsyncExitStack
+from typing import Any, TypeAlias
+
+Work: TypeAlias = Coroutine[Any, Any, None]
+
+
+def start_task(work: Work, name: str) -> asyncio.Task[None]:
+    """Starts a task. If it fails, the exception handler of the event loop gets the error."""
+    task = asyncio.get_running_loop().create_task(work, name=name)
+    task.add_done_callback(_log_failure)
+    return task
+
+
+def run_beside(stack: AsyncExitStack, work: Work, name: str) -> None:
+    """As `start_task`. When the stack ends, it cancels the task and waits for it."""
+    task = start_task(work, name)
+    stack.push_async_callback(asyncio.wait, (task,))
+    stack.callback(task.cancel)
+
+
+def _log_failure(task: asyncio.Task[None]) -> None:
+    if not task.cancelled() and (error := task.exception()) is not None:
+        context = {"message": f"{task.get_name()} has failed", "exception": error}
+        task.get_loop().call_exception_handler(context)

@@ -6,12 +6,12 @@ import io
 import json
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from weaveipam.client.blocking import Client, entries_of, path_of
+from weaveipam.client.blocking import Client, ListParser, path_of
 from weaveipam.client.errors import UnreachableError
 
 
@@ -68,6 +68,13 @@ def test_the_flag_overrides_the_environment(tmp_path: Path) -> None:
 def test_a_part_of_a_path_stays_one_part(part: str, path: str) -> None:
     """No character of a key divides or ends the path."""
     assert path == path_of("v1", part)
+
+
+def entries_of(read: Callable[[], bytes]) -> Iterator[tuple[str, object]]:
+    """All entries in the pieces that a function returns."""
+    parser = ListParser()
+    while not parser.is_done:
+        yield from parser.feed(read())
 
 
 @pytest.mark.parametrize("size", [1, 7, 1000])

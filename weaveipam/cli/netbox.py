@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, aclosing
@@ -124,9 +123,8 @@ async def _once(synchroniser: Synchroniser) -> None:
 
 
 async def _follow(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
-    import asyncio  # noqa: PLC0415 - as above
-
     from weaveipam.integrations.netbox.metrics import serving  # noqa: PLC0415 - as above
+    from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - as above
 
     async with AsyncExitStack() as stack:
         if config.http is not None:
@@ -134,18 +132,15 @@ async def _follow(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
                 await stack.enter_async_context(serving(synchroniser, *config.http))
             except OSError as error:
                 raise Failure(f"cannot listen at port {config.http[1]}: {error.strerror}") from None
-        task = (await stack.enter_async_context(asyncio.TaskGroup())).create_task(synchroniser.run())
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+        await until_stopped(synchroniser.run())
 
 
 def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, quiet: bool = False) -> T:
     """Calls `work` with a synchroniser, and converts errors to messages for users."""
     import asyncio  # noqa: PLC0415 - as above
 
-    from weaveipam.client.blocking import Client  # noqa: PLC0415 - as above
+    from weaveipam.client.asynchronous import Daemon  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
-    from weaveipam.integrations.netbox.cluster import Cluster  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - as above
 
     token = token_reader(config.token_file, os.environ)
@@ -157,8 +152,8 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     )
 
     async def main() -> T:
-        async with aclosing(client):
-            return await work(Synchroniser(config, client, Cluster(Client(config.socket)), log))
+        async with aclosing(client), aclosing(Daemon(config.socket)) as daemon:
+            return await work(Synchroniser(config, client, daemon, log))
 
     try:
         return asyncio.run(main())

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import signal
 import socket
 
 import click
 
 from weaveipam.cli.common import Failure, ask, client, common
+from weaveipam.system.signals import stop_event
 
 HOST = "127.0.0.1"
 HINT = "Open the address that `weaveipam ui` has printed. It works once: for another browser, start it again."
@@ -42,9 +42,7 @@ async def _serve(listening: socket.socket) -> None:
     from weaveipam.daemon.http.proxy import application  # noqa: PLC0415 - see above
 
     token = secrets.token_urlsafe(24)
-    ended = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, ended.set)
+    ended = stop_event()
     serving = await serve(application(client().path, Door(token, HINT, once=True)), [listening])
     try:
         # Browsers do not send what follows the sign #, so the token is in no log.

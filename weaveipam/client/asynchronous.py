@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Any, cast
 
 import aiohttp
 from yarl import URL
 
-from weaveipam.client.blocking import TIMEOUT_S, path_of, query_of
+from weaveipam.client.blocking import CHUNK_BYTES, NO_PERMISSION, TIMEOUT_S, ListParser, target_of
 from weaveipam.client.documents import Allocation, Document, Listing, Pool, Run, Status
 from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.client.previous_release import with_new_fields
@@ -52,6 +53,10 @@ class Daemon:
         """The nodes that announce the addresses of Services."""
         return cast("Document", await self._call("GET", "announcements"))
 
+    async def changes(self, after: str | None = None, wait_s: float | None = None) -> Document:
+        """The changes of this daemon's allocations after a position, and `last`, the next position."""
+        return cast("Document", await self._call("GET", "changes", after=after, wait_s=wait_s))
+
     async def ring(self, network: str | None = None) -> list[Run]:
         """The owners of addresses, in one network or in all."""
         return cast("list[Run]", await self._call("GET", "ring", network=network))
@@ -86,25 +91,49 @@ class Daemon:
         self, key: str, network: str, node: str = "", wait_s: float | None = None
     ) -> list[Document]:
         """Releases a key at a member, by default at this daemon. Returns the members that did not answer."""
-        if not node:
-            await self._call("DELETE", "allocations", key, network=network)
-            return []
-        path = ("cluster", "allocations", key)
-        answer = await self._call("DELETE", *path, node=node, network=network, wait_s=wait_s)
-        return cast("list[Document]", answer["unanswered"])
+        answer = await self.release_by(key, wait_s if node else None, network=network, node=node or None)
+        return list(answer.get("unanswered", ()))
+
+    async def release_by(self, key: str = "", wait_s: float | None = None, **query: str | None) -> Document:
+        """As `release`, with the whole answer. `query` has `network`, `node`, or `address` for no key."""
+        path = ("cluster", "allocations") if query.get("node") else ("allocations",)
+        return cast(
+            "Document", await self._call("DELETE", *path, *filter(None, [key]), wait_s=wait_s, **query)
+        )
 
     async def allocations(self, wait_s: float | None = None, **filters: str | None) -> Listing:
         """The allocations of all members. The filters are `pool`, `network`, `label`, `node` and `range`."""
         return cast("Listing", await self._call("GET", "cluster", "allocations", wait_s=wait_s, **filters))
 
+    async def stream_allocations(self, pool: str | None) -> AsyncIterator[tuple[str, Document]]:
+        """
+        Yields the entries of the lists of `allocations`, each with the name of its list.
+
+        They are yielded while the answer arrives, so it can be larger than the memory.
+        """
+        url, parser = _url(target_of("cluster", "allocations", pool=pool)), ListParser()
+        with self._converting_errors(TIMEOUT_S):
+            async with self._session.get(url, timeout=aiohttp.ClientTimeout(sock_read=TIMEOUT_S)) as response:
+                await _raise_refusal(response)
+                while not parser.is_done:
+                    for entry in parser.feed(await response.content.read(CHUNK_BYTES)):
+                        yield entry
+
+    async def lookup(
+        self, subject: str, network: str | None = None, wait_s: float | None = None, *, cluster: bool = False
+    ) -> Document:
+        """The allocation, owner and pool of an address or key. `cluster` adds `found` and `unanswered`."""
+        path = ("cluster", "lookup") if cluster else ("lookup",)
+        return cast("Document", await self._call("GET", *path, subject, network=network, wait_s=wait_s))
+
     async def find(self, subject: str, wait_s: float | None = None) -> Listing:
         """The allocations of an address, a key or `NAMESPACE/POD`, at all members."""
-        answer = await self._call("GET", "cluster", "lookup", subject, wait_s=wait_s)
+        answer = await self.lookup(subject, wait_s=wait_s, cluster=True)
         return {"allocations": answer["found"], "unanswered": answer["unanswered"]}
 
     async def owner(self, address: str, network: str) -> str | None:
         """The name of the member that owns an address; None if no member does yet."""
-        return cast("str | None", (await self._call("GET", "lookup", address, network=network))["owner"])
+        return cast("str | None", (await self.lookup(address, network))["owner"])
 
     # Pools and networks
 
@@ -112,9 +141,9 @@ class Daemon:
         """All pools."""
         return cast("list[Pool]", await self._call("GET", "pools"))
 
-    async def usage(self) -> Document:
+    async def usage(self, wait_s: float | None = None) -> Document:
         """The counts of addresses in the whole cluster: `pools`, one for each family, and `unanswered`."""
-        return cast("Document", await self._call("GET", "cluster", "pools"))
+        return cast("Document", await self._call("GET", "cluster", "pools", wait_s=wait_s))
 
     async def create_pool(self, table: Document, wait_s: float | None = None) -> Pool:
         """Creates a pool from the keys of the configuration."""
@@ -143,9 +172,8 @@ class Daemon:
     async def _call(
         self, method: str, *path: str, body: object = None, wait_s: float | None = None, **query: object
     ) -> Any:
-        query["wait"] = None if wait_s is None else f"{wait_s:g}"
-        texts = {name: str(value) for name, value in query.items() if value is not None}
-        return await self.ask(method, path_of("v1", *path) + query_of(**texts), body, waits_s=wait_s or 0.0)
+        waits_s = wait_s if wait_s and wait_s > 0 else 0.0  # the daemon refuses other values
+        return await self.ask(method, target_of(*path, wait_s=wait_s, **query), body, waits_s=waits_s)
 
     async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
         """
@@ -157,24 +185,39 @@ class Daemon:
             body: Sent as JSON, unless it is None.
             waits_s: How long the daemon may wait before it answers, in addition to `TIMEOUT_S`.
         """
-        try:
+        with self._converting_errors(TIMEOUT_S + waits_s):
             try:
                 return await self._send(method, target, body, waits_s)
             except aiohttp.ClientConnectionError:  # the daemon may have closed an idle connection just now
                 return await self._send(method, target, body, waits_s)
-        except aiohttp.ClientConnectorError as error:
-            why = f"{error.os_error.strerror}. Start `weaveipam agent`, or name its socket with --socket"
-        except TimeoutError:
-            why = f"no answer within {TIMEOUT_S + waits_s:g} s. See the daemon's log"
-        except (aiohttp.ClientError, ValueError) as error:
-            why = f"{type(error).__name__}: {error}"
-        raise UnreachableError(self._socket, why)
 
     async def _send(self, method: str, target: str, body: object, waits_s: float) -> Any:
-        url = URL(f"http://localhost{target}", encoded=True)
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S + waits_s)
-        async with self._session.request(method, url, json=body, timeout=timeout) as response:
-            answer = await response.json(content_type=None)
-        if response.status != HTTPStatus.OK:
-            raise RefusedError.of(answer)
-        return answer
+        async with self._session.request(method, _url(target), json=body, timeout=timeout) as response:
+            await _raise_refusal(response)
+            return await response.json(content_type=None)
+
+    @contextmanager
+    def _converting_errors(self, timeout_s: float) -> Iterator[None]:
+        try:
+            yield
+        except aiohttp.ClientConnectorError as error:
+            why = f"{error.os_error.strerror}. Start `weaveipam agent`, or name its socket with --socket"
+            if isinstance(error.os_error, PermissionError):
+                why = NO_PERMISSION
+        except TimeoutError:
+            why = f"no answer within {timeout_s:g} s. See the daemon's log"
+        except (aiohttp.ClientError, ValueError) as error:
+            why = f"{type(error).__name__}: {error}"
+        else:
+            return
+        raise UnreachableError(self._socket, why)
+
+
+def _url(target: str) -> URL:
+    return URL(f"http://localhost{target}", encoded=True)
+
+
+async def _raise_refusal(response: aiohttp.ClientResponse) -> None:
+    if response.status != HTTPStatus.OK:
+        raise RefusedError.of(await response.json(content_type=None))

@@ -1,4 +1,4 @@
-"""A client for a daemon's HTTP API. It only imports the standard library."""
+"""The client of a daemon for commands and `weaveipam routes`. It needs only the standard library."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ import json
 import os
 import re
 import socket
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Self
+from typing import Any, Self, cast
 from urllib.parse import quote, urlencode
 
+from weaveipam.client.documents import Allocation, Document, Status
 from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.previous_release import with_new_fields
 from weaveipam.config.options import DEFAULT_SOCKET
 
 TIMEOUT_S = 20.0
@@ -21,6 +23,7 @@ TIMEOUT_S = 20.0
 PORT_MAX = 65535
 CHUNK_BYTES = 1 << 16
 """Bytes that are read at a time of a long answer."""
+NO_PERMISSION = "permission denied. Run the command as root, or as the user that runs the daemon"
 
 _DECODER = json.JSONDecoder()
 _OUTSIDE = re.compile(r"[\s{,]*")
@@ -57,6 +60,37 @@ class Client:
             raise ValueError("the token is damaged: it has other characters than letters, digits and signs")
         return cls(endpoint, token)
 
+    def status(self) -> Status:
+        """The state of the daemon. This and the following methods raise as `ask` does."""
+        return cast("Status", self.ask("GET", target_of("status")))
+
+    def config(self) -> Any:
+        """The daemon's configuration."""
+        return self.ask("GET", target_of("config"))
+
+    def routes(self, pools: str, after: str | None, wait_s: float) -> Any:
+        """The routing view of some pools. With `after`, it first waits for another version."""
+        target = target_of("routes", pools=pools, after=after, wait_s=wait_s if after else None)
+        return with_new_fields(self.ask("GET", target, waits_s=wait_s))
+
+    def announcements(self, after: str | None, wait_s: float) -> Any:
+        """The nodes that announce the addresses of Services. `after` is as in `routes`."""
+        return self.ask("GET", target_of("announcements", after=after, wait_s=wait_s), waits_s=wait_s)
+
+    def report_abilities(self, report: Document) -> Any:
+        """Tells the daemon which addresses this host can announce, and returns `announcements`."""
+        return self.ask("POST", target_of("announcements"), report)
+
+    def allocate(self, request: Document, wait_s: float | None = None) -> str:
+        """Allocates for the key of a request, unless it has addresses already. Returns the first one."""
+        return str(
+            self.ask("POST", target_of("allocations", wait_s=wait_s), request)["addresses"][0]["address"]
+        )
+
+    def release(self, key: str) -> list[Allocation]:
+        """Releases a key at this daemon, and returns what it had."""
+        return list(self.ask("DELETE", target_of("allocations", key))["released"])
+
     def ask(self, method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
         """
         Sends a request, and returns the decoded JSON of the answer.
@@ -81,7 +115,9 @@ class Client:
         They are returned while the answer arrives, so it can be larger than the memory. Raises as `ask` does.
         """
         with self._response("GET", target, None, TIMEOUT_S) as response:
-            yield from entries_of(lambda: response.read(CHUNK_BYTES))
+            parser = ListParser()
+            while not parser.is_done:
+                yield from parser.feed(response.read(CHUNK_BYTES))
 
     def fetch(self, target: str) -> bytes:
         """Returns the answer to a GET request as it was sent. Raises as `ask` does."""
@@ -123,7 +159,7 @@ class Client:
             case FileNotFoundError() | ConnectionRefusedError():
                 why = "start `weaveipam agent`, or name its socket with --socket"
             case PermissionError():
-                why = "permission denied. Run the command as root, or as the user that runs the daemon"
+                why = NO_PERMISSION
             case TimeoutError():
                 why = f"no answer within {timeout_s:g} s. See the daemon's log"
             case _:
@@ -131,37 +167,40 @@ class Client:
         return why
 
 
-def entries_of(read: Callable[[], bytes]) -> Iterator[tuple[str, Any]]:
-    """
-    Reads a JSON object whose values are lists of objects, piece by piece.
+class ListParser:
+    """Reads a JSON object whose values are lists of objects, piece by piece."""
 
-    Args:
-        read: Returns the next piece in ASCII; an empty one at the end.
+    def __init__(self) -> None:
+        self._rest = ""
+        self._name = ""
+        """Of the list that is being read; empty between lists."""
+        self.is_done = False
 
-    Raises:
-        ValueError: the object has another form, or ends too early.
-    """
-    text, at, name = "", 0, ""
-    while True:
-        skipped = (_IN_LIST if name else _OUTSIDE).match(text, at)
-        at = at if skipped is None else skipped.end()
-        if text[at : at + 1] == ("]" if name else "}"):
-            if not name:
-                return
-            name, at = "", at + 1
-            continue
-        try:
-            value, at = _DECODER.raw_decode(text, at)
-        except json.JSONDecodeError:
-            piece = read()
-            if not piece:
-                raise ValueError("the answer ends too early") from None
-            text, at = text[at:] + piece.decode("ascii"), 0
-            continue
-        if name:
-            yield name, value
-        else:
-            name = value
+    def feed(self, piece: bytes) -> Iterator[tuple[str, Any]]:
+        """
+        Yields the entries that the next piece in ASCII completes, each with the name of its list.
+
+        Raises:
+            ValueError: the piece is empty, so the object ends too early or has another form.
+        """
+        if not piece:
+            raise ValueError("the answer ends too early")
+        text, at = self._rest + piece.decode("ascii"), 0
+        while not self.is_done:
+            skipped = (_IN_LIST if self._name else _OUTSIDE).match(text, at)
+            at = at if skipped is None else skipped.end()
+            if text[at : at + 1] == ("]" if self._name else "}"):
+                self.is_done, self._name, at = not self._name, "", at + 1
+                continue
+            try:
+                value, at = _DECODER.raw_decode(text, at)
+            except json.JSONDecodeError:
+                break
+            if self._name:
+                yield self._name, value
+            else:
+                self._name = value
+        self._rest = text[at:]
 
 
 def path_of(*parts: str) -> str:
@@ -173,6 +212,13 @@ def query_of(**parameters: str | None) -> str:
     """The query of a URL with its question mark; empty if all values are None."""
     given = {name: value for name, value in parameters.items() if value is not None}
     return "?" + urlencode(given, errors="surrogateescape") if given else ""
+
+
+def target_of(*path: str, wait_s: float | None = None, **query: object) -> str:
+    """The path below `/v1`, with the parameters that are not None."""
+    query["wait"] = None if wait_s is None else f"{wait_s:g}"
+    texts = {name: str(value) for name, value in query.items() if value is not None}
+    return path_of("v1", *path) + query_of(**texts)
 
 
 def _problem(response: http.client.HTTPResponse) -> dict[str, Any]:

@@ -7,6 +7,8 @@ from typing import Any, NotRequired, TypeAlias, TypedDict
 
 Document: TypeAlias = Mapping[str, Any]
 """A JSON object whose fields are not checked."""
+MEMBERS_WAIT_S = 2.0
+"""How long the daemon waits for other members to answer, if a request does not say."""
 
 
 class Identity(TypedDict):
@@ -64,3 +66,8 @@ class Run(TypedDict):
     range: str
     owner: str
     owner_incarnation: str
+
+
+def is_outage(entry: Document) -> bool:
+    """Whether no node announces the address of a Service, although an endpoint may be ready."""
+    return entry.get("reason", "") not in ("", "NoEndpoints")  # earlier releases give no reason

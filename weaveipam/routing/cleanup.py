@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from weaveipam.client.blocking import Client, path_of
+from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.firewall import remove_rules
@@ -54,10 +54,9 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
 def _release(client: Client) -> Iterator[str]:
     """Releases the node's addresses in the tunnel, if the daemon answers."""
     try:
-        name = client.ask("GET", "/v1/status")["name"]
+        name = client.status()["name"]
         for version in (4, 6):
-            released = client.ask("DELETE", path_of("v1", "allocations", key_of(name, version)))["released"]
-            if released:
+            if released := client.release(key_of(name, version)):
                 yield f"released {released[0]['addresses'][0]['address']}"
     except DaemonError as error:
         yield f"this node's address in the tunnel was not released: {error}"

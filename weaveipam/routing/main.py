@@ -165,7 +165,7 @@ class Follower:
         """What the daemon waits for until it knows the owners of addresses. The events of the pod show it."""
         why = None
         with suppress(DaemonError):
-            why = self._client.ask("GET", "/v1/status")["why_not_ready"]
+            why = self._client.status()["why_not_ready"]
         return why or f"the daemon does not know yet who owns which addresses; it is {view.state}"
 
     def _compare(self, host: Host, view: View, why: str) -> None:

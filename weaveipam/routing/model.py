@@ -1,7 +1,7 @@
 """
 Data types of the routes process: routes, their changes, and the daemon's answer.
 
-`daemon.read(document)` converts the answer of `GET /v1/routes` to a `View`. `plan.wanted(view, before)` plans
+`owners.read(document)` converts the daemon's routing view to a `View`. `plan.wanted(view, before)` plans
 the routes for it, where `before` are the kernel's present routes. `plan.changes(before, wanted)` returns the
 order in which they are set and deleted.
 """
@@ -69,7 +69,7 @@ class View:
     name: str
     """Name of this node's daemon."""
     state: str
-    """As in `GET /v1/status`: `forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
+    """As in the daemon's status: `forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
     ready: bool
     """Whether the daemon can allocate."""
     known: bool
@@ -94,3 +94,5 @@ class View:
     """
     older: frozenset[str] = frozenset()
     """The members that are known to run an earlier release."""
+    missing: frozenset[str] = frozenset()
+    """The names in `unrouted` that no pool has."""

@@ -1,5 +1,5 @@
 """
-Reads the owners of addresses from this host's daemon, with `GET /v1/routes`.
+Reads the owners of addresses from this host's daemon.
 
 A separate thread waits for the answers, so that routes are kept while the daemon does not answer.
 """
@@ -16,8 +16,8 @@ from types import MappingProxyType
 from typing import Any
 
 from ring.address import Family, Range, blocks
-from weaveipam.client.blocking import Client, query_of
-from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.blocking import Client
+from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, Piece, Pool, View
 from weaveipam.routing.prefixes import prefix_of
@@ -73,7 +73,7 @@ class Answers:
         while True:
             try:
                 view = self._ask()
-            except (RefusedError, UnreachableError, ValueError) as error:
+            except (DaemonError, ValueError) as error:
                 self.trouble = str(error)
                 self._log.update(
                     "daemon", Report.warning("daemon-away", why=self.trouble, routes="they stay as they are")
@@ -104,16 +104,14 @@ class Answers:
         """Returns the next answer. After an error it comes at once."""
         waits = bool(self._version) and not self.trouble
         if not waits:  # only a restart changes them
-            self.gossip_ports = gossip_ports(self._client.ask("GET", "/v1/config"))
-        after = self._version if waits else None
-        query = query_of(pools=self._pools, after=after, wait=f"{WAIT_S:g}" if waits else None)
-        document = self._client.ask("GET", f"/v1/routes{query}", waits_s=WAIT_S)
+            self.gossip_ports = gossip_ports(self._client.config())
+        document = self._client.routes(self._pools, self._version if waits else None, WAIT_S)
         resolve(names(document), self._resolved, _RESOLVE_S)
         return read(document, self._resolved)
 
 
 def gossip_ports(document: Any) -> frozenset[int]:
-    """The ports for peers in the answer to `GET /v1/config`."""
+    """The ports for peers in the daemon's configuration."""
     endpoints = (document["options"][key]["value"] for key in ("bind", "advertise"))
     return frozenset(int(text.rpartition(":")[2]) for text in endpoints if text) - {0}
 
@@ -189,6 +187,7 @@ def _read(document: Any, resolved: Mapping[str, Address | None]) -> View:
         owned=_pieces(members, "owned"),
         lent=_pieces(members, "lent"),
         older=frozenset(document.get("older", ())),
+        missing=frozenset(document.get("missing", ())),
     )
 
 

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Mapping
 from ipaddress import ip_address
 
-from weaveipam.client.blocking import Client, path_of
+from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.core.protocol.refusals import Reason
@@ -95,7 +95,7 @@ class Sources:
                 if version in wanted:
                     found[version] = self._allocate(key_of(node, version), version, wanted[version])
                 elif version in self.addresses:
-                    self._client.ask("DELETE", path_of("v1", "allocations", key_of(node, version)))
+                    self._client.release(key_of(node, version))
             except DaemonError as error:
                 troubles.append(str(error))
                 if version in self.addresses and version in wanted:
@@ -110,11 +110,10 @@ class Sources:
     def _allocate(self, key: str, version: int, pool: str) -> Address:
         body = {"key": key, "family": version, "pool": pool, "durable": True, "ttl": TTL_S}
         try:
-            allocation = self._client.ask("POST", "/v1/allocations", body)
+            return ip_address(self._client.allocate(body))
         except RefusedError as error:
             if error.reason != Reason.CONFLICT:
                 raise
             # The key has an address of a pool that is not routed any more.
-            self._client.ask("DELETE", path_of("v1", "allocations", key))
-            allocation = self._client.ask("POST", "/v1/allocations", body)
-        return ip_address(allocation["addresses"][0]["address"])
+            self._client.release(key)
+            return ip_address(self._client.allocate(body))

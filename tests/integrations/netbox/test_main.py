@@ -6,8 +6,8 @@ import asyncio
 import io
 import re
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -22,13 +22,12 @@ from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, RANGES, TA
 from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
-from weaveipam.client.blocking import Client
+from weaveipam.client import asynchronous
 from weaveipam.config.netbox import load_netbox
 from weaveipam.core.protocol.reports import Level
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
 from weaveipam.integrations.netbox.client import NetBox
-from weaveipam.integrations.netbox.cluster import Cluster
 from weaveipam.integrations.netbox.main import Synchroniser
 from weaveipam.integrations.netbox.metrics import serving
 from weaveipam.system.log import Log
@@ -58,7 +57,7 @@ def daemons(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Daemon]]:
 
 
 @pytest.fixture
-def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> Build:
+async def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> AsyncIterator[Build]:
     """Makes a synchroniser beside daemon a, as after a start."""
 
     def make(**flags: object) -> Synchroniser:
@@ -66,9 +65,12 @@ def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> Build:
             {"url": server.url, "cluster": "c", "socket": str(daemons[0].socket), **flags}, {}, None
         )
         log = Log("json", Level.DEBUG, io.StringIO())
-        return Synchroniser(config, netbox, Cluster(Client(config.socket)), log)
+        daemon = asynchronous.Daemon(config.socket)
+        stack.push_async_callback(daemon.aclose)
+        return Synchroniser(config, netbox, daemon, log)
 
-    return make
+    async with AsyncExitStack() as stack:
+        yield make
 
 
 def create(daemon: Daemon, name: str, ranges: object, **settings: object) -> None:

@@ -13,7 +13,7 @@ from urllib.parse import unquote
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.status import UNAUTHORIZED
 
 WAIT_S = 2.0
@@ -51,17 +51,16 @@ class Callers:
 
     async def _users(self, address: str) -> list[dict[str, str]]:
         """The labels of the allocations that have an address. Raises as `admit`."""
-        target = f"/v1/cluster/lookup/{address}?wait={WAIT_S:g}"
         try:
-            answer = await self._daemon.ask("GET", target, waits_s=WAIT_S)
+            answer = await self._daemon.find(address, WAIT_S)
         except DaemonError as error:
             if error.reason in {Reason.NOT_FOUND, Reason.NO_SUCH_POOL}:
                 return []
             raise
-        if not answer["found"] and answer["unanswered"]:
+        if not answer["allocations"] and answer["unanswered"]:
             detail = f"the pod with the address {address} is not known, because daemons are away. Call again."
             raise RefusedError(Reason.NOT_READY, detail)
-        return [allocation["labels"] for allocation in answer["found"]]
+        return [allocation["labels"] for allocation in answer["allocations"]]
 
 
 def address_of(peer: str) -> str:

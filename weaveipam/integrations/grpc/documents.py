@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
+from weaveipam.client.documents import Document
 from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
 
-Document: TypeAlias = dict[str, Any]
 
-
-def document_of(message: Message) -> Document:
+def document_of(message: Message) -> dict[str, Any]:
     """The fields of a request that are set. Enums are numbers."""
     return {field.name: _plain(value) for field, value in message.ListFields()}
 
@@ -24,9 +23,9 @@ def _plain(value: Any) -> object:
     return document_of(value) if hasattr(value, "ListFields") else list(value)
 
 
-def fields_of(name: str, document: Mapping[str, Any]) -> Document:
+def fields_of(name: str, document: Document) -> dict[str, Any]:
     """The values for the message with this full name. It leaves out nulls, and what the message lacks."""
-    fields: Document = {}
+    fields: dict[str, Any] = {}
     for key, inner in _shape(name):
         value = document.get(key)
         if value is None:

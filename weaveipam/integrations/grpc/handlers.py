@@ -14,7 +14,7 @@ import grpc
 
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.schemas import DecodeError, Message, Method, Service
 from weaveipam.integrations.grpc.status import TYPES, code_of
 from weaveipam.integrations.nephio.errors import PlanError

@@ -12,7 +12,7 @@ from grpc import StatusCode
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.handlers import Fields, Served
 from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
@@ -37,7 +37,7 @@ class Readiness:
             if time.monotonic() - self._asked_at >= FRESH_S:
                 try:
                     async with asyncio.timeout(ANSWER_S):
-                        await self._daemon.ask("GET", "/readyz")
+                        await self._daemon.require_ready()
                     self._status = "SERVING"
                 except (DaemonError, TimeoutError):
                     self._status = "NOT_SERVING"

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from typing import Any
-from urllib.parse import quote, urlencode
 
 from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.documents import MEMBERS_WAIT_S, Allocation, Document, Listing
 from weaveipam.client.errors import RefusedError
-from weaveipam.core.protocol.requests import Reason
-from weaveipam.daemon.http.cluster import WAIT_S as MEMBERS_WAIT_S
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.documents import Document, document_of, fields_of
+from weaveipam.integrations.grpc.documents import document_of, fields_of
 from weaveipam.integrations.grpc.handlers import Fields, Served, time_left_s
 from weaveipam.integrations.grpc.schemas import Message
 from weaveipam.integrations.grpc.watch import Selection, Watchers
@@ -31,7 +30,7 @@ _COUNTS = ("size", "used", "cooling", "free", "set_apart", "unreachable")
 
 
 def served(daemon: Daemon, watchers: Watchers) -> Served:
-    """The service, for a server."""
+    """The handlers of this service, to register with a gRPC server."""
     calls = _Calls(daemon, watchers)
     unary = {
         "Allocate": calls.allocate,
@@ -52,79 +51,69 @@ class _Calls:
         body, left_s = document_of(request), time_left_s()
         if request.family == _DUAL:
             body["family"] = "dual"
-        query = {} if left_s is None else {"wait": min(max(left_s - MARGIN_S, left_s / 2), WAIT_S_MAX)}
-        return _fields("Allocation", await self._ask("POST", "/v1/allocations", query, body))
+        wait_s = None if left_s is None else min(max(left_s - MARGIN_S, left_s / 2), WAIT_S_MAX)
+        return _fields("Allocation", await self._daemon.allocate(body, wait_s))
 
     async def release(self, request: Message) -> Fields:
         query = _query(request, members=bool(request.node))
-        path = "/v1/cluster/allocations" if request.node else "/v1/allocations"
-        if "key" in query:
-            path += f"/{quote(query.pop('key'), safe='')}"
-        return _fields("ReleaseResponse", await self._ask("DELETE", path, query))
+        return _fields("ReleaseResponse", await self._daemon.release_by(**query))
 
     async def lookup(self, request: Message) -> Fields:
         query = _query(request, members=request.cluster)
         if "subject" not in query:
             raise RefusedError(Reason.INVALID, "subject: missing. Name a key or an address.")
-        route = "/v1/cluster/lookup" if request.cluster else "/v1/lookup"
-        path = f"{route}/{quote(query.pop('subject'), safe='')}"
-        return _fields("LookupResponse", await self._ask("GET", path, query))
+        return _fields("LookupResponse", await self._daemon.lookup(**query, cluster=request.cluster))
 
     async def allocations(self, request: Message) -> AsyncGenerator[Fields, None]:
         query = _query(request, members=True)
         if not request.cluster and not request.node:
-            query["node"] = (await self._daemon.ask("GET", "/v1/status"))["name"]
-        for page in _pages(await self._ask("GET", "/v1/cluster/allocations", query)):
+            query["node"] = (await self._daemon.status())["name"]
+        for page in _pages(await self._daemon.allocations(**query)):
             yield _fields("ListResponse", page)
 
     async def watch(self, request: Message) -> AsyncGenerator[Fields, None]:
         # Refuses a pool that does not exist, with the daemon's sentence. The label keeps the answer empty.
         if request.pool:
-            name = (await self._daemon.ask("GET", "/v1/status"))["name"]
-            query = {"pool": _short("pool", request.pool), "node": name, "label": "weaveipam.io/none="}
-            await self._ask("GET", "/v1/cluster/allocations", query)
+            name = (await self._daemon.status())["name"]
+            await self._daemon.allocations(
+                pool=_short("pool", request.pool), node=name, label="weaveipam.io/none="
+            )
         selection = Selection(request.pool, request.network, dict(request.labels))
         async with aclosing(self._watchers.watch(selection)) as events:
             async for kind, allocation in events:
                 yield _fields("WatchEvent", {"type": kind, "allocation": allocation})
 
     async def pools(self, _request: Message) -> Fields:
-        pools = await self._daemon.ask("GET", "/v1/pools")
-        labelled = [{**pool, "labels": pool["definition"].get("labels")} for pool in pools]
+        labelled = [
+            {**pool, "labels": pool["definition"].get("labels")} for pool in await self._daemon.pools()
+        ]
         return _fields("ListPoolsResponse", {"pools": labelled})
 
     async def usage(self, request: Message) -> Fields:
-        answer = await self._ask("GET", "/v1/cluster/pools", _query(request, members=True))
+        answer = await self._daemon.usage(**_query(request, members=True))
         for pool in answer["pools"]:
             pool.update({name: str(pool[name]) for name in _COUNTS})
         return _fields("GetUsageResponse", answer)
 
-    async def _ask(self, method: str, path: str, query: Document, body: object = None) -> Any:
-        target = f"{path}?{urlencode(query)}" if query else path
-        waits_s = query.get("wait", 0.0)
-        return await self._daemon.ask(method, target, body, waits_s=waits_s if waits_s > 0 else 0.0)
 
-
-def _query(request: Message, *, members: bool) -> Document:
-    """The fields of a request as parameters. If other members are asked, `wait` ends before the deadline."""
-    query: Document = {
-        name: _short(name, value) for name, value in document_of(request).items() if name != "cluster"
-    }
+def _query(request: Message, *, members: bool) -> dict[str, Any]:
+    """The fields of a request as arguments. If other members are asked, `wait_s` ends before the deadline."""
+    query = {name: _short(name, value) for name, value in document_of(request).items() if name != "cluster"}
     wait_s, left_s = query.pop("wait", MEMBERS_WAIT_S), time_left_s()
     if members:
-        query["wait"] = min(wait_s, WAIT_S_MAX, WAIT_S_MAX if left_s is None else left_s / 2)
+        query["wait_s"] = min(wait_s, WAIT_S_MAX, WAIT_S_MAX if left_s is None else left_s / 2)
     return query
 
 
-def _short(name: str, value: object) -> object:
+def _short(name: str, value: Any) -> Any:
     if isinstance(value, str) and len(value.encode()) > TEXT_BYTES_MAX:
         raise RefusedError(Reason.INVALID, f"{name}: too long, with {len(value.encode())} bytes")
     return value
 
 
-def _pages(answer: Document) -> Iterator[Document]:
+def _pages(answer: Listing) -> Iterator[Document]:
     """At least one page. The last one has the members that did not answer."""
-    page: list[Document] = []
+    page: list[Allocation] = []
     size = 0
     for allocation in answer["allocations"]:
         if size >= PAGE_CHARACTERS_MAX:

@@ -5,20 +5,19 @@ from __future__ import annotations
 import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from ring.address import Family, format_address, format_range, parse_range
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.documents import Document, Pool
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.unanswered import advice_for, name_of
 from weaveipam.core.protocol.keys import cluster_name
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.state.sticky_names import name_address
 
-WAIT_S = "4"
+WAIT_S = 4.0
 """Seconds for other members. PureLB waits 10 s, and should get the daemon's reason before that."""
 
 
@@ -36,17 +35,17 @@ class Entry:
 class Keys:
     """The allocations in the network of one pool. All methods raise `RefusedError`."""
 
-    def __init__(self, daemon: Daemon, pool: Mapping[str, Any], pools: Sequence[Mapping[str, Any]]) -> None:
-        self.pool: str = pool["name"]
-        self.ranges: Sequence[str] = pool["ranges"]
-        self._network: str = pool["network"]
+    def __init__(self, daemon: Daemon, pool: Pool, pools: Sequence[Pool]) -> None:
+        self.pool = pool["name"]
+        self.ranges = pool["ranges"]
+        self._network = pool["network"]
         self._daemon = daemon
         self._pools = list(pools)
 
     @classmethod
     async def of(cls, daemon: Daemon, pool: str) -> Keys:
         """Reads the pools. Refused as `no-such-pool` only by a daemon that is ready, and so knows all."""
-        status = await daemon.ask("GET", "/v1/status")
+        status = await daemon.status()
         if not status["ready"]:
             raise RefusedError(Reason.NOT_READY, f"the daemon is not ready: {status['why_not_ready']}")
         pools = {table["name"]: table for table in status["pools"]}
@@ -68,13 +67,13 @@ class Keys:
         name = next(name for name in names if name not in taken)
         table = {"name": name, "network": self._network, "ranges": [addresses], **settings}
         try:
-            created = await self._daemon.ask("POST", "/v1/pools" + query_of(wait=WAIT_S), table)
+            created = await self._daemon.create_pool(table, WAIT_S)
         except DaemonError as error:
-            self._pools = await self._daemon.ask("GET", "/v1/pools")
+            self._pools = await self._daemon.pools()
             if (found := self._pool_with(addresses)) is not None:  # another call was quicker
                 return found
             raise RefusedError(error.reason, f"cannot create the pool {name}: {error.detail}") from None
-        self._pools.append(created["pool"])
+        self._pools.append(created)
         return name
 
     async def find(self, key: str) -> Entry | None:
@@ -95,23 +94,19 @@ class Keys:
     async def allocate(self, key: str, labels: Mapping[str, str], **fields: object) -> str:
         """Returns the address of a key, which can be new. `fields` are those of the HTTP request."""
         body = {"key": key, "network": self._network, "labels": labels, "durable": True, "cluster_key": True}
-        answer = await self._daemon.ask("POST", "/v1/allocations" + query_of(wait=WAIT_S), body | fields)
+        answer = await self._daemon.allocate(body | fields, WAIT_S)
         return str(answer["addresses"][0]["address"])
 
     async def release(self, entry: Entry) -> None:
         """Releases an allocation at its daemon."""
-        query = query_of(node=entry.node, network=self._network, wait=WAIT_S)
-        _require_all(
-            await self._daemon.ask("DELETE", path_of("v1", "cluster", "allocations", entry.key) + query)
-        )
+        _require_all(await self._daemon.release(entry.key, self._network, entry.node, WAIT_S))
 
     async def _first(self, *, key: str | None = None, other_than: str = "", **query: str) -> Entry | None:
-        target = "/v1/cluster/allocations" + query_of(network=self._network, wait=WAIT_S, **query)
-        answer = await self._daemon.ask("GET", target)
+        answer = await self._daemon.allocations(WAIT_S, network=self._network, **query)
         for row in answer["allocations"]:
             if key in {None, row["key"]} and row["key"] != other_than:
                 return Entry(row["key"], row["addresses"][0]["address"], row["labels"], row["node"])
-        _require_all(answer)
+        _require_all(answer["unanswered"])
         return None
 
     def _pool_with(self, addresses: str) -> str | None:
@@ -120,14 +115,14 @@ class Keys:
             texts = pool["ranges"] if pool["network"] == self._network else ()
             ranges = (parse_range(text) for text in texts if ":" in text)
             if any(other is family and wanted.meet(own) for other, own in ranges):
-                return str(pool["name"])
+                return pool["name"]
         return None
 
 
-def _require_all(answer: Mapping[str, Any]) -> None:
-    if names := [name_of(member) for member in answer["unanswered"]]:
+def _require_all(unanswered: Sequence[Document]) -> None:
+    if unanswered:
         raise RefusedError(
             Reason.NOT_READY,
-            f"daemon {names[0]} does not answer, and may have an allocation of this Service; "
-            f"{advice_for(answer['unanswered'])}",
+            f"daemon {name_of(unanswered[0])} does not answer, and may have an allocation of this Service; "
+            f"{advice_for(unanswered)}",
         )

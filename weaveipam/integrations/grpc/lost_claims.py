@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.handlers import Fields
 from weaveipam.integrations.grpc.schemas import Message
 from weaveipam.integrations.grpc.watch import BEHIND_MAX

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass, replace
@@ -31,6 +30,7 @@ from weaveipam.integrations.grpc.server import listen_tcp, listen_unix
 from weaveipam.integrations.grpc.tls import Credentials, TlsPort
 from weaveipam.integrations.grpc.watch import Watchers
 from weaveipam.integrations.nephio.planner import Planner
+from weaveipam.system.signals import stop_event
 
 GRACE_S = 10.0
 """Seconds for calls under way when the process stops."""
@@ -149,8 +149,6 @@ def _beside(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
 
 async def run(settings: Settings, report: Callable[[Report], None]) -> None:
     """Serves until SIGTERM or SIGINT. Raises as `running` does."""
-    stopping = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stopping.set)
+    stopping = stop_event()
     async with running(settings, report):
         await stopping.wait()

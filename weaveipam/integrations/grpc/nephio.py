@@ -12,12 +12,12 @@ import math
 from collections.abc import AsyncGenerator
 from datetime import UTC, datetime
 
+from weaveipam.client.documents import Document
 from weaveipam.client.errors import RefusedError
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import TTL_MAX_S
 from weaveipam.daemon.http.schema import InvalidError, parse_body
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.documents import Document
 from weaveipam.integrations.grpc.handlers import Fields, Served
 from weaveipam.integrations.grpc.lost_claims import LostClaims
 from weaveipam.integrations.grpc.schemas import Message
@@ -30,7 +30,7 @@ NEVER = "never"
 
 def served(planner: Planner, lost: LostClaims, *, expires: bool) -> Served:
     """
-    The service, for a server.
+    The handlers of this service, to register with a gRPC server.
 
     Args:
         planner: Carries out the claims.
@@ -56,11 +56,11 @@ class _Calls:
 
     async def create_index(self, request: Message) -> Fields:
         # Without its prefixes, as the client claims and deletes them one by one.
-        await self._planner.create_instance(Instance(read_instance(_object(request) | {"spec": {}}).name))
+        await self._planner.create_instance(Instance(read_instance({**_object(request), "spec": {}}).name))
         return {}
 
     async def delete_index(self, request: Message) -> Fields:
-        await self._planner.delete_instance(read_instance(_object(request) | {"spec": {}}).name)
+        await self._planner.delete_instance(read_instance({**_object(request), "spec": {}}).name)
         return {}
 
     async def claim(self, request: Message) -> Fields:
@@ -129,7 +129,7 @@ def _response(request: Message, document: Document, holding: Holding) -> Fields:
     return {
         "header": request.header,
         "spec": request.spec,
-        "status": json.dumps(document | {"status": status}),
+        "status": json.dumps({**document, "status": status}),
         "statusCode": "Valid",
         "expiryTime": request.expiryTime,
     }

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from ring.address import Family, format_address, parse_address, parse_range
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import LABEL_BYTES_MAX
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.handlers import Fields, Served
@@ -21,7 +21,7 @@ _SERVICE = re.compile(r"([^/\s]{1,63})/([^/\s]{1,253})")
 
 
 def served(daemon: Daemon) -> Served:
-    """The service, for a server."""
+    """The handlers of this service, to register with a gRPC server."""
     calls = _Calls(daemon)
     return Served(
         schemas.purelb(), {"Allocate": calls.allocate, "Release": calls.release, "Stats": calls.stats}
@@ -63,7 +63,7 @@ class _Calls:
     async def stats(self, request: Message) -> Fields:
         keys = await Keys.of(self._daemon, request.pool)
         fields: dict[str, object] = {"has_known_capacity": True, "display_addresses": keys.ranges}
-        for count in (await self._daemon.ask("GET", "/v1/cluster/pools"))["pools"]:
+        for count in (await self._daemon.usage())["pools"]:
             if count["name"] == keys.pool:
                 fields[f"in_use_v{count['family']}"] = min(count["used"], UINT64_MAX)
                 fields[f"size_v{count['family']}"] = min(count["size"], UINT64_MAX)

@@ -19,7 +19,7 @@ from weakref import WeakValueDictionary
 
 from ring.address import Family
 from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.keys import Keys
 

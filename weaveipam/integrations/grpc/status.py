@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from grpc import StatusCode
 
-from weaveipam.core.protocol.requests import Reason
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.nephio.errors import Reason as PlanReason
 
 UNAUTHORIZED = "unauthorized"

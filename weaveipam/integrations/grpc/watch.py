@@ -7,12 +7,11 @@ from collections import deque
 from collections.abc import AsyncGenerator, Mapping
 from dataclasses import dataclass, field
 from typing import TypeAlias
-from urllib.parse import urlencode
 
 from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.documents import Document
 from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.core.protocol.requests import Reason
-from weaveipam.integrations.grpc.documents import Document
+from weaveipam.core.protocol.refusals import Reason
 
 BEHIND_MAX = 10_000
 """Events that wait for one watcher. With more, its stream ends."""
@@ -107,12 +106,11 @@ class _Mirror:
 
     async def _copy(self) -> str:
         """Lists the allocations, applies what has changed meanwhile, and returns the position after that."""
-        position = (await self._daemon.ask("GET", "/v1/changes"))["last"]
-        status = await self._daemon.ask("GET", "/v1/status")
+        position = (await self._daemon.changes())["last"]
+        status = await self._daemon.status()
         self._node = {"node": status["name"], "node_incarnation": status["incarnation"]}
         # This route reads page by page, so the daemon answers other clients meanwhile.
-        query = urlencode({"node": status["name"]})
-        listed = await self._daemon.ask("GET", f"/v1/cluster/allocations?{query}")
+        listed = await self._daemon.allocations(node=status["name"])
         if listed["unanswered"]:
             raise RefusedError(Reason.NOT_READY, listed["unanswered"][0]["why"])
         for allocation in listed["allocations"]:
@@ -122,9 +120,8 @@ class _Mirror:
     async def _follow(self, position: str, wait_s: float) -> str:
         """Applies all changes after a position, and returns the next one."""
         while True:
-            target = f"/v1/changes?{urlencode({'after': position, 'wait': wait_s})}"
             try:
-                answer = await self._daemon.ask("GET", target, waits_s=wait_s)
+                answer = await self._daemon.changes(position, wait_s)
             except DaemonError as error:
                 raise RefusedError(
                     Reason.NOT_READY, f"the watch has ended. Watch again: {error.detail}"
@@ -138,7 +135,7 @@ class _Mirror:
     def _apply(self, network: str, key: str, allocation: Document | None) -> None:
         old, new = self.allocations.pop((network, key), None), None
         if allocation is not None:
-            new = self.allocations[network, key] = allocation | self._node | _VOLATILE
+            new = self.allocations[network, key] = {**allocation, **self._node, **_VOLATILE}
         for watcher in self.watchers:
             watcher.tell(old, new)
 

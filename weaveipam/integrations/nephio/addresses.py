@@ -7,7 +7,7 @@ from ipaddress import ip_network
 
 from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.nesting import PrefixKind
-from weaveipam.core.protocol.requests import Reason as Refusal
+from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.errors import DaemonError
-from weaveipam.core.protocol.requests import Reason as Refusal
+from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import addresses, names, placement, prefixes
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import Address, Plan, Prefix

@@ -7,7 +7,7 @@ from ipaddress import ip_network
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.errors import RefusedError
-from weaveipam.core.protocol.requests import Reason as Refusal
+from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, covers
 from weaveipam.integrations.nephio.store import Listed, Store

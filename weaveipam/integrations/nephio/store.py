@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from ring.address import Range, parse_range
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.documents import Allocation, Document, Pool
 from weaveipam.client.unanswered import advice_for, name_of
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.nesting import PrefixKind
@@ -29,7 +29,7 @@ class Listed(NamedTuple):
     """The allocations of the members that have answered."""
 
     found: list[Address]
-    unanswered: Sequence[Mapping[str, Any]]
+    unanswered: Sequence[Document]
     """The members that may have more, as the HTTP API describes them."""
 
     def complete(self) -> list[Address]:
@@ -46,17 +46,17 @@ class Store:
         """Differs after the daemons have lost their stores. It is as old as the last `revision`."""
         self.members: list[tuple[str, str, bool]] = []
         """Name, incarnation and `removed` of each daemon. They are as old as the last `plans`."""
-        self._ask = daemon.ask
+        self._daemon = daemon
         self._reading = asyncio.Lock()
         self._revision = ""
         """At which the pools were read."""
-        self._pools: Mapping[str, list[Mapping[str, Any]]] = {}
+        self._pools: Mapping[str, list[Pool]] = {}
         """By network."""
         self._plans: dict[InstanceName, Plan] = {}
 
     async def revision(self) -> str:
         """Changes with each decision of the members. A new cluster has other electors."""
-        roll_call = await self._ask("GET", "/v1/decisions")
+        roll_call = await self._daemon.decisions()
         self.electors = names.digest(roll_call["electors"])
         return names.digest(roll_call["decisions"], roll_call["electors"])
 
@@ -65,11 +65,11 @@ class Store:
         async with self._reading:
             revision = await self.revision()
             if revision != self._revision:
-                await self._ask("GET", "/readyz")  # otherwise the daemon may not know the pools yet
+                await self._daemon.require_ready()  # otherwise the daemon may not know the pools yet
                 pools = defaultdict(list)
-                for pool in await self._ask("GET", "/v1/pools"):
+                for pool in await self._daemon.pools():
                     pools[pool["network"]].append(pool)
-                members = await self._ask("GET", "/v1/members")
+                members = await self._daemon.members()
                 self.members = [(each["name"], each["incarnation"], each["removed"]) for each in members]
                 plans = filter(None, map(_plan, pools.values()))
                 self._plans = {plan.instance: plan for plan in plans}
@@ -92,10 +92,10 @@ class Store:
                 f"The network instance {instance} needs the network {network}, which has the pool {foreign} "
                 "already. Give the instance another name.",
             )
-        await self._ask("POST", "/v1/networks", {"name": network})
+        await self._daemon.create_network(network)
         for block, labels in ((names.RECORDS, {}), (names.NAMES, names.instance_labels(instance))):
             table = _table(instance, names.own_pool_of(instance, block), block, labels)
-            await self._ask("POST", "/v1/pools", table)
+            await self._daemon.create_pool(table)
 
     async def close(self, instance: InstanceName) -> None:
         """Deletes the network of an instance with all pools and allocations."""
@@ -110,13 +110,13 @@ class Store:
         nested = sorted(_prefixes(pools), key=lambda prefix: order(prefix.block), reverse=True)
         for name in [prefix.pool for prefix in nested] + [pool["name"] for pool in pools if not pool["kind"]]:
             await self.delete_pool(name)
-        await self._ask("DELETE", path_of("v1", "networks", network))
+        await self._daemon.delete_network(network)
 
     def _foreign_pool(self, network: str) -> str | None:
         """The name of a pool in a network that no planner has made."""
         for pool in self._pools.get(network, []):
             if names.MANAGED not in (pool["definition"].get("labels") or {}).items():
-                return str(pool["name"])
+                return pool["name"]
         return None
 
     async def put(self, instance: InstanceName, prefix: Prefix, *, exists: bool = False) -> None:
@@ -128,17 +128,17 @@ class Store:
         elif prefix.own_address:
             table["exclude"] = [str(prefix.own_address)]
         if exists:
-            await self._ask("PUT", path_of("v1", "pools", prefix.pool), table)
+            await self._daemon.replace_pool(prefix.pool, table)
         else:
-            await self._ask("POST", "/v1/pools", table)
+            await self._daemon.create_pool(table)
 
     async def label(self, prefix: Prefix, name: str, value: str | None) -> None:
         """Sets or removes one label of a prefix."""
-        await self._ask("PATCH", path_of("v1", "pools", prefix.pool), {"labels": {name: value}})
+        await self._daemon.patch_pool(prefix.pool, {"labels": {name: value}})
 
     async def delete_pool(self, name: str) -> None:
         """Deletes a pool that is empty."""
-        await self._ask("DELETE", path_of("v1", "pools", name))
+        await self._daemon.delete_pool(name)
 
     async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
         """
@@ -146,8 +146,9 @@ class Store:
 
         The filters are `pool` and `label` of the HTTP API.
         """
-        query = query_of(network=names.network_of(instance), range=str(block), **filters)
-        answer = await self._ask("GET", f"/v1/cluster/allocations{query}")
+        answer = await self._daemon.allocations(
+            None, network=names.network_of(instance), range=str(block), **filters
+        )
         return Listed(_addresses(answer["allocations"]), answer["unanswered"])
 
     async def claims(self, instance: InstanceName, **filters: str) -> Listed:
@@ -175,7 +176,7 @@ class Store:
         if not listed.unanswered:
             return []
         silent = {(member["name"], member["incarnation"]) for member in listed.unanswered}
-        runs = await self._ask("GET", "/v1/ring" + query_of(network=names.network_of(instance)))
+        runs = await self._daemon.ring(names.network_of(instance))
         owned = (
             parse_range(run["range"]) for run in runs if (run["owner"], run["owner_incarnation"]) in silent
         )
@@ -203,21 +204,18 @@ class Store:
         request = {"pool": names.own_pool_of(instance, names.RECORDS), "ttl": ttl_s}
         await self._allocate(instance, names.timer_key_of(owner), request)
 
-    async def _allocate(self, instance: InstanceName, key: str, request: Mapping[str, Any]) -> Any:
+    async def _allocate(self, instance: InstanceName, key: str, request: Document) -> Allocation:
         request = {"key": key, "network": names.network_of(instance), "durable": True, **request}
-        return await self._ask("POST", "/v1/allocations", request)
+        return await self._daemon.allocate(request)
 
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
         """Releases allocations that this store has found."""
-        targets = [
-            path_of("v1", "cluster", "allocations", address.key)
-            + query_of(network=names.network_of(instance), node=address.node)
-            for address in addresses
-        ]
-        for start in range(0, len(targets), AT_ONCE):
-            some = (self._ask("DELETE", target) for target in targets[start : start + AT_ONCE])
-            for answer in await asyncio.gather(*some):
-                _check_complete(answer["unanswered"])
+        network = names.network_of(instance)
+        for start in range(0, len(addresses), AT_ONCE):
+            some = addresses[start : start + AT_ONCE]
+            releases = (self._daemon.release(address.key, network, address.node) for address in some)
+            for unanswered in await asyncio.gather(*releases):
+                _check_complete(unanswered)
 
 
 def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str, str]) -> dict[str, Any]:
@@ -231,14 +229,14 @@ def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str,
     }
 
 
-def _plan(pools: Sequence[Mapping[str, Any]]) -> Plan | None:
+def _plan(pools: Sequence[Pool]) -> Plan | None:
     """The plan in the pools of one network, if that is an instance."""
     marks = (names.instance_in(_labels(pool)) for pool in pools if not pool["kind"])
     instance = next(filter(None, marks), None)
     return Plan(instance, _prefixes(pools)) if instance else None
 
 
-def _prefixes(pools: Iterable[Mapping[str, Any]]) -> list[Prefix]:
+def _prefixes(pools: Iterable[Pool]) -> list[Prefix]:
     return [
         Prefix(pool["name"], PrefixKind(pool["kind"]), ip_network(pool["ranges"][0]), _labels(pool))
         for pool in pools
@@ -246,12 +244,12 @@ def _prefixes(pools: Iterable[Mapping[str, Any]]) -> list[Prefix]:
     ]
 
 
-def _labels(pool: Mapping[str, Any]) -> dict[str, str]:
+def _labels(pool: Pool) -> dict[str, str]:
     labels = pool["definition"].get("labels") or {}
     return {name: value for name, value in labels.items() if (name, value) != names.MANAGED}
 
 
-def _addresses(allocations: Iterable[Mapping[str, Any]]) -> list[Address]:
+def _addresses(allocations: Iterable[Allocation]) -> list[Address]:
     return [
         Address(
             allocation["key"], allocation.get("node", ""), ip_network(given["range"]), allocation["labels"]
@@ -265,7 +263,7 @@ def _first(listed: Listed, *, is_sure: bool) -> Address | None:
     return next(iter(listed.complete() if is_sure and not listed.found else listed.found), None)
 
 
-def _check_complete(unanswered: Sequence[Mapping[str, Any]]) -> None:
+def _check_complete(unanswered: Sequence[Document]) -> None:
     if unanswered:
         name = name_of(unanswered[0])
         raise PlanError(

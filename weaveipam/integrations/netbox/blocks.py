@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from ring.address import Family, Range, format_range, parse_range, subtract, union
+from weaveipam.client.documents import Document
 from weaveipam.config.netbox import Network, Source
 from weaveipam.config.range_drafts import edges, has_edges, link_of, range_tables
 from weaveipam.integrations.netbox.client import Record
@@ -21,7 +22,7 @@ def ranges_in(texts: Iterable[str], family: Family) -> tuple[Range, ...]:
     return union(addresses for found, addresses in map(parse_range, texts) if found is family)
 
 
-def obstacle(source: Source, pool: Record) -> str:
+def obstacle(source: Source, pool: Document) -> str:
     """Why another block would not help this pool, or cannot be added. Empty: it can take one."""
     settings = pool["definition"]
     for key in ("kind", "limit", "pod_cidr"):
@@ -33,7 +34,7 @@ def obstacle(source: Source, pool: Record) -> str:
     return ""
 
 
-def is_low(source: Source, pool: Record, counts: Iterable[Record]) -> bool:
+def is_low(source: Source, pool: Document, counts: Iterable[Document]) -> bool:
     """
     Whether a pool needs another block.
 
@@ -51,7 +52,9 @@ def is_low(source: Source, pool: Record, counts: Iterable[Record]) -> bool:
     return bool(sum(count["free"] + count["cooling"] + count["unreachable"] for count in own) < source.low)
 
 
-def entries_for(source: Source, piece: Range, foreign: Sequence[Range], pool: Record | None) -> list[Record]:
+def entries_for(
+    source: Source, piece: Range, foreign: Sequence[Range], pool: Document | None
+) -> list[Record]:
     """
     The entry in `ranges` of a pool for a block, or for a part of one. Empty if no address can be used.
 
@@ -80,7 +83,7 @@ def entries_for(source: Source, piece: Range, foreign: Sequence[Range], pool: Re
     return [entry]
 
 
-def _inherited(source: Source, pool: Record | None) -> Mapping[str, Any]:
+def _inherited(source: Source, pool: Document | None) -> Mapping[str, Any]:
     """Settings of the pool's first range of this family. Those of its link only apply on the same link."""
     family = Family(source.prefix.version)
     for entry in range_tables(pool["definition"]["ranges"]) if pool else ():
@@ -93,7 +96,7 @@ def _inherited(source: Source, pool: Record | None) -> Mapping[str, Any]:
     return {}
 
 
-def _size_in(key: str, source: Source, pool: Record) -> int | None:
+def _size_in(key: str, source: Source, pool: Document) -> int | None:
     """The addresses in a block of the setting `per_node` or `block_size`. None: it is not set."""
     bits = source.prefix.max_prefixlen
     lengths = [int(text[1:]) for text in pool["definition"].get(key, ())]

@@ -1,4 +1,4 @@
-"""The records that NetBox should have for the allocations of a cluster."""
+"""The records that NetBox should have for the allocations of a cluster, and differences from them."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from ipaddress import ip_address, ip_interface, ip_network
 from typing import NamedTuple, Self
 
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.documents import Document
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
-from weaveipam.integrations.netbox.cluster import Cluster
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 
 FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
@@ -50,14 +51,24 @@ class Entry(NamedTuple):
         return cls(str(ip_interface(record[FIELDS[path]])), record["description"])
 
 
-def read_entries(
-    cluster: Cluster, config: NetBoxConfig, mark: Mark, pools: list[str | None]
+class Difference(NamedTuple):
+    """One thing in which NetBox and the cluster differ."""
+
+    kind: str
+    """The manual lists them."""
+    address: str
+    vrf: str
+    detail: str
+
+
+async def read_entries(
+    daemon: Daemon, config: NetBoxConfig, mark: Mark, pools: list[str | None]
 ) -> tuple[dict[Place, Entry], list[str]]:
-    """The entries for the allocations in pools (None: all), and members that did not answer. It blocks."""
+    """The entries for the allocations in pools (None: all), and members that did not answer."""
     entries: dict[Place, Entry] = {}
     silent: set[str] = set()
     for pool in pools:
-        for kind, item in cluster.allocations(pool):
+        async for kind, item in daemon.stream_allocations(pool):
             if kind == "unanswered":
                 silent.add(item["name"])
                 continue
@@ -67,7 +78,7 @@ def read_entries(
     return entries, sorted(silent)
 
 
-def _entries(allocation: Record, pool: str | None, vrf: str, mark: Mark) -> Iterator[tuple[Place, Entry]]:
+def _entries(allocation: Document, pool: str | None, vrf: str, mark: Mark) -> Iterator[tuple[Place, Entry]]:
     description = mark.describe(_user_of(allocation))
     for given in allocation["addresses"]:
         if pool in {None, given["pool"]} and ip_address(given["address"]) not in _NO_HOSTS:
@@ -77,7 +88,7 @@ def _entries(allocation: Record, pool: str | None, vrf: str, mark: Mark) -> Iter
             yield place, Entry(str(ip_interface(cidr)), description)
 
 
-def _user_of(allocation: Record) -> str:
+def _user_of(allocation: Document) -> str:
     labels = allocation["labels"]
     if SHARING_LABEL in labels:
         return f"Services with the sharing key {labels[SHARING_LABEL]}"

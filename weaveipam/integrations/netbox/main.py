@@ -6,18 +6,20 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
-from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.config.netbox import NetBoxConfig
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox.client import NetBox
-from weaveipam.integrations.netbox.cluster import Cluster, Difference
+from weaveipam.integrations.netbox.entries import Difference
 from weaveipam.integrations.netbox.mirror import Mirror
 from weaveipam.integrations.netbox.source import Supply, read_pools
 from weaveipam.system.log import Log
 
-FAILURES = (ManagerError, RefusedError, UnreachableError)
-"""What NetBox and the daemon can cause."""
+FAILURES = (ManagerError, DaemonError)
+"""The errors of NetBox and of the daemon."""
 PAUSE_S_MAX = 60.0
 """The pause doubles after each failed round, up to this."""
 BLOCKS_MAX = 16
@@ -29,15 +31,15 @@ IDLE_RATIO = 10
 class Synchroniser:
     """Keeps one cluster and NetBox in step."""
 
-    def __init__(self, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, log: Log) -> None:
+    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, log: Log) -> None:
         self._config = config
         self._netbox = netbox
-        self._cluster = cluster
+        self._daemon = daemon
         self._log = log
         self._identity = ""
         self._supplies: list[Supply] = []
         self._listing_s = 0.0
-        self.mirror = Mirror(config, netbox, cluster, "")
+        self.mirror = Mirror(config, netbox, daemon, "")
         self.added: list[str] = []
         """The ranges that pools have got."""
         self.problems: dict[str, list[str]] = {"source": [], "mirror": []}
@@ -64,7 +66,7 @@ class Synchroniser:
         """Compares, and changes nothing. Raises one of `FAILURES`."""
         await self._identify()
         found: list[Difference] = []
-        pools = await read_pools(self._cluster)
+        pools = await read_pools(self._daemon)
         for supply in self._supplies:
             found += await supply.differences(pools)
         if self._config.mirror:
@@ -101,11 +103,14 @@ class Synchroniser:
 
     async def _identify(self) -> None:
         """Begins again if the daemon belongs to another cluster now."""
-        identity = await self._cluster.identity()
+        status = await self._daemon.status()
+        if not status["ready"]:  # it may know too little
+            raise RefusedError(Reason.NOT_READY, status["why_not_ready"])
+        identity = status["cluster_id"]
         if identity != self._identity:
             self._identity = identity
             name = self._config.cluster or identity
-            parts = (self._config, self._netbox, self._cluster, name)
+            parts = (self._config, self._netbox, self._daemon, name)
             self._supplies = [Supply(source, *parts) for source in self._config.source]
             self.mirror = Mirror(*parts)
 
@@ -113,7 +118,7 @@ class Synchroniser:
         """Serves the sources in their order. So a pool uses a second prefix when its first one is full."""
         problems: list[str] = []
         full: dict[tuple[str, int], str] = {}
-        pools = await read_pools(self._cluster)
+        pools = await read_pools(self._daemon)
         for supply in self._supplies:
             source = supply.source
             full.pop((source.pool, source.prefix.version), None)
@@ -125,12 +130,12 @@ class Synchroniser:
                     self.added += added
                     for text in added:
                         self._log(Report.info("netbox-block-added", pool=source.pool, range=text))
-                    pools = await read_pools(self._cluster)
+                    pools = await read_pools(self._daemon)
             except FullError as error:
                 full[source.pool, source.prefix.version] = str(error)
             except FAILURES as error:
                 problems.append(str(error))
-                pools = await read_pools(self._cluster)  # the pool may have changed all the same
+                pools = await read_pools(self._daemon)  # the pool may have changed all the same
         return [*dict.fromkeys(problems), *full.values()]
 
     async def _reflect(self) -> list[str]:

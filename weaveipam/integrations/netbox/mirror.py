@@ -7,12 +7,12 @@ backlog. So a round without changes sends nothing to NetBox.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
+from weaveipam.client.asynchronous import Daemon
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
@@ -24,8 +24,7 @@ from weaveipam.integrations.netbox.client import (
     lacking_fields,
     new_fields,
 )
-from weaveipam.integrations.netbox.cluster import Cluster, Difference
-from weaveipam.integrations.netbox.entries import FIELDS, Entry, Place, read_entries
+from weaveipam.integrations.netbox.entries import FIELDS, Difference, Entry, Place, read_entries
 from weaveipam.integrations.netbox.marks import Mark
 
 BATCH = 50
@@ -33,13 +32,13 @@ BATCH = 50
 
 
 class Mirror:
-    """The records of one cluster. Methods raise the errors of `NetBox` and `Cluster`."""
+    """The records of one cluster. Methods raise the errors of `NetBox` and `Daemon`."""
 
-    def __init__(self, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, name: str) -> None:
+    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, name: str) -> None:
         """`name` is that of the cluster in marks."""
         self._config = config
         self._netbox = netbox
-        self._cluster = cluster
+        self._daemon = daemon
         self._mark = Mark.of(name)
         self._wanted: dict[Place, Entry] = {}
         self._stored: dict[Place, dict[int, Entry]] = {}
@@ -57,10 +56,10 @@ class Mirror:
     async def read_cluster(self) -> None:
         """Reads the allocations of all members."""
         names = set(self._config.mirror)
-        present = names if "*" in names else names & set(await self._cluster.pools())
+        present = names if "*" in names else names & {pool["name"] for pool in await self._daemon.pools()}
         self.unknown_pools = sorted(names - present)
         pools: list[str | None] = [None] if "*" in names else [*present]
-        wanted, silent = await asyncio.to_thread(read_entries, self._cluster, self._config, self._mark, pools)
+        wanted, silent = await read_entries(self._daemon, self._config, self._mark, pools)
         hold = f"{', '.join(silent)} did not answer" if silent else ""
         self._blocked = {
             place: why for place, why in self._blocked.items() if wanted.get(place) == self._wanted.get(place)
@@ -68,7 +67,7 @@ class Mirror:
         self._wanted, self.hold = wanted, hold or "the owners of addresses are not known yet"
         if not hold:
             # A daemon that has just started may not know all members, but its ring has their addresses.
-            counts, _ = await self._cluster.counts()
+            counts = (await self._daemon.usage())["pools"]
             if not any(count["unreachable"] for count in counts if names & {"*", count["name"]}):
                 self.hold = ""
 

@@ -13,6 +13,8 @@ from ipaddress import ip_interface, ip_network
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, subtract, union
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.documents import Document, Pool
 from weaveipam.config.netbox import NetBoxConfig, Source
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox import blocks
@@ -26,36 +28,41 @@ from weaveipam.integrations.netbox.client import (
     RejectedError,
     new_fields,
 )
-from weaveipam.integrations.netbox.cluster import Cluster, Difference
+from weaveipam.integrations.netbox.entries import Difference
 from weaveipam.integrations.netbox.hidden import find_hidden
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
+
+AGREE_S = 15.0
+"""How long the members have to agree to a change of a pool."""
 
 
 class Pools(NamedTuple):
     """The pools of the cluster at one time."""
 
-    by_name: dict[str, Record]
-    counts: list[Record]
+    by_name: dict[str, Pool]
+    counts: list[Document]
     silent: list[str]
     """Members that did not answer."""
 
 
-async def read_pools(cluster: Cluster) -> Pools:
+async def read_pools(daemon: Daemon) -> Pools:
     """Reads the settings first, so that the counts are never older."""
-    return Pools(await cluster.pools(), *await cluster.counts())
+    by_name = {pool["name"]: pool for pool in await daemon.pools()}
+    usage = await daemon.usage()
+    return Pools(by_name, usage["pools"], [member["name"] for member in usage["unanswered"]])
 
 
 class Supply:
-    """One source. Methods raise the errors of `NetBox` and `Cluster`."""
+    """One source. Methods raise the errors of `NetBox` and `Daemon`."""
 
     def __init__(
-        self, source: Source, config: NetBoxConfig, netbox: NetBox, cluster: Cluster, name: str
+        self, source: Source, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, name: str
     ) -> None:
         """`name` is that of the cluster in marks."""
         self.source = source
         self._config = config
         self._netbox = netbox
-        self._cluster = cluster
+        self._daemon = daemon
         self._family = Family(source.prefix.version)
         self._mark = Mark.of(name, "block")
         self._mirrored = Mark.of(name)
@@ -121,7 +128,7 @@ class Supply:
 
     def _network(self, pools: Pools) -> str:
         pool = pools.by_name.get(self.source.pool)
-        return str(pool["network"]) if pool else self.source.network
+        return pool["network"] if pool else self.source.network
 
     def _vrf(self, pools: Pools) -> str:
         return self._config.vrf_of(self._network(pools))
@@ -229,12 +236,13 @@ class Supply:
     async def _add(self, entries: list[Record]) -> None:
         # Read again, because NetBox may have been slow, and a user may have changed the ranges meanwhile.
         source = self.source
-        pool = (await self._cluster.pools()).get(source.pool)
+        pool = next((pool for pool in await self._daemon.pools() if pool["name"] == source.pool), None)
         if pool is None:
             table = {"name": source.pool, "network": source.network, "manual": source.manual}
-            await self._cluster.create({**table, "ranges": entries})
+            await self._daemon.create_pool({**table, "ranges": entries}, AGREE_S)
         else:
-            await self._cluster.set_ranges(source.pool, [*pool["definition"]["ranges"], *entries])
+            ranges = [*pool["definition"]["ranges"], *entries]
+            await self._daemon.patch_pool(source.pool, {"ranges": ranges}, AGREE_S)
 
 
 def _invisible(block: Record) -> ManagerError:

@@ -120,5 +120,11 @@ class Inspection:
 
     def _matters(self, report: Report) -> bool:
         """False for a pool that does not exist, if `*` routes others. The manifests name `pods` beside it."""
-        is_missing = str(dict(report.fields).get("why")).startswith("there is no pool")
-        return not (is_missing and "*" in self._config.pools and self.routed and self.routed.prefixes)
+        routed = self.routed
+        if (
+            report.event != "pool-not-routed"
+            or "*" not in self._config.pools
+            or not (routed and routed.prefixes)
+        ):
+            return True
+        return dict(report.fields)["pool"] not in routed.view.missing

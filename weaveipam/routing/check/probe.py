@@ -18,7 +18,7 @@ from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
 from pyroute2.netlink.rtnl import RTM_NEWADDR
 
 from weaveipam.client.blocking import Client
-from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.facts import look_up
@@ -66,14 +66,13 @@ class Prober:
                     address = self._allocate(view.name, version, pools[version])
                     netlink.demand(_assignment(address))
                     self._short[version] = address, time.monotonic() + LIFETIME_S / 2
-                except (RefusedError, UnreachableError, OSError) as error:
+                except (DaemonError, OSError) as error:
                     self._troubles[version] = str(error)
 
     def _allocate(self, node: str, version: int, pool: str) -> Address:
         key = node_key(node, f"probe-ipv{version}")
         body = {"key": key, "family": version, "pool": pool, "ttl": 2 * LIFETIME_S}
-        allocation = self._client.ask("POST", f"/v1/allocations?wait={_ALLOCATE_S}", body)
-        return ip_address(allocation["addresses"][0]["address"])
+        return ip_address(self._client.allocate(body, _ALLOCATE_S))
 
     def probe(self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]) -> list[Result]:
         """

@@ -17,7 +17,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any
 
-from weaveipam.client.blocking import Client, query_of
+from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.abilities import Abilities, document_of
@@ -87,8 +87,7 @@ class Announcer:
         version = None
         while True:
             try:
-                query = query_of(after=version, wait=f"{IDLE_S:g}")
-                version = self._client.ask("GET", f"/v1/announcements{query}", waits_s=IDLE_S)["version"]
+                version = self._client.announcements(version, IDLE_S)["version"]
             except DaemonError:
                 version = None
                 time.sleep(_PAUSE_S)
@@ -130,7 +129,7 @@ class Announcer:
     def _turn(self, holder: Holder) -> None:
         """Reports to the daemon, and acts on its answer."""
         report = self._look(holder)
-        answer = self._client.ask("POST", "/v1/announcements", document_of(report))
+        answer = self._client.report_abilities(document_of(report))
         if self._look(holder) != report:  # the answer is for other interfaces
             self._due_at = 0.0
             return

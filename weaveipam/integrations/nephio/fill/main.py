@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 
@@ -15,6 +14,7 @@ from weaveipam.integrations.nephio.fill.resources import Checkout
 from weaveipam.integrations.nephio.fill.status import write
 from weaveipam.integrations.nephio.fill.takeover import take_over
 from weaveipam.integrations.nephio.planner import Planner
+from weaveipam.system.signals import on_stop
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,8 +36,7 @@ async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
     """
     work = asyncio.current_task()
     assert work is not None
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, work.cancel)
+    on_stop(work.cancel)
     saves = not (settings.dry_run or settings.from_k8s_ipam)
     again = "Repeat the command" + (", and add --adopt if it asks for that" if saves else "")
     try:

@@ -31,7 +31,7 @@ ADDRESSES_MAX = 16
 """The allocator has the same limit."""
 
 
-class Form(NamedTuple):
+class Syntax(NamedTuple):
     """How the value of an annotation is written."""
 
     read: Callable[[str], object]
@@ -61,13 +61,13 @@ def _member(name: str) -> Callable[[str], object]:
     return read
 
 
-NAMES = Form(_separated, "names of pools, separated by commas: fast,slow")
-NAME = Form(lambda text: [text], "the name of a pool: fast")
-NAMES_JSON = Form(json.loads, 'names or CIDRs of pools as a JSON list: ["fast"]')
-ADDRESSES = Form(_separated, "addresses, separated by commas: 10.32.0.9,fd00::9")
-ADDRESSES_JSON = Form(json.loads, 'addresses as a JSON list: ["10.32.0.9"]')
-FAMILIES = Form(_families, 'address families as a JSON list: ["IPv4", "IPv6"]')
-TRUTH = Form(_truth, '"true" or "false"')
+NAMES = Syntax(_separated, "names of pools, separated by commas: fast,slow")
+NAME = Syntax(lambda text: [text], "the name of a pool: fast")
+NAMES_JSON = Syntax(json.loads, 'names or CIDRs of pools as a JSON list: ["fast"]')
+ADDRESSES = Syntax(_separated, "addresses, separated by commas: 10.32.0.9,fd00::9")
+ADDRESSES_JSON = Syntax(json.loads, 'addresses as a JSON list: ["10.32.0.9"]')
+FAMILIES = Syntax(_families, 'address families as a JSON list: ["IPv4", "IPv6"]')
+TRUTH = Syntax(_truth, '"true" or "false"')
 _SPIDERPOOL = 'names of pools as JSON: {"ipv4": ["fast"], "ipv6": ["fast6"]}'
 
 BOTH = (Family.V4, Family.V6)
@@ -80,7 +80,7 @@ class Annotation:
 
     key: str
     chooses: Literal["pools", "addresses", "families", "sticky"]
-    form: Form
+    form: Syntax
     families: tuple[Family, ...] = BOTH
     """The families for which it names pools."""
     on: tuple[str, ...] = ("pod", "namespace")
@@ -103,8 +103,8 @@ ANNOTATIONS = (
     Annotation("ipam.antrea.io/ippools", "pools", NAMES),
     Annotation("ipam.antrea.io/pod-ips", "addresses", ADDRESSES, on=("pod",)),
     # Spiderpool
-    Annotation("ipam.spidernet.io/ippool", "pools", Form(_member("ipv4"), _SPIDERPOOL), V4, ("pod",)),
-    Annotation("ipam.spidernet.io/ippool", "pools", Form(_member("ipv6"), _SPIDERPOOL), V6, ("pod",)),
+    Annotation("ipam.spidernet.io/ippool", "pools", Syntax(_member("ipv4"), _SPIDERPOOL), V4, ("pod",)),
+    Annotation("ipam.spidernet.io/ippool", "pools", Syntax(_member("ipv6"), _SPIDERPOOL), V6, ("pod",)),
     Annotation("ipam.spidernet.io/default-ipv4-ippool", "pools", NAMES_JSON, V4, ("namespace",)),
     Annotation("ipam.spidernet.io/default-ipv6-ippool", "pools", NAMES_JSON, V6, ("namespace",)),
 )
@@ -112,7 +112,7 @@ _OWN_NAMES = tuple(each.key.removeprefix(OWN) for each in ANNOTATIONS if each.ke
 
 
 @dataclass(frozen=True, slots=True)
-class Setting:
+class AnnotationValue:
     """An annotation with a value, on a pod or namespace."""
 
     text: str
@@ -132,11 +132,11 @@ class Setting:
 class Choice:
     """What the annotations of a pod and its namespace choose for an interface."""
 
-    pools: Mapping[Family, Setting] = field(default_factory=dict)
+    pools: Mapping[Family, AnnotationValue] = field(default_factory=dict)
     """For each family whose pools are chosen. One setting can choose them for both."""
-    addresses: Setting | None = None
-    families: Setting | None = None
-    sticky: Setting | None = None
+    addresses: AnnotationValue | None = None
+    families: AnnotationValue | None = None
+    sticky: AnnotationValue | None = None
 
     def explain(self, error: CniError) -> CniError:
         """
@@ -162,8 +162,8 @@ def read_annotations(found: Found, interface: str) -> Choice:
     Raises:
         CniError: code 7; an annotation is wrong. The message names it, its value, and what to write.
     """
-    pools: dict[Family, Setting] = {}
-    others: dict[str, Setting] = {}
+    pools: dict[Family, AnnotationValue] = {}
+    others: dict[str, AnnotationValue] = {}
     for annotation, setting in _settings(found, interface):
         if annotation.chooses == "pools":
             if setting.owner == "namespace" and "addresses" in others:
@@ -179,11 +179,11 @@ def read_annotations(found: Found, interface: str) -> Choice:
     return Choice(pools, others.get("addresses"), others.get("families"), others.get("sticky"))
 
 
-def _is_true(setting: Setting | None) -> bool:
+def _is_true(setting: AnnotationValue | None) -> bool:
     return setting is not None and setting.values == ("true",)
 
 
-def _settings(found: Found, interface: str) -> Iterator[tuple[Annotation, Setting]]:
+def _settings(found: Found, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
     """All annotations for an interface that have a value, the most important first."""
     prefix = "" if interface == FIRST else f"{interface}."
     owners: list[tuple[str, str, Mapping[str, str]]] = []
@@ -202,12 +202,14 @@ def _settings(found: Found, interface: str) -> Iterator[tuple[Annotation, Settin
             text = f"annotation {key} of {kind} {name} is {value[:SHOWN_MAX]}"
             if kind in annotation.on:
                 if chosen := _read(annotation.form, value, text):
-                    yield annotation, Setting(text, chosen, kind, annotation.families)
+                    yield annotation, AnnotationValue(text, chosen, kind, annotation.families)
             elif is_own:
-                raise Setting(text, (), kind).wrong(f"it has no effect on a {kind}", "set it on a pod")
+                raise AnnotationValue(text, (), kind).wrong(
+                    f"it has no effect on a {kind}", "set it on a pod"
+                )
 
 
-def _read(form: Form, value: str, text: str) -> tuple[str, ...]:
+def _read(form: Syntax, value: str, text: str) -> tuple[str, ...]:
     try:
         values = form.read(value)
     except (ValueError, RecursionError):
@@ -226,7 +228,7 @@ def _refuse_unknown(annotations: Mapping[str, str], prefix: str, owner: str) -> 
             raise CniError(Code.BAD_CONFIG, f"annotation {key} of {owner} is unknown.{meant}")
 
 
-def addresses_of(setting: Setting) -> tuple[tuple[Family, int], ...]:
+def addresses_of(setting: AnnotationValue) -> tuple[tuple[Family, int], ...]:
     """
     The addresses in a setting, without repeats.
 
@@ -254,7 +256,7 @@ def with_names(choice: Choice, pools: tuple[Pool, ...]) -> Choice:
         CniError: code 7; no pool has such a range.
     """
 
-    def name_of(setting: Setting, value: str) -> str:
+    def name_of(setting: AnnotationValue, value: str) -> str:
         if "/" not in value:
             return value
         try:
@@ -266,7 +268,7 @@ def with_names(choice: Choice, pools: tuple[Pool, ...]) -> Choice:
                 return pool.name
         raise setting.wrong(f"no pool has the range {value}. To list the pools: weaveipam pools")
 
-    def named(setting: Setting) -> Setting:
+    def named(setting: AnnotationValue) -> AnnotationValue:
         return replace(setting, values=tuple(name_of(setting, value) for value in setting.values))
 
     return replace(choice, pools={family: named(setting) for family, setting in choice.pools.items()})

@@ -30,7 +30,7 @@ MACHINE = "kubevirt.io/domain"
 """The annotation with the virtual machine that runs in a pod."""
 
 
-class Claim(NamedTuple):
+class IpamClaim(NamedTuple):
     """The IPAMClaim of an interface."""
 
     namespace: str
@@ -39,7 +39,7 @@ class Claim(NamedTuple):
     """Whether two pods can use its addresses at the same time, as for a machine that migrates."""
 
 
-def claim_of(pod: Pod, interface: str) -> Claim | None:
+def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
     """
     The claim for an interface of a pod. None: it has none.
 
@@ -65,7 +65,7 @@ def claim_of(pod: Pod, interface: str) -> Claim | None:
                     f"{where} names the IPAMClaim {name[:SHOWN_MAX]!r}, which no object can have as name"
                 )
                 raise CniError(Code.BAD_CONFIG, problem, "correct the annotation")
-            return Claim(pod.namespace, name, shared=MACHINE in pod.annotations)
+            return IpamClaim(pod.namespace, name, shared=MACHINE in pod.annotations)
     return None
 
 

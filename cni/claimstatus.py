@@ -34,7 +34,7 @@ Key = tuple[str, str]
 """Namespace and name of a claim."""
 
 
-class Outcome(NamedTuple):
+class ClaimStatus(NamedTuple):
     """The result of an ADD with a claim."""
 
     pod: str
@@ -67,14 +67,14 @@ class ClaimStatuses:
 
     def allocated(self, claim: Key, pod: str, allocation: Allocation) -> None:
         """A pod has got the addresses of a claim."""
-        self._begin(claim, Outcome(pod, _addresses(allocation)))
+        self._begin(claim, ClaimStatus(pod, _addresses(allocation)))
 
     def failed(self, claim: Key, pod: str, error: CniError) -> None:
         """A pod has got no addresses. Only reasons that need an operator are written."""
         reason = REASONS.get(error.code)
         if reason and claim not in self._tasks:
             condition = Condition("IPsAllocated", is_true=False, reason=reason, message=error.message)
-            self._begin(claim, Outcome(pod, (), condition))
+            self._begin(claim, ClaimStatus(pod, (), condition))
 
     async def resume(self) -> None:
         """Writes what an earlier process of this daemon may not have written."""
@@ -83,21 +83,21 @@ class ClaimStatuses:
             claim = claim_of_name(allocation.name)
             if claim is not None and not allocation.waits and claim not in self._tasks:
                 pod = dict(allocation.labels).get("pod", "")
-                self._begin(claim, Outcome(pod, _addresses(allocation)), resumes=True)
+                self._begin(claim, ClaimStatus(pod, _addresses(allocation)), resumes=True)
 
     def close(self) -> None:
         """Stops writing."""
         for task in self._tasks.values():
             task.cancel()
 
-    def _begin(self, claim: Key, outcome: Outcome, *, resumes: bool = False) -> None:
+    def _begin(self, claim: Key, outcome: ClaimStatus, *, resumes: bool = False) -> None:
         if before := self._tasks.pop(claim, None):
             before.cancel()
         task = asyncio.get_running_loop().create_task(self._write(claim, outcome, resumes=resumes))
         self._tasks[claim] = task
         task.add_done_callback(lambda _: self._tasks.get(claim) is task and self._tasks.pop(claim))
 
-    async def _write(self, claim: Key, outcome: Outcome, *, resumes: bool) -> None:
+    async def _write(self, claim: Key, outcome: ClaimStatus, *, resumes: bool) -> None:
         namespace, name = claim
         backoff = Backoff(FIRST_S, LONGEST_S)
         problem = ""
@@ -125,7 +125,7 @@ def _addresses(allocation: Allocation) -> tuple[str, ...]:
     )
 
 
-def _status(item: Object, outcome: Outcome) -> Mapping[str, Any]:
+def _status(item: Object, outcome: ClaimStatus) -> Mapping[str, Any]:
     """The status of a claim after an ADD."""
     return {
         **(item.get("status") or {}),

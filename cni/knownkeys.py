@@ -31,7 +31,7 @@ _WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|[0-9]+")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Keys:
+class KnownKeys:
     """The keys of one kind of object. Compared by identity, because there is one instance for each kind."""
 
     known: tuple[str, ...]
@@ -42,7 +42,7 @@ class Keys:
     """Words that no other key may contain, in lower case and singular, each with the known key for it."""
 
 
-IPAM = Keys(
+IPAM = KnownKeys(
     known=(
         *("type", "socket", "pools", "family", "sticky", "skipDad"),
         *("ranges", "subnet", "rangeStart", "rangeEnd", "gateway", "routes", "resolvConf"),
@@ -80,15 +80,15 @@ IPAM = Keys(
     },
 )
 
-RANGE = Keys(("subnet", "rangeStart", "rangeEnd", "gateway", "exclude"), words=IPAM.words)
+RANGE = KnownKeys(("subnet", "rangeStart", "rangeEnd", "gateway", "exclude"), words=IPAM.words)
 """Keys in `ranges`."""
 BOUNDED_RANGE = replace(RANGE, harmless=frozenset(("iprange",)))
 """Keys of ranges with `rangeStart` and `rangeEnd`. nerdctl adds the CIDR from which it calculates both."""
-WHEREABOUTS_RANGE = Keys(("range", "range_start", "range_end", "exclude"), words=IPAM.words)
+WHEREABOUTS_RANGE = KnownKeys(("range", "range_start", "range_end", "exclude"), words=IPAM.words)
 """Keys in `ipRanges`."""
-ADDRESS = Keys(("address", "gateway"), frozenset(("version",)), IPAM.words)
+ADDRESS = KnownKeys(("address", "gateway"), frozenset(("version",)), IPAM.words)
 """Keys in `addresses`."""
-ROUTE = Keys(
+ROUTE = KnownKeys(
     ("dst", "gw", "mtu", "advmss", "priority", "table", "scope"),
     words={
         **dict.fromkeys(("destination", "to", "subnet", "cidr", "network", "prefix"), "dst"),
@@ -96,13 +96,13 @@ ROUTE = Keys(
         "metric": "priority",
     },
 )
-DNS = Keys(
+DNS = KnownKeys(
     ("nameservers", "domain", "search", "options"),
     words={"nameserver": "nameservers", "server": "nameservers", "domain": "domain", "searche": "search"},
 )
 
 
-def refuse_unknown(block: Block, keys: Keys) -> None:
+def refuse_unknown(block: Block, keys: KnownKeys) -> None:
     """
     Refuses unknown keys that seem to change the meaning of an object.
 
@@ -115,7 +115,7 @@ def refuse_unknown(block: Block, keys: Keys) -> None:
 
 
 @lru_cache(NAMES_MAX)
-def _meant(name: str, keys: Keys) -> str:
+def _meant(name: str, keys: KnownKeys) -> str:
     """The known key that was probably meant; empty if the key is known, harmless or unrelated."""
     known, words, folded = {key.lower(): key for key in keys.known}, keys.words or {}, name.lower()
     if len(name) > NAME_CHARACTERS_MAX or not name[:1].isalnum():

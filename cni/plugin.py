@@ -16,7 +16,7 @@ from typing import NamedTuple, TypeVar
 from cni import result
 from cni.adding import AddRequest, annotated, read_request
 from cni.annotations import NOTHING, Choice, has_cidrs, read_annotations, with_names
-from cni.claims import Claim, claim_of, wants_again
+from cni.claims import IpamClaim, claim_of, wants_again
 from cni.claimstatus import ClaimStatuses
 from cni.codes import CniError, Code, refused
 from cni.environ import Environment, Verb, parse_environment
@@ -76,7 +76,7 @@ class Described(NamedTuple):
     choice: Choice = NOTHING
     took_s: float = 0.0
     """Seconds that it took to find this out."""
-    claim: Claim | None = None
+    claim: IpamClaim | None = None
     """The IPAMClaim of the interface."""
 
 

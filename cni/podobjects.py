@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from cni.traces import place_of
+from cni.traces import attachment_of
 from ring.address import Family, parse_address
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
@@ -112,7 +112,7 @@ def _without(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> list[All
     names = {(pod.namespace, pod.name) for pod in pods}
     found = []
     for allocation in allocations:
-        if place_of(allocation.key) is None:
+        if attachment_of(allocation.key) is None:
             continue
         labels = dict(allocation.labels)
         uid, name = labels.get("uid"), (labels.get("namespace", ""), labels.get("pod", ""))

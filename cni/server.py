@@ -33,7 +33,7 @@ CLOSE_TIMEOUT_S = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Limits:
+class CallLimits:
     """Limits of a server."""
 
     connections_max: int = 128
@@ -56,7 +56,7 @@ class Limits:
 class CniServer:
     """Serves a socket. Create it with `start`."""
 
-    def __init__(self, path: Path, plugin: Plugin, spool: Spool, report: Tell, limits: Limits) -> None:
+    def __init__(self, path: Path, plugin: Plugin, spool: Spool, report: Tell, limits: CallLimits) -> None:
         self._path = path
         self._plugin = plugin
         self._spool = spool
@@ -76,7 +76,7 @@ class CniServer:
         plugin: Plugin,
         spool: Spool,
         report: Tell = lambda _: None,
-        limits: Limits = Limits(),
+        limits: CallLimits = CallLimits(),
     ) -> CniServer:
         """
         Starts to listen on a socket that only its owner may use (mode 0600).

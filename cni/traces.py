@@ -21,7 +21,7 @@ CACHED_BYTES_MAX = 1 << 20
 """Most bytes of a cached result. A larger file is something else."""
 
 
-class Place(NamedTuple):
+class AttachmentId(NamedTuple):
     """The parts of the key of an attachment, `cni/NETWORK/CONTAINER/INTERFACE`."""
 
     network: str
@@ -34,15 +34,15 @@ class Place(NamedTuple):
         return "-".join(self)
 
 
-def place_of(key: str) -> Place | None:
+def attachment_of(key: str) -> AttachmentId | None:
     """
     The parts of a key. None: it is not the key of an attachment.
 
-    >>> place_of("cni/pods/c1/eth0").result
+    >>> attachment_of("cni/pods/c1/eth0").result
     'pods-c1-eth0'
     """
     first, *parts = key.split("/")
-    return Place(*parts) if first == "cni" and len(parts) == len(Place._fields) else None
+    return AttachmentId(*parts) if first == "cni" and len(parts) == len(AttachmentId._fields) else None
 
 
 class Cached(NamedTuple):
@@ -76,7 +76,7 @@ def keys_without_result(keys: Iterable[str], names: Collection[str]) -> list[str
     >>> keys_without_result(["cni/net/c1/eth0", "cni/net/c2/eth0", "cni/x/c3/eth0", "vm"], ["net-c1-eth0"])
     ['cni/net/c2/eth0']
     """
-    attachments = {key: place for key in keys if (place := place_of(key)) is not None}
+    attachments = {key: place for key in keys if (place := attachment_of(key)) is not None}
     cached = {key for key, place in attachments.items() if place.result in names}
     networks = {attachments[key].network for key in cached}
     return [key for key, place in attachments.items() if key not in cached and place.network in networks]

@@ -26,7 +26,7 @@ from pathlib import Path
 from cni.framing import Call, CniReply
 from cni.plugin import Find, Plugin
 from cni.podobjects import PodObjects
-from cni.traces import RESULTS, Cached, Evidence, keys_without_result, look, place_of
+from cni.traces import RESULTS, Cached, Evidence, attachment_of, keys_without_result, look
 from ring.address import format_range
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
@@ -48,7 +48,7 @@ CHECKS = 2
 
 
 @dataclass(slots=True)
-class Attachment:
+class SeenAttachment:
     """An attachment whose cached result was seen."""
 
     cached: Cached
@@ -94,7 +94,7 @@ class Vanished:
         self._report = report
         self._results = results
         self._interval_s = interval_s
-        self._attachments: dict[str, Attachment] = {}
+        self._attachments: dict[str, SeenAttachment] = {}
         """By the name of the file with the cached result."""
         self._netns: dict[str, str] = {}
         """The path of each container's network namespace, from its last ADD or from a cached result."""
@@ -134,7 +134,7 @@ class Vanished:
             self._netns.values()
         )
         evidence = await asyncio.to_thread(look, self._results, frozenset(self._attachments), paths)
-        self._attachments |= {name: Attachment(cached) for name, cached in evidence.fresh.items()}
+        self._attachments |= {name: SeenAttachment(cached) for name, cached in evidence.fresh.items()}
         for cached in evidence.fresh.values():
             if cached.netns:  # an imported container has a result of its old network only
                 self._netns.setdefault(cached.container_id, cached.netns)
@@ -161,7 +161,7 @@ class Vanished:
         doubtful = set(keys_without_result(allocations, evidence.names))
         unallocated: tuple[UnallocatedPod, ...] = ()
         if self._pods is not None:
-            places = map(place_of, allocations)
+            places = map(attachment_of, allocations)
             self._allocated = frozenset(place.container_id for place in places if place is not None)
             without_pod = self._pods.without_pod(answer.allocations)
             await self._release_ended(self._pods, without_pod, evidence)
@@ -189,7 +189,7 @@ class Vanished:
         It has ended if it has no cached result, and its network namespace disappeared.  If the path of the
         namespace is not known, each namespace on the host must belong to another container.
         """
-        place = place_of(key)
+        place = attachment_of(key)
         assert place is not None, "these are keys of attachments"
         attachment = self._attachments.get(place.result)
         path = self._netns.get(place.container_id) or (attachment.cached.netns if attachment else "")
@@ -212,7 +212,7 @@ class Vanished:
             if name in evidence.names
         )
 
-    def _weigh(self, name: str, attachment: Attachment, evidence: Evidence) -> None:
+    def _weigh(self, name: str, attachment: SeenAttachment, evidence: Evidence) -> None:
         """Updates one attachment after a check."""
         exists = evidence.namespaces.get(
             self._netns.get(attachment.cached.container_id) or attachment.cached.netns
@@ -225,7 +225,7 @@ class Vanished:
         if evidence.names and name not in evidence.names and not attachment.seen:
             del self._attachments[name]  # no further check can change the result
 
-    async def _release(self, name: str, attachment: Attachment) -> None:
+    async def _release(self, name: str, attachment: SeenAttachment) -> None:
         """Releases the addresses of an attachment. Most were deleted normally, and have none."""
         detail = "its network namespace and its cached CNI result are gone, and DEL was never called"
         if await self._free(attachment.cached.key, detail, lambda: attachment.missing >= CHECKS):

@@ -18,7 +18,7 @@ import uvloop
 from cni.framing import Call
 from cni.install import program_path
 from cni.plugin import Plugin
-from cni.server import CniServer, Limits
+from cni.server import CallLimits, CniServer
 from cni.spool import Spool
 from ring.address import Family, Range
 from ring.ring import Peer
@@ -243,7 +243,7 @@ class Host:
         """Starts the daemon's server."""
         spool = Spool(self.spool, self.disk, self.reports.append)
         self.server = await CniServer.start(
-            self.socket, self.plugin, spool, self.reports.append, Limits(**limits)
+            self.socket, self.plugin, spool, self.reports.append, CallLimits(**limits)
         )
 
     async def stop(self) -> None:

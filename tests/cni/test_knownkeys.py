@@ -8,7 +8,7 @@ import pytest
 
 from cni.codes import CniError, Code
 from cni.fields import Block
-from cni.knownkeys import IPAM, ROUTE, Keys, refuse_unknown
+from cni.knownkeys import IPAM, ROUTE, KnownKeys, refuse_unknown
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ from cni.knownkeys import IPAM, ROUTE, Keys, refuse_unknown
         (ROUTE, "destination", "dst"),
     ],
 )
-def test_unknown_keys_about_addresses_are_refused(keys: Keys, name: str, nearest: str) -> None:
+def test_unknown_keys_about_addresses_are_refused(keys: KnownKeys, name: str, nearest: str) -> None:
     """The error names the key, and the nearest known one."""
     with pytest.raises(CniError, match=rf"^here\.{name}: .* is {nearest}$") as caught:
         refuse_unknown(Block({name: "x"}, "here."), keys)

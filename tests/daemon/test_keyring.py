@@ -11,7 +11,7 @@ import pytest
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.settings import Keyring, SetKeyring
-from weaveipam.daemon.keyring import FILE_BYTES_MAX, Keeper, KeyringFile
+from weaveipam.daemon.keyring import FILE_BYTES_MAX, KeyringEditor, KeyringFile
 from weaveipam.errors import ConfigError
 
 OLD, NEW = Key(bytes(range(16))), Key(bytes(range(32)))
@@ -137,12 +137,12 @@ async def test_a_rotation(path: Path) -> None:
     This includes repeats that change nothing.
     """
     node, file = Node(), KeyringFile(path)
-    keeper = Keeper(file, node.ask)
+    editor = KeyringEditor(file, node.ask)
     for answer in (
-        await keeper.add(f"  {NEW.text}  # {NEW.id}\n"),
-        await keeper.add(NEW.text),
-        await keeper.use(NEW.id),
-        await keeper.remove(OLD.id),
+        await editor.add(f"  {NEW.text}  # {NEW.id}\n"),
+        await editor.add(NEW.text),
+        await editor.use(NEW.id),
+        await editor.remove(OLD.id),
     ):
         assert isinstance(answer, Keyring)
 
@@ -153,9 +153,9 @@ async def test_a_rotation(path: Path) -> None:
 async def test_a_refused_change_changes_nothing(path: Path) -> None:
     """The refusal has the reason. The file and the node keep their keys."""
     node, file = Node(), KeyringFile(path)
-    keeper = Keeper(file, node.ask)
+    editor = KeyringEditor(file, node.ask)
 
-    refusals = [await keeper.add("nonsense"), await keeper.use("nobody"), await keeper.remove(OLD.id)]
+    refusals = [await editor.add("nonsense"), await editor.use("nobody"), await editor.remove(OLD.id)]
     for refusal in refusals:
         assert isinstance(refusal, Refusal)
         assert Reason.INVALID is refusal.reason
@@ -166,7 +166,7 @@ async def test_a_refused_change_changes_nothing(path: Path) -> None:
 async def test_what_cannot_be_written_is_not_used(unwritable: Path) -> None:
     """If the file cannot be written, the node does not get the new keys."""
     node = Node()
-    answer = await Keeper(KeyringFile(unwritable), node.ask).add(NEW.text)
+    answer = await KeyringEditor(KeyringFile(unwritable), node.ask).add(NEW.text)
 
     assert isinstance(answer, Refusal)
     assert [] == node.rings
@@ -175,9 +175,9 @@ async def test_what_cannot_be_written_is_not_used(unwritable: Path) -> None:
 async def test_reload(path: Path) -> None:
     """The node gets keys that another program has written when it is told to reload."""
     node, file = Node(), KeyringFile(path)
-    keeper = Keeper(file, node.ask)
+    editor = KeyringEditor(file, node.ask)
     file.write(KeyRing((NEW, OLD)))
-    await keeper.reload()
+    await editor.reload()
 
     assert [KeyRing((NEW, OLD))] == node.rings
 
@@ -185,9 +185,9 @@ async def test_reload(path: Path) -> None:
 async def test_changes_take_turns(path: Path) -> None:
     """Simultaneous changes are made one after the other, and none is lost."""
     node, file = Node(), KeyringFile(path)
-    keeper = Keeper(file, node.ask)
+    editor = KeyringEditor(file, node.ask)
     more = [Key(bytes((number,)) * 16) for number in range(8)]
-    await asyncio.gather(*(keeper.add(key.text) for key in more))
+    await asyncio.gather(*(editor.add(key.text) for key in more))
 
     assert {OLD, *more} == set(file.read().keys)
     assert [len(ring.keys) for ring in node.rings] == list(range(2, 10))
@@ -196,7 +196,7 @@ async def test_changes_take_turns(path: Path) -> None:
 async def test_without_a_file_nothing_changes() -> None:
     """Without a key ring file, changes are refused, and the message says what is missing."""
     node = Node()
-    answer = await Keeper(None, node.ask).add(NEW.text)
+    answer = await KeyringEditor(None, node.ask).add(NEW.text)
 
     assert isinstance(answer, Refusal)
     assert "--keyring FILE" in answer.detail

@@ -38,7 +38,7 @@ from weaveipam.core.protocol.requests.settings import (
 )
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool
-from weaveipam.daemon.keyring import Keeper, KeyringFile
+from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.reload import Reloaded, Reloader
 from weaveipam.errors import ConfigError
 
@@ -101,8 +101,8 @@ class Place:
         self.said: dict[str, Any] = {"keyring": str(self.keys), **said}
         self.flags: tuple[str, ...] = ()
         self.reports: list[Report] = []
-        keeper = Keeper(KeyringFile(self.keys), self.node.ask)
-        self.reloader = Reloader(self.read(), self.read, self.node.ask, keeper, self.reports.append)
+        editor = KeyringEditor(KeyringFile(self.keys), self.node.ask)
+        self.reloader = Reloader(self.read(), self.read, self.node.ask, editor, self.reports.append)
 
     def read(self) -> Config:
         """The present configuration: pools are in the file, and all other options are flags."""
@@ -164,8 +164,8 @@ async def test_warnings_are_logged(place: Place) -> None:
     """Warnings do not prevent the reload."""
     place.file.write_text("")
     read = load({"keyring": str(place.keys)}, {}, place.file, host_name="host")
-    keeper = Keeper(KeyringFile(place.keys), place.node.ask)
-    await Reloader(place.read(), lambda: read, place.node.ask, keeper, place.reports.append).reload()
+    editor = KeyringEditor(KeyringFile(place.keys), place.node.ask)
+    await Reloader(place.read(), lambda: read, place.node.ask, editor, place.reports.append).reload()
 
     (warned, fields), (done, _) = place.told()
     assert ("config-warning", "reloaded") == (warned, done)

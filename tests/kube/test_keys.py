@@ -25,7 +25,7 @@ from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT
-from weaveipam.kube.keys import SECRET, SECRETS, KeySecret, Shared
+from weaveipam.kube.keys import SECRET, SECRETS, KeySecret, SecretContent
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
 
@@ -76,7 +76,7 @@ async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Pa
     assert PLAIN not in ring.keys
     assert ring == start(tmp_path / "c", BORN).first_ring()
     await look(daemons[0], client, is_member=True)
-    assert Shared(ring) == await KeySecret(client).read()
+    assert SecretContent(ring) == await KeySecret(client).read()
 
 
 async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path) -> None:
@@ -87,10 +87,10 @@ async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path
 
     assert UNSEALED == member.first_ring() == await look(member, client, is_member=True)
     assert UNSEALED == await look(start(tmp_path / "new"), client)
-    assert Shared() == await secret.read()
+    assert SecretContent() == await secret.read()
 
     ring = KeyRing((PLAIN, new_key()))
-    await secret.write(Shared(ring))
+    await secret.write(SecretContent(ring))
     assert ring == await look(member, client, is_member=True)
 
 
@@ -100,7 +100,7 @@ async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path
 async def test_options_that_create_no_key(clients: Clients, tmp_path: Path, flags: dict[str, object]) -> None:
     """The operator has turned it off, or the cluster may include hosts that cannot read the Secret."""
     assert UNSEALED == await look(start(tmp_path, (), **flags), clients[1])
-    assert Shared() == await KeySecret(clients[1]).read()
+    assert SecretContent() == await KeySecret(clients[1]).read()
 
 
 @pytest.mark.parametrize("ring", [UNSEALED, KeyRing((new_key(),))], ids=["plain", "sealed"])
@@ -133,7 +133,7 @@ async def test_a_lost_or_damaged_secret_changes_no_key(clients: Clients, tmp_pat
     await apply(admin, MANIFESTS / "cluster.yaml")
 
     assert ring == await look(member, client, is_member=True)
-    assert Shared(ring) == await KeySecret(client).read()
+    assert SecretContent(ring) == await KeySecret(client).read()
 
 
 async def test_daemons_have_no_other_secret(clients: Clients) -> None:

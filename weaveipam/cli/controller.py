@@ -91,7 +91,7 @@ def controller(  # noqa: PLR0913 - one for each option
     from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
     from weaveipam.controller.main import Settings, run  # noqa: PLC0415 - see above
     from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
-    from weaveipam.daemon.report import Reporter  # noqa: PLC0415 - see above
+    from weaveipam.daemon.log import Reporter  # noqa: PLC0415 - see above
     from weaveipam.kube.access import from_environment  # noqa: PLC0415 - see above
     from weaveipam.system.clock import Clock  # noqa: PLC0415 - see above
     from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - see above

@@ -94,7 +94,7 @@ def grpc(*, log_format: str | None, **options: Any) -> None:
     """
     # Imported here because they are slow, and help must be quick.
     from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
-    from weaveipam.daemon.report import Reporter  # noqa: PLC0415 - see above
+    from weaveipam.daemon.log import Reporter  # noqa: PLC0415 - see above
 
     try:
         from weaveipam.integrations.grpc.main import run  # noqa: PLC0415 - see above

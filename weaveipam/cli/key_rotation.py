@@ -17,7 +17,7 @@ from weaveipam.daemon.keyring import new_key
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import ApiError, Client, ConflictError
-from weaveipam.kube.keys import KeySecret, Shared
+from weaveipam.kube.keys import KeySecret, SecretContent
 
 PAUSE_S = 2.0
 """Seconds between two requests to all members."""
@@ -55,7 +55,7 @@ async def _rotate(timeout_s: float) -> None:
             # A member may have confirmed a proposed key meanwhile, which changes only the version.
             if ((await secret.read()).ring or UNSEALED) != before:
                 raise ConflictError(secret.name)
-            await secret.write(Shared(ring))
+            await secret.write(SecretContent(ring))
             before = ring
             print(f"step {number} of {len(steps)}: {what}", file=sys.stderr)
             await wait_for_members(ring, timeout_s)

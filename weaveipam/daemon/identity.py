@@ -15,7 +15,7 @@ from weaveipam.config.config import Config, same_host
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
 from weaveipam.core.protocol.effects import Durability, Level, Persist, Report
 from weaveipam.core.protocol.records import Identity, Record
-from weaveipam.daemon.report import Reporter
+from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.store import Opened
 from weaveipam.errors import ConfigError, DiskFullError
 

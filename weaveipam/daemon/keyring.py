@@ -76,7 +76,7 @@ class KeyringFile:
             ) from None
 
 
-class Keeper:
+class KeyringEditor:
     """
     Changes a daemon's key ring: first the file, then the node, one change at a time.
 

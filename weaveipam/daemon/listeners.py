@@ -21,11 +21,11 @@ from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.routes import TURNED, Turned
-from weaveipam.daemon.keyring import Keeper
+from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
-from weaveipam.daemon.report import Reporter
 from weaveipam.daemon.sockets import listen_tcp, listen_unix, unlink_unix
 from weaveipam.errors import ConfigError
 from weaveipam.system import files
@@ -49,7 +49,7 @@ async def open_listeners(
     stack: contextlib.AsyncExitStack,
     reloader: Reloader,
     metrics: Metrics,
-    keeper: Keeper,
+    editor: KeyringEditor,
     reporter: Reporter,
     polls: LongPolls,
     pods: PodCache | None = None,
@@ -71,7 +71,7 @@ async def open_listeners(
     stack.push_async_callback(cni.close)
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
-    local = application(metrics.ask, metrics.exposition, keeper, reloader)
+    local = application(metrics.ask, metrics.exposition, editor, reloader)
     local[TURNED], local[ANNOUNCEMENTS], local[CHANGES] = polls
     local[EVENTS] = reporter.recent
     api = await serve(local, [listening.socket], reporter)

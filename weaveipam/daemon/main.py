@@ -34,18 +34,18 @@ from weaveipam.daemon.identity import (
     name_in_force,
     warn_of_host_name,
 )
-from weaveipam.daemon.keyring import Keeper, KeyringFile
+from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.startup import start_kubernetes
 from weaveipam.daemon.lazy_imports import lasting
 from weaveipam.daemon.listeners import LongPolls, open_listeners
 from weaveipam.daemon.lock import DaemonLock
+from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, counts_of
 from weaveipam.daemon.network_check import Inspector
 from weaveipam.daemon.notify import Notifier
 from weaveipam.daemon.reload import Reloader, report_warnings
-from weaveipam.daemon.report import Reporter
 from weaveipam.daemon.store import Opened, Store
 from weaveipam.daemon.tasks import Work, start_task
 from weaveipam.daemon.transport import Transport
@@ -135,12 +135,12 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reporter(Report.info("starting", identity=str(me), endpoint=str(place.endpoint)))
         _warn_of_open_packets(ring, reporter)
         metrics = Metrics(driver.ask, partial(counts_of, driver, transport, reporter))
-        keeper = Keeper(keyring, driver.ask)
-        reloader = Reloader(config, read, driver.ask, keeper, reporter)
+        editor = KeyringEditor(keyring, driver.ask)
+        reloader = Reloader(config, read, driver.ask, editor, reporter)
         reloader.on_change = partial(_follow, reporter, place)
         kubernetes = await start_kubernetes(stack, reloader, driver.ask, reporter, place, metrics, shared)
         polls = LongPolls(driver.turned, kubernetes.announcements, driver.changes)
-        cni = await open_listeners(stack, reloader, metrics, keeper, reporter, polls, kubernetes.pods)
+        cni = await open_listeners(stack, reloader, metrics, editor, reporter, polls, kubernetes.pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
         # container runtimes start after this unit.
         notifier.ready("not ready: calls wait until the daemon is part of a cluster")

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.driver import Driver
-from weaveipam.daemon.report import Reporter
+from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.transport import Transport
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST

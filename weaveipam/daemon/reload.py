@@ -31,7 +31,7 @@ from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, Ge
 from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetInit, SetJoin
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
-from weaveipam.daemon.keyring import Keeper
+from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.errors import ConfigError
 
 _LOGGED = ("created", "changed", "refused", "unlisted", "ignored")
@@ -62,7 +62,7 @@ class Reloader:
         config: The configuration at the daemon's start.
         read: Reads the configuration again. Raises ConfigError with a line for each problem.
         ask: Sends requests to the node.
-        keeper: Changes the key ring.
+        editor: Changes the key ring.
         report: Gets results and problems.
     """
 
@@ -71,7 +71,7 @@ class Reloader:
         config: Config,
         read: Callable[[], Config],
         ask: Ask,
-        keeper: Keeper,
+        editor: KeyringEditor,
         report: Callable[[Report], None],
     ) -> None:
         self.running = config
@@ -81,7 +81,7 @@ class Reloader:
         """Called with the new configuration after each change."""
         self._read = read
         self._ask = ask
-        self._keeper = keeper
+        self._editor = editor
         self._report = report
         self._turn = asyncio.Lock()
 
@@ -135,7 +135,7 @@ class Reloader:
         options = option_differences(running, read, (*todo.applied, *todo.restart))
         applied = todo.applied
         if running.keyring is not None and "keyring" not in todo.restart:
-            used, stored = _ids(await self._ask(GetKeyring())), await asyncio.to_thread(self._keeper.ids)
+            used, stored = _ids(await self._ask(GetKeyring())), await asyncio.to_thread(self._editor.ids)
             if used != stored:
                 applied += ("keyring",)
                 options += (Difference("keyring", list(used), list(stored)),)
@@ -171,7 +171,7 @@ class Reloader:
         if self.running.keyring is None or "keyring" in todo.restart:
             return ()
         before = await self._ask(GetKeyring())
-        after = await self._keeper.reload()
+        after = await self._editor.reload()
         if isinstance(after, Refusal):
             raise ConfigError(after.detail)
         return ("keyring",) if _ids(before) != _ids(after) else ()

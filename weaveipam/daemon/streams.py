@@ -252,13 +252,13 @@ class Streams:
         counters: Counter[str],
         limits: StreamLimits,
         local_host: str | None,
-        gate: FloodFilter,
+        flood_filter: FloodFilter,
     ) -> None:
         self._deliver = deliver
         self._counters = counters
         self._limits = limits
         self._local_host = local_host
-        self._filter = gate
+        self._filter = flood_filter
         self._server: asyncio.Server | None = None
         # The one unused for the longest time comes first.
         self._outgoing: OrderedDict[tuple[str, int], _Outgoing] = OrderedDict()
@@ -291,8 +291,8 @@ class Streams:
             local_host: Numeric address that outgoing connections are bound to. None: the kernel chooses.
         """
         burst = limits.incoming_host_burst
-        gate = FloodFilter(partial(shut_out, sock), asyncio.get_running_loop(), burst, burst + 1)
-        streams = cls(deliver, counters, limits, local_host, gate)
+        flood_filter = FloodFilter(partial(shut_out, sock), asyncio.get_running_loop(), burst, burst + 1)
+        streams = cls(deliver, counters, limits, local_host, flood_filter)
         streams._server = await asyncio.start_server(
             streams._serve, sock=sock, limit=READ_AHEAD_BYTES, backlog=limits.incoming_max
         )

@@ -31,7 +31,7 @@ SECRETS = Kind("secrets")
 
 
 @dataclass(frozen=True, slots=True)
-class Shared:
+class SecretContent:
     """The content of the Secret."""
 
     ring: KeyRing | None = None
@@ -50,7 +50,7 @@ class Role(Enum):
     """It waits for a cluster, and does not choose its key."""
 
 
-def to_write(shared: Shared, own: KeyRing | None, role: Role, fresh: Key) -> Shared | None:
+def to_write(shared: SecretContent, own: KeyRing | None, role: Role, fresh: Key) -> SecretContent | None:
     """
     What a daemon writes into the Secret, if anything.
 
@@ -61,10 +61,10 @@ def to_write(shared: Shared, own: KeyRing | None, role: Role, fresh: Key) -> Sha
         fresh: A random key.
     """
     if role is Role.BEGINNER and shared.ring is None:
-        return Shared(KeyRing((fresh,)), is_proposed=True)
+        return SecretContent(KeyRing((fresh,)), is_proposed=True)
     if role is Role.MEMBER and own is not None:
         is_lost = shared.ring is None and own != UNSEALED
-        return Shared(own) if is_lost or shared.is_proposed else None
+        return SecretContent(own) if is_lost or shared.is_proposed else None
     return None
 
 
@@ -76,19 +76,19 @@ class KeySecret:
         self._object: Object = {}
         self.name = f"{client.access.namespace}/{SECRET}"
 
-    async def read(self) -> Shared:
+    async def read(self) -> SecretContent:
         """The present content. Raises `ConfigError` if it is no key ring."""
         self._object = await self._client.get(SECRETS, SECRET, self._client.access.namespace)
         data = self._object.get("data") or {}
         if not data.get("keyring"):
-            return Shared()
+            return SecretContent()
         try:
             ring = parse_keyring(base64.b64decode(data["keyring"]).decode(errors="replace"))
         except ConfigError as error:
             raise ConfigError(f"the key ring in Secret {self.name}: {error}") from None
-        return Shared(ring, "proposed" in data)
+        return SecretContent(ring, "proposed" in data)
 
-    async def write(self, shared: Shared) -> None:
+    async def write(self, shared: SecretContent) -> None:
         """Replaces the content. Raises `ConflictError` if it has changed since the last read or write."""
         assert shared.ring is not None
         texts = {"keyring": format_keyring(shared.ring.keys)}

@@ -69,7 +69,7 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, PoolRange, RingId
 from weaveipam.daemon.http.application import BODY_BYTES_MAX, application, serve
-from weaveipam.daemon.keyring import Keeper
+from weaveipam.daemon.keyring import KeyringEditor
 
 PEER = Peer("n1", 1)
 TOKEN = "secret"  # noqa: S105 - of this test
@@ -188,7 +188,7 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
     path = tmp_path / "api.sock"
     listening = socket.socket(socket.AF_UNIX)
     listening.bind(str(path))
-    runner = await serve(application(daemon.ask, _metrics, Keeper(None, daemon.ask)), [listening])
+    runner = await serve(application(daemon.ask, _metrics, KeyringEditor(None, daemon.ask)), [listening])
     async with aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(path))) as client:
         yield Api(daemon, client)
     await runner.cleanup()

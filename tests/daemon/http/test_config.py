@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolCha
 from weaveipam.core.protocol.requests.settings import SetJoin
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.http.application import application, serve
-from weaveipam.daemon.keyring import Keeper
+from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.reload import Reloader
 
 PEER = Peer("n1", 1)
@@ -67,7 +67,9 @@ async def client(daemon: Daemon, tmp_path: Path) -> AsyncIterator[aiohttp.Client
     """An HTTP client of the served API."""
     listening = socket.socket(socket.AF_UNIX)
     listening.bind(str(tmp_path / "api.sock"))
-    reloader = Reloader(daemon.read(), daemon.read, daemon.ask, Keeper(None, daemon.ask), lambda _: None)
+    reloader = Reloader(
+        daemon.read(), daemon.read, daemon.ask, KeyringEditor(None, daemon.ask), lambda _: None
+    )
     runner = await serve(application(daemon.ask, _metrics, reloader=reloader), [listening])
     connector = aiohttp.UnixConnector(str(tmp_path / "api.sock"))
     async with aiohttp.ClientSession("http://daemon", connector=connector) as session:

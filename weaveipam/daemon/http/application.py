@@ -42,7 +42,7 @@ from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.replies import RefusedError, as_json, parameters, problem_reply, reply, seconds
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.http.schema import InvalidError
-from weaveipam.daemon.keyring import Keeper
+from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.metrics import CONTENT_TYPE
 from weaveipam.daemon.network_check import inspect_here
 from weaveipam.daemon.reload import Reloader
@@ -81,7 +81,7 @@ QUESTIONS: Mapping[str, Request] = {
 def application(
     ask: Ask,
     metrics: Metrics,
-    keeper: Keeper | None = None,
+    editor: KeyringEditor | None = None,
     reloader: Reloader | None = None,
     *,
     token: str | None = None,
@@ -93,7 +93,7 @@ def application(
     Args:
         ask: Sends requests to the node.
         metrics: Returns the answer to `GET /metrics`.
-        keeper: Changes keys. None: there are no routes for this, because keys must not be sent over a network
+        editor: Changes keys. None: there are no routes for this, because keys must not be sent over a network
             unencrypted.
         reloader: Has the configuration. None: there are no routes for it.
         token: Required in each request, as `Authorization: Bearer TOKEN`, or once in the form of the page.
@@ -139,8 +139,8 @@ def application(
         api.add_routes(page_routes(door))
     if reloader is not None:
         api.add_routes(config_routes(reloader))
-    if keeper is not None:
-        api.add_routes(_keyring_routes(keeper))
+    if editor is not None:
+        api.add_routes(_keyring_routes(editor))
     return api
 
 
@@ -151,16 +151,16 @@ async def _inquire(ask: Ask, question: Request) -> Answer:
     return await ask(question)
 
 
-def _keyring_routes(keeper: Keeper) -> list[web.RouteDef]:
+def _keyring_routes(editor: KeyringEditor) -> list[web.RouteDef]:
     async def remove(request: web.Request) -> web.Response:
         parameters(request)
-        return await reply(await keeper.remove(request.match_info["id"]))
+        return await reply(await editor.remove(request.match_info["id"]))
 
     return [
-        web.post("/v1/keyring/keys", _taking(schema.key_line, keeper.add)),
-        web.put("/v1/keyring/used", _taking(schema.key_id, keeper.use)),
+        web.post("/v1/keyring/keys", _taking(schema.key_line, editor.add)),
+        web.put("/v1/keyring/used", _taking(schema.key_id, editor.use)),
         web.delete("/v1/keyring/keys/{id}", remove),
-        web.post("/v1/keyring/reload", _answering(keeper.reload)),
+        web.post("/v1/keyring/reload", _answering(editor.reload)),
     ]
 
 

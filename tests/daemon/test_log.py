@@ -12,8 +12,8 @@ from typing import Literal
 import pytest
 
 from weaveipam.core.protocol.effects import Level, Report
-from weaveipam.daemon import report as module
-from weaveipam.daemon.report import Reporter
+from weaveipam.daemon import log as module
+from weaveipam.daemon.log import Reporter
 
 DEAD = Report(Level.WARNING, "member-dead", (("member", "b#1"), ("seconds", 12)))
 

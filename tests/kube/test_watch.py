@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
 import pytest
@@ -14,15 +14,27 @@ from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, Object, UnreachableError
-from weaveipam.kube.watch import watch
+from weaveipam.kube.informer import Informer, Source
+from weaveipam.kube.watch import follow
 from weaveipam.system.clock import Backoff
 
 
-async def until(states: AsyncGenerator[Mapping[str, Object], None], names: set[str]) -> None:
+async def watched(
+    client: Client, failed: Callable[[Exception], None] = lambda _: None
+) -> AsyncGenerator[set[str], None]:
+    """The names of the labelled objects: first as they are now, and again after each change."""
+    cache = Informer(client, Source(CONFIG_MAPS), failed)
+    async with aclosing(follow(client, CONFIG_MAPS, "default", labels="is=watched", failed=failed)) as watch:
+        async for changes in watch:
+            cache.take(changes)
+            yield {name for _, name in cache.objects}
+
+
+async def until(states: AsyncGenerator[set[str], None], names: set[str]) -> None:
     """Reads until exactly the objects with these names exist."""
     async with asyncio.timeout(60):
-        async for objects in states:
-            if names == {item["metadata"]["name"] for item in objects.values()}:
+        async for found in states:
+            if names == found:
                 return
 
 
@@ -36,7 +48,7 @@ async def test_changes_are_seen(api_server: ApiServer) -> None:
     """The watch returns all objects, first at once, and then after each change."""
     async with (
         Client(from_kubeconfig([api_server.kubeconfig])) as client,
-        aclosing(watch(client, CONFIG_MAPS, "default", labels="is=watched")) as states,
+        aclosing(watched(client)) as states,
     ):
         await client.create(CONFIG_MAPS, labelled("first"), "default")
         await until(states, {"first"})
@@ -60,9 +72,7 @@ async def test_an_outage_hides_nothing(own_api_server: ApiServer) -> None:
     failures: asyncio.Queue[Exception] = asyncio.Queue()
     async with (
         Client(from_kubeconfig([own_api_server.kubeconfig])) as client,
-        aclosing(
-            watch(client, CONFIG_MAPS, "default", labels="is=watched", failed=failures.put_nowait)
-        ) as states,
+        aclosing(watched(client, failures.put_nowait)) as states,
     ):
         await client.create(CONFIG_MAPS, labelled("before"), "default")
         await until(states, {"before"})
@@ -86,7 +96,7 @@ async def test_failures_are_told_and_tried_again() -> None:
         down.bind(("127.0.0.1", 0))
         port = down.getsockname()[1]
         async with Client(Access(f"http://127.0.0.1:{port}")) as client:
-            reading = asyncio.ensure_future(anext(watch(client, CONFIG_MAPS, failed=told.put_nowait)))
+            reading = asyncio.ensure_future(anext(follow(client, CONFIG_MAPS, failed=told.put_nowait)))
             for _ in range(2):
                 assert f"127.0.0.1:{port}" in str(await told.get())
             reading.cancel()
@@ -121,8 +131,8 @@ async def test_a_watch_ends_when_it_is_cancelled() -> None:
         await over.wait()
         return response
 
-    async def follow() -> None:
-        async for _ in watch(client, CONFIG_MAPS):
+    async def read() -> None:
+        async for _ in follow(client, CONFIG_MAPS):
             pass
 
     over = asyncio.Event()
@@ -135,7 +145,7 @@ async def test_a_watch_ends_when_it_is_cancelled() -> None:
     host, port = runner.addresses[0]
     async with Client(Access(f"http://{host}:{port}")) as client:
         for steps in range(60):
-            following = asyncio.ensure_future(follow())
+            following = asyncio.ensure_future(read())
             for _ in range(steps):
                 await asyncio.sleep(0)
             following.cancel()

@@ -130,7 +130,7 @@ class AnnotationValue:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What the annotations of a pod and its namespace choose for an interface."""
+    """The annotations of a pod and its namespace that apply to one interface."""
 
     pools: Mapping[Family, AnnotationValue] = field(default_factory=dict)
     """For each family whose pools are chosen. One setting can choose them for both."""
@@ -157,7 +157,7 @@ NOTHING = Choice()
 
 def read_annotations(found: Found, interface: str) -> Choice:
     """
-    What the annotations choose for an interface.
+    Reads the annotations that apply to an interface.
 
     Raises:
         CniError: code 7; an annotation is wrong. The message names it, its value, and what to write.
@@ -173,7 +173,7 @@ def read_annotations(found: Found, interface: str) -> Choice:
         else:
             others.setdefault(annotation.chooses, setting)
     if found.pod is not None and not found.pod.name_returns and _is_true(others.get("sticky")):
-        del others["sticky"]  # nobody would ask for the addresses again
+        del others["sticky"]  # no later pod has this name
     if not pools and not others:
         return NOTHING
     return Choice(pools, others.get("addresses"), others.get("families"), others.get("sticky"))

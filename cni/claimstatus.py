@@ -15,6 +15,7 @@ from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocati
 from weaveipam.core.protocol.values import NAMES, Allocation
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import IPAM_CLAIMS, ApiError, Client, Object
+from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, with_conditions, write_status
 from weaveipam.system.clock import Backoff
 
@@ -28,10 +29,6 @@ REASONS = {
     Code.CONFLICT: "IPAddressConflict",
 }
 """Reasons why a claim has no addresses, with the names that OVN-Kubernetes uses too."""
-
-
-Key = tuple[str, str]
-"""Namespace and name of a claim."""
 
 
 class ClaimStatus(NamedTuple):

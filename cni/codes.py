@@ -53,9 +53,9 @@ class CniError(WeaveipamError):
         super().__init__(message)
         self.code = code
         self.message = message
-        """What happened."""
+        """Describes the problem."""
         self.details = details
-        """What to do; may be empty."""
+        """Advice for the operator; may be empty."""
 
 
 _REFUSALS: Mapping[Reason, tuple[Code, str]] = {  # "": the daemon's sentence says what to do
@@ -80,7 +80,7 @@ _REFUSALS: Mapping[Reason, tuple[Code, str]] = {  # "": the daemon's sentence sa
 }
 
 CONFIGURATION_REMEDIES = frozenset(_REFUSALS[reason][1] for reason in (Reason.NO_SUCH_POOL, Reason.INVALID))
-"""What to do about a wrong network configuration."""
+"""The advice for a wrong network configuration."""
 
 
 def refused(refusal: Refusal, *, named: bool = False) -> CniError:

@@ -56,7 +56,7 @@ class Arguments:
     ips: tuple[str, ...] = ()
     """Requested addresses as text, in any order and not checked."""
     labels: tuple[tuple[str, str], ...] = ()
-    """Facts about the pod from the runtimes of Kubernetes, sorted by name."""
+    """Properties of the pod from the runtimes of Kubernetes, sorted by name."""
 
 
 @dataclass(frozen=True, slots=True)

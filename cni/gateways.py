@@ -47,7 +47,7 @@ def may_have_default_gateway(ipam: Ipam, given: Assigned) -> bool:
 
 
 def without_default_gateways(ipam: Ipam, allocation: Allocation, pools: Iterable[Pool]) -> Allocation:
-    """The allocation without gateways that nobody named, as the plugins whereabouts and static give none."""
+    """The allocation without its pools' default gateways, as the plugins whereabouts and static give none."""
     names = {given.pool for given in allocation.given}
     defaults = {
         (pool.name, part.family, part.gateway)

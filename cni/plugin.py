@@ -70,7 +70,7 @@ Find = Callable[[str, str, str], Awaitable[Found]]
 
 
 class Described(NamedTuple):
-    """What is known of the pod of an ADD."""
+    """The pod of an ADD, with its labels, annotations and claim."""
 
     subject: Subject
     choice: Choice = NOTHING
@@ -154,7 +154,7 @@ class Plugin:
         return result.added(request.network, request.ipam, dns, allocation)
 
     async def _describe(self, environment: Environment) -> Described:
-        """What is known of the pod."""
+        """Finds the pod of a call. Without Kubernetes, only its name is known."""
         labels = dict(environment.args.labels)
         subject = Subject(labels.get("namespace", ""), labels.get("pod", ""))
         if self._find is None or not subject.name:

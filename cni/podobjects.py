@@ -35,9 +35,9 @@ class PodObjects:
         self._ask = ask
         self._report = report
         self._before: frozenset[UnallocatedPod] = frozenset()
-        """What the last look found, not compared with a new list."""
+        """The pods that the last check found, not compared with a new list."""
         self._certain: frozenset[UnallocatedPod] = frozenset()
-        """What was found twice and compared with a new list."""
+        """The pods that were found twice, and compared with a new list."""
 
     def without_pod(self, allocations: Iterable[Allocation]) -> list[Allocation]:
         """The allocations of pods that are not in memory."""

@@ -55,7 +55,7 @@ class Cached(NamedTuple):
 
 
 class Evidence(NamedTuple):
-    """The result of one look at the host's files."""
+    """The host's files at one moment."""
 
     names: frozenset[str]
     """All cached results; empty if their directory cannot be used as evidence now."""

@@ -31,7 +31,7 @@ def _lock(data_dir: Path, run_dir: Path, name: str) -> DaemonLock:
     try:
         lock.hold_name(name)
     except ConfigError:
-        lock.release()
+        lock.close()
         raise
     return lock
 
@@ -74,7 +74,7 @@ def test_nobody_runs_beside_a_holder(tmp_path: Path, data: str, run: str, name: 
         pytest.raises(ConfigError, match=f"another daemon runs {what}.*process {os.getpid()},"),
     ):
         _lock(tmp_path / data, tmp_path / run, name)
-    _lock(tmp_path / data, tmp_path / run, name).release()
+    _lock(tmp_path / data, tmp_path / run, name).close()
 
 
 def test_different_daemons_run_beside_each_other(tmp_path: Path) -> None:
@@ -92,7 +92,7 @@ def test_a_refused_daemon_holds_nothing(tmp_path: Path) -> None:
         with pytest.raises(ConfigError):
             _lock(tmp_path / "data2", tmp_path / "run", "n1")
 
-        _lock(tmp_path / "data2", tmp_path / "run", "n2").release()
+        _lock(tmp_path / "data2", tmp_path / "run", "n2").close()
 
 
 def test_a_deleted_data_directory_stays_locked(tmp_path: Path) -> None:
@@ -107,12 +107,12 @@ def test_a_deleted_data_directory_stays_locked(tmp_path: Path) -> None:
 def test_releasing_twice_does_no_harm(tmp_path: Path) -> None:
     """A lock that was released early is not released again at the end of its block."""
     with _lock(tmp_path / "data", tmp_path / "run", "n1") as lock:
-        lock.release()
+        lock.close()
         again = _lock(tmp_path / "data", tmp_path / "run", "n1")
 
     with pytest.raises(ConfigError):
         _lock(tmp_path / "data", tmp_path / "run", "n1")
-    again.release()
+    again.close()
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ def test_a_killed_daemon_leaves_no_lock(tmp_path: Path) -> None:
         other.kill()
         other.wait()
 
-        _lock(tmp_path / "data", tmp_path / "run", "n1").release()
+        _lock(tmp_path / "data", tmp_path / "run", "n1").close()
 
 
 def test_a_directory_that_cannot_be_made_is_the_operators_fault(tmp_path: Path) -> None:

@@ -32,7 +32,7 @@ async def inspected(api: Path) -> NodeNetwork:
 
     (wanted,) = inspections.want(inspection)
     assert isinstance(wanted, Report)
-    inspector.hear(wanted)
+    inspector.note(wanted)
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(inspector.run(ask))
         await asyncio.wait_for(done.wait(), PATIENCE_S)

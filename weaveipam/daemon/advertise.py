@@ -20,7 +20,7 @@ from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError
 
 LOOK_S = 1.0
-"""Seconds between two looks at the host's addresses. A look takes about 0.02 ms."""
+"""Seconds between two checks of the host's addresses. A check takes about 0.02 ms."""
 
 
 class AdvertisedEndpoint:

@@ -53,7 +53,7 @@ INBOX_PACKETS_MAX = 4096
 """
 Packets that wait for the driver.
 
-If there are more, the oldest is dropped, because the newest has the latest news.
+If there are more, the oldest is dropped, because the newest is the most current.
 """
 INBOX_BYTES_MAX = 4 * STREAM_BYTES_MAX
 """Bytes of those packets. The newest one is always kept."""
@@ -76,7 +76,7 @@ COUNTERS = (
 
 
 class StateMachine(Protocol):
-    """What the driver needs of a node. The class `Node` implements it, and describes the methods."""
+    """The methods of a node that the driver calls. The class `Node` implements and describes them."""
 
     @property
     def wake_at(self) -> float:
@@ -96,7 +96,7 @@ class StateMachine(Protocol):
 
 
 class Journal(Protocol):
-    """What the driver needs of a store. `weaveipam.daemon.store.Store` implements it."""
+    """The methods of `weaveipam.daemon.store.Store` that the driver calls."""
 
     def write(self, persists: Sequence[Persist]) -> None:
         """
@@ -114,7 +114,7 @@ class Journal(Protocol):
 
 
 class Outbound(Protocol):
-    """What the driver needs of a transport. `weaveipam.daemon.transport.Transport` implements it."""
+    """The methods of `weaveipam.daemon.transport.Transport` that the driver calls."""
 
     def send(self, effect: Send) -> None:
         """Sends soon. Neither waits nor raises."""

@@ -75,7 +75,7 @@ _INCARNATION = re.compile(r"#[0-9a-f]{16}\b")
 
 @dataclass(frozen=True, slots=True)
 class RecentEvent:
-    """Something that has happened."""
+    """One line of `weaveipam events`."""
 
     id: int
     """Higher than that of all earlier events, also of those before a restart."""
@@ -99,7 +99,7 @@ class RecentEvents:
         self.last_id = 0
         """The id of the last event."""
         self._is_ready = False
-        """Whether the daemon has been ready. Before that, it hears of members that were there already."""
+        """Whether the daemon has been ready. Before that, `member-joined` also names existing members."""
 
     @property
     def ended(self) -> bool:
@@ -136,7 +136,7 @@ class RecentEvents:
 
 
 def sentences(report: Report) -> list[str]:
-    """What a report says to operators. Empty: it is not for them."""
+    """The sentences of a report for operators. Empty: it is only for the log."""
     if report.event == "decided":
         changes = dict(report.fields)
         return [

@@ -4,7 +4,7 @@ Drops the traffic of hosts that send more datagrams, or connect more often, than
 To receive and drop a datagram takes microseconds, so a host that sends as fast as it can would keep the
 daemon busy.  A filter in the kernel shuts such a host out for a while, at no cost for the daemon.  Source
 addresses of datagrams can be forged: an attacker who sends in a peer's name can shut out that peer's
-datagrams, but he could also drown them.  New connections are counted separately, because their source cannot
+datagrams, but could also drown them.  New connections are counted separately, because their source cannot
 be forged.
 """
 
@@ -18,6 +18,8 @@ import struct
 from asyncio.trsock import TransportSocket
 from collections.abc import Callable, Sequence
 from typing import Protocol
+
+from weaveipam.system.clock import Timer
 
 WINDOW_S = 0.25
 """Seconds in which the datagrams of each host are counted."""
@@ -46,15 +48,8 @@ _SOURCE_WORDS = {socket.AF_INET: (12,), socket.AF_INET6: (8, 12, 16, 20)}
 """Positions of the words of the source address in the header of each family (RFC 791, RFC 8200)."""
 
 
-class Timer(Protocol):
-    """A call that was scheduled."""
-
-    def cancel(self) -> None:
-        """Cancels the call."""
-
-
 class Timers(Protocol):
-    """What the gate needs of an event loop."""
+    """The methods of an event loop that a `FloodFilter` uses."""
 
     def time(self) -> float:
         """Seconds of the monotonic clock."""

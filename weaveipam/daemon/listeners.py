@@ -38,7 +38,7 @@ TOKEN_NAME = "http.token"  # noqa: S105 - of the file
 
 
 class LongPolls(NamedTuple):
-    """What the routes of the API that wait for changes need."""
+    """The sources of changes for the HTTP routes that can wait."""
 
     turned: Turned
     announcements: PollAnnouncements

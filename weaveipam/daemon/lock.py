@@ -13,18 +13,16 @@ import fcntl
 import hashlib
 import os
 from pathlib import Path
-from types import TracebackType
-from typing import Self
 
 from weaveipam.errors import ConfigError
 
 
-class DaemonLock:
-    """Held from `acquire` until `release`, the end of its `with` block, or the end of the process."""
+class DaemonLock(contextlib.ExitStack):
+    """Held from `acquire` until `close`, the end of its `with` block, or the end of the process."""
 
     def __init__(self, run_dir: Path) -> None:
+        super().__init__()
         self._run_dir = run_dir
-        self._descriptors: list[int] = []
 
     @classmethod
     def acquire(cls, data_dir: Path, run_dir: Path) -> DaemonLock:
@@ -46,10 +44,10 @@ class DaemonLock:
             lock._hold(run_dir / f"data-{_digest(str(place))}.lock", f"on the data directory {place}")
             lock._hold(place / "lock", f"on the data directory {place}")
         except OSError as error:
-            lock.release()
+            lock.close()
             raise ConfigError(f"cannot lock {error.filename or data_dir}: {error.strerror}") from error
         except ConfigError:
-            lock.release()
+            lock.close()
             raise
         return lock
 
@@ -66,22 +64,9 @@ class DaemonLock:
         except OSError as error:
             raise ConfigError(f"cannot lock {path}: {error.strerror}") from error
 
-    def release(self) -> None:
-        """Releases all locks. Can be called again."""
-        while self._descriptors:
-            os.close(self._descriptors.pop())
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.release()
-
     def _hold(self, path: Path, purpose: str) -> None:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o644)
-        self._descriptors.append(descriptor)
+        self.callback(os.close, descriptor)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -112,33 +112,33 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
     ring = UNSEALED if keyring is None else keyring.read()
     async with contextlib.AsyncExitStack() as stack:
         config, read, opened, me = _identified(stack, config, read, lock, reporter)
-        shared = SharedKeys(config, opened.records, reporter) if config.kubernetes and not keyring else None
+        keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not keyring else None
         inbox, warn = Inbox(), partial(_warn_of_name, reporter)
         transport = await Transport.open(config.bind, inbox.deliver, missing=True, on_unresolved=warn)
         stack.push_async_callback(transport.close)
-        place = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
-        transport.readdress(alone=place.alone)
+        advertised = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
+        transport.readdress(alone=advertised.alone)
 
         def rebuild(restart: Restart) -> StateMachine:
             records = opened.store.read()
             identity = identity_record(records)
             assert identity is not None, "a node that restarts has stored its next identity"
-            settings = with_stored_node(reloader.running.settings(place.endpoint), config.data_dir)
+            settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
             return _node(identity.peer, settings, restart.keyring, records, loop.time())
 
-        settings = with_stored_node(config.settings(place.endpoint), config.data_dir)
-        ring = ring if shared is None else shared.first_ring()
+        settings = with_stored_node(config.settings(advertised.endpoint), config.data_dir)
+        ring = ring if keys is None else keys.first_ring()
         node = _node(me, settings, ring, opened.records, loop.time())
         inspector = Inspector(config.socket)
-        announce = _announcing(reporter, notifier, inspector)
-        driver = Driver(node, opened.store, transport, announce, inbox, rebuild)
-        reporter(Report.info("starting", identity=str(me), endpoint=str(place.endpoint)))
+        dispatch = _dispatcher(reporter, notifier, inspector)
+        driver = Driver(node, opened.store, transport, dispatch, inbox, rebuild)
+        reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
         _warn_of_open_packets(ring, reporter)
         metrics = Metrics(driver.ask, partial(counts_of, driver, transport, reporter))
         editor = KeyringEditor(keyring, driver.ask)
         reloader = Reloader(config, read, driver.ask, editor, reporter)
-        reloader.on_change = partial(_follow, reporter, place)
-        kubernetes = await start_kubernetes(stack, reloader, driver.ask, reporter, place, metrics, shared)
+        reloader.on_change = partial(_follow, reporter, advertised)
+        kubernetes = await start_kubernetes(stack, reloader, driver.ask, reporter, advertised, metrics, keys)
         polls = LongPolls(driver.turned, kubernetes.announcements, driver.changes)
         cni = await open_listeners(stack, reloader, metrics, editor, reporter, polls, kubernetes.pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
@@ -152,7 +152,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "reload": _reload_on_signal(reloader, reload_signal),
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
-            "addresses": follow(place, transport, driver.ask, reporter),
+            "addresses": follow(advertised, transport, driver.ask, reporter),
             "inspector": inspector.run(driver.ask, kubernetes.findings),
         }
         await _until_stopped(driving, stop_signal, beside)
@@ -256,9 +256,9 @@ async def _reload_on_signal(reloader: Reloader, reload_signal: asyncio.Event) ->
             asyncio.get_running_loop().call_exception_handler(context)
 
 
-def _follow(reporter: Reporter, place: AdvertisedEndpoint, running: Config) -> None:
+def _follow(reporter: Reporter, advertised: AdvertisedEndpoint, running: Config) -> None:
     """Applies changed options that the parts started here use."""
-    place.join = running.join
+    advertised.join = running.join
     reporter.level = Level[running.log_level.upper()]
 
 
@@ -278,16 +278,16 @@ def _warn_of_open_packets(ring: KeyRing, reporter: Reporter) -> None:
         reporter(Report.warning("unsealed", detail=detail))
 
 
-def _announcing(reporter: Reporter, notifier: Notifier, inspector: Inspector) -> Callable[[Report], None]:
+def _dispatcher(reporter: Reporter, notifier: Notifier, inspector: Inspector) -> Callable[[Report], None]:
     """Passes reports to the log and the inspector, and tells systemd when the node can allocate."""
 
-    def announce(report: Report) -> None:
+    def dispatch(report: Report) -> None:
         reporter(report)
-        inspector.hear(report)
+        inspector.note(report)
         if report.event == READY_EVENT:
             notifier.status("ready")
 
-    return announce
+    return dispatch
 
 
 def _fault(context: dict[str, Any]) -> Report:

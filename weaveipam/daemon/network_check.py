@@ -1,7 +1,7 @@
 """
 Asks the routes process for the state of this node's network, and tells the node.
 
-The daemon has no capabilities, so it cannot look itself. It asks at a unix socket beside its own: one line of
+The daemon has no capabilities, and cannot inspect it. It asks at a unix socket beside its own: one line of
 JSON in each direction. The socket stays when the process ends, and so shows that routes were kept here.
 """
 
@@ -121,7 +121,7 @@ class Inspector:
         self._probed_at = -math.inf
         """When the last probe began."""
 
-    def hear(self, report: Report) -> None:
+    def note(self, report: Report) -> None:
         """Takes each event of the node."""
         if report.event == WANTED_EVENT:
             fields = dict(report.fields)

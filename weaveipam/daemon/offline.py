@@ -1,4 +1,4 @@
-"""What a daemon would answer that does not run, from its configuration and its disk."""
+"""Computes the answers of a stopped daemon from its configuration and its disk."""
 
 from __future__ import annotations
 

@@ -123,7 +123,7 @@ class Resolver:
         if family is not None:
             then(host if family == self._family else None)
             return
-        name = self._names.get(host) or self._remember(host)
+        name = self._names.get(host) or self._add(host)
         if not name.looking and self._clock() >= name.stale_at and self._lookups_running < LOOKUPS_MAX:
             self._look_up(host, name)
         address = name.next_address()
@@ -139,11 +139,11 @@ class Resolver:
         self._closed = True
         self._names.clear()
 
-    def _remember(self, host: str) -> _Name:
+    def _add(self, host: str) -> _Name:
         if len(self._names) >= NAMES_MAX:
-            forgotten = self._names.pop(next(iter(self._names)))
-            while forgotten.waiting:
-                forgotten.waiting.popleft()(None)
+            oldest = self._names.pop(next(iter(self._names)))
+            while oldest.waiting:
+                oldest.waiting.popleft()(None)
         return self._names.setdefault(host, _Name())
 
     def _look_up(self, host: str, name: _Name) -> None:

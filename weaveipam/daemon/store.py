@@ -86,7 +86,7 @@ class Opened:
     set_aside: Path | None
     """The new path of a damaged store, with SQLite's other files beside it; None if there was none."""
     damage: str = ""
-    """What was wrong with it, in one sentence; otherwise empty."""
+    """Describes its damage in one sentence; empty if there was none."""
     cut: bool = False
     """Whether the last commits could not be read, as after a power cut or on a bad disk."""
 
@@ -176,7 +176,7 @@ class Store:
         if not persists:
             return
         # Encoded first, so that an invalid record, which is a bug of the caller, changes nothing.
-        puts, deletes = _last_words(persists)
+        puts, deletes = _net_changes(persists)
         durability = max(persist.durability for persist in persists)
         identity = _identity_in(record for persist in reversed(persists) for record in reversed(persist.put))
         try:
@@ -270,7 +270,7 @@ def _identity_in(records: Iterable[Record]) -> str:
     )
 
 
-def _last_words(persists: Sequence[Persist]) -> tuple[list[tuple[str, str, bytes]], list[RecordKey]]:
+def _net_changes(persists: Sequence[Persist]) -> tuple[list[tuple[str, str, bytes]], list[RecordKey]]:
     """The records to put and the keys to delete in the end, each key at most once."""
     last: dict[RecordKey, Record | None] = {}
     for persist in persists:

@@ -56,7 +56,7 @@ OUTBOUND_MAX = 4096
 """
 Datagrams that wait to be sent.
 
-If there are more, the oldest is dropped, because the newest has the latest news.
+If there are more, the oldest is dropped, because the newest is the most current.
 """
 SEND_S = 1.0
 """Seconds that one send may wait for the kernel before the next datagram is sent."""

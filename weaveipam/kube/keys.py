@@ -52,7 +52,7 @@ class Role(Enum):
 
 def to_write(shared: SecretContent, own: KeyRing | None, role: Role, fresh: Key) -> SecretContent | None:
     """
-    What a daemon writes into the Secret, if anything.
+    The content that a daemon writes into the Secret; None if it writes nothing.
 
     Args:
         shared: The content of the Secret.

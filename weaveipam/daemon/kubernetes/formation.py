@@ -20,8 +20,8 @@ hold. As many daemons are listed as the DaemonSet wants. And each of them has an
 read, that it belongs to no cluster.  A daemon whose store has a cluster never forms another one. It writes
 the id of its cluster into an empty object.
 
-What happens if
----------------
+Failures
+--------
 - *The API server cannot be reached.*  No cluster is formed.  Members do not need the API server: they
   allocate, and find each other by the addresses on their disks.  Other daemons ask the peers that were listed
   last, and those of `join`, if they have the cluster's key; see `weaveipam.kube.keys`.
@@ -130,7 +130,7 @@ Step: TypeAlias = ReadEntry | ListAgents | CountAgents | WriteEntry | FormCluste
 
 class FormationPlanner:
     """
-    Decides what one daemon does: `next_step` returns a step, and another method gets its result.
+    Plans the steps of one daemon: `next_step` returns a step, and another method gets its result.
 
     Times are those of the node, in `Forming.now`.  If a step fails, call `failed`.
 

@@ -19,7 +19,7 @@ from weaveipam.kube.client import NODES, ApiError, Client
 from weaveipam.kube.events import REPEAT_S, Event, write_event
 
 LOOK_S = 15.0
-"""Seconds between two looks at the daemon. After a usual start it is ready at the first."""
+"""Seconds between two checks of the daemon's status. After a usual start it is ready at the first."""
 
 
 async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = LOOK_S) -> None:
@@ -30,7 +30,7 @@ async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = 
         client: Without the right to write events, only the log has the reason.
         name: Of the Node.
         ask: Sends requests to the daemon.
-        look_s: Seconds between two looks at the daemon.
+        look_s: Seconds between two checks of the daemon's status.
     """
     said, repeat_at = "", -math.inf
     while True:

@@ -16,7 +16,7 @@ END_S = 120.0
 
 
 def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> str:
-    """What the daemon waits for, and after a while what to do about it."""
+    """Says why the daemon waits. After a while the text also has advice."""
     entry = formation.entry
     if formation.trouble:
         return (
@@ -41,7 +41,7 @@ def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> s
 
 
 def why_differing(entry: Entry | None, node: Forming, name: str) -> str:
-    """What to do if a daemon belongs to another cluster than the one in the object; otherwise empty."""
+    """Advice for a daemon that belongs to another cluster than the one in the object; otherwise empty."""
     if entry is None or not node.cluster_id or entry.cluster in {"", node.cluster_id}:
         return ""
     text = f"this daemon belongs to cluster {node.cluster_id}, and ConfigMap {name} names {entry.cluster}"
@@ -64,7 +64,7 @@ def _no_member(
 
 
 def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, *, is_late: bool) -> str:
-    """What the daemon waits for while the object has no founder."""
+    """Says why the daemon waits while the object has no founder."""
     agents = formation.agents
     if not agents:
         return f"waiting for Service {namespace}/{SERVICE} to list this daemon and the others"

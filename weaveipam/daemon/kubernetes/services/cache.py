@@ -48,7 +48,7 @@ _API_SERVER = f"{_SERVICE_NAME}=kubernetes"
 
 
 class Snapshot(NamedTuple):
-    """What the API server says."""
+    """The announced Services and the nodes at one moment."""
 
     services: Sequence[AnnouncedService]
     nodes: Mapping[str, DaemonPod]
@@ -66,7 +66,7 @@ class _OtherVersionError(Exception):
 
 class ServiceCache:
     """
-    The latest facts.
+    Keeps a `Snapshot` up to date while `follow` runs.
 
     Args:
         client: With the rights of the daemon's pod.
@@ -89,7 +89,7 @@ class ServiceCache:
         """Whether `trouble` is about missing rights."""
 
     def snapshot(self) -> Snapshot | None:
-        """The present facts; None while they are incomplete."""
+        """The present state; None until all kinds are listed."""
         objects = self._objects
         texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
         if self._is_off or objects.get("services") == {}:
@@ -261,7 +261,7 @@ def _nodes(slices: Iterable[Object], excluded: Iterable[Object]) -> dict[str, Da
 
 
 def write_snapshot(file: Path, snapshot: Snapshot) -> None:
-    """Stores facts for a start without the API server. If the disk is full, the previous ones stay."""
+    """Stores a snapshot for a start without the API server. If the disk is full, the last one stays."""
     with contextlib.suppress(OSError):
         if snapshot.services:
             files.replace(file, json.dumps(snapshot).encode(), 0o600)
@@ -270,7 +270,7 @@ def write_snapshot(file: Path, snapshot: Snapshot) -> None:
 
 
 def read_snapshot(file: Path) -> Snapshot | None:
-    """The facts that were stored last; None if the file cannot be read."""
+    """The snapshot that was stored last; None if the file cannot be read."""
     try:
         stored: Any = json.loads(file.read_bytes())
         services = [

@@ -41,7 +41,7 @@ class AnnouncedService(NamedTuple):
 
 
 class DaemonPod(NamedTuple):
-    """A Kubernetes node with a pod of the DaemonSet."""
+    """The pod of the DaemonSet on one node."""
 
     addresses: Sequence[str]
     is_ready: bool = True
@@ -50,7 +50,7 @@ class DaemonPod(NamedTuple):
 
 
 class ClusterView(NamedTuple):
-    """What a daemon knows about the nodes, by their names."""
+    """The nodes as one daemon knows them, by their names."""
 
     nodes: Mapping[str, DaemonPod]
     live: Collection[str]
@@ -70,7 +70,7 @@ class ClusterView(NamedTuple):
 
 
 class NodeChoice(NamedTuple):
-    """Who announces one address. docs/reference/http.md describes the fields."""
+    """The node that announces one address. docs/reference/http.md describes the fields."""
 
     address: str
     services: Sequence[str]
@@ -200,7 +200,7 @@ class _EarlierRelease:
     """
     The choice of daemons without a profile, which know only the addresses of nodes.
 
-    If they choose one of themselves, it announces whatever the others think, so these agree. In all other
+    If they choose one of themselves, it announces whatever the others choose, so these agree. In all other
     cases none of them announces, and the others choose among themselves.
     """
 

@@ -1,4 +1,4 @@
-"""Combines the Services of the API server with the members that gossip knows, for `GET /v1/announcements`."""
+"""Repeats the election when Services or live members change, and answers `GET /v1/announcements`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from weaveipam.daemon.kubernetes.services.election import ClusterView, NodeElect
 from weaveipam.kube.client import Client
 
 LOOK_S = 0.2
-"""Least seconds between two looks at the members. There are none without Services."""
+"""Least seconds between two reads of the members. There are none without Services."""
 LOOK_S_PER_MEMBER = 0.0005
 SUSPECT_S = 2.0
 """Seconds after which a suspect loses its addresses. A member that runs refutes much sooner."""
@@ -51,9 +51,9 @@ STARTING_S = 3.0
 ABSENT_S = 7.0
 """The same after the last report. The process reports every 2 seconds; its addresses end soon after this."""
 AGAIN_S = 10.0
-"""Seconds until the Services are read again after a mistake in the program."""
+"""Seconds until the Services are read again after a bug."""
 STORE_S = 5.0
-"""Least seconds between two writes of the facts to the disk."""
+"""Least seconds between two writes of the snapshot to the disk."""
 
 
 def live_names(members: Iterable[MemberView]) -> frozenset[str]:
@@ -100,8 +100,8 @@ class ElectionLoop:
         self._reported = reported
         self._due = asyncio.Event()
         self._unstored = asyncio.Event()
-        self._services = ServiceCache(client, self._note_news)
-        self._has_news = False
+        self._services = ServiceCache(client, self._note_change)
+        self._has_changed = False
         """Whether the Services may differ from `_snapshot`. Collecting them takes long in a large cluster."""
         self._snapshot = read_snapshot(self._file)
         self._report: Abilities | None = None
@@ -116,10 +116,10 @@ class ElectionLoop:
         self._election: tuple[object, NodeElection] | None = None
         """With its input. It stays while only Services and their endpoints change."""
         self._profile = b""
-        """What this daemon wants to publish."""
+        """The profile that this daemon is to publish."""
         self._answer = encoded_answer(name, why=self._services.trouble)
         self._answer_for: Abilities | None = None
-        self._news = asyncio.Condition()
+        self._answered = asyncio.Condition()
 
     def has(self, address: str) -> bool:
         """Whether an address, in canonical form, belongs to a Service."""
@@ -137,11 +137,11 @@ class ElectionLoop:
             self._report, self._absent_at = report, time.monotonic() + ABSENT_S
             self._answer_for = None if was_absent else self._answer_for
             self._due.set()
-        async with self._news:
-            await self._news.wait_for(lambda: self._answer_for == self._report)
+        async with self._answered:
+            await self._answered.wait_for(lambda: self._answer_for == self._report)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
-                    await self._news.wait_for(lambda: self._answer.version != after)
+                    await self._answered.wait_for(lambda: self._answer.version != after)
         return self._answer
 
     async def follow(self) -> None:
@@ -164,12 +164,12 @@ class ElectionLoop:
     def _has_services(self) -> bool:
         return self._snapshot is not None and bool(self._snapshot.services)
 
-    def _note_news(self) -> None:
-        self._has_news = True
+    def _note_change(self) -> None:
+        self._has_changed = True
         self._due.set()
 
     async def _read(self) -> None:
-        """Follows the Services. After a mistake in the program, failover goes on with the last facts."""
+        """Follows the Services. After a bug, failover goes on with the last snapshot."""
         while True:
             try:
                 await self._services.follow()
@@ -183,8 +183,8 @@ class ElectionLoop:
             self._absent_at = time.monotonic() + ABSENT_S
         if isinstance(pools := await self._ask(GetServicePools()), ServicePools):
             self._pools = pools
-        snapshot = self._services.snapshot() if self._has_news else None
-        self._has_news = False
+        snapshot = self._services.snapshot() if self._has_changed else None
+        self._has_changed = False
         if snapshot is not None and snapshot != self._snapshot:
             self._snapshot = snapshot
             self._unstored.set()
@@ -216,12 +216,12 @@ class ElectionLoop:
         published = next((member.profile for member in members or () if member.is_self), self._profile)
         if published != self._profile and (own is not None or not is_on):
             await self._ask(SetProfile(self._profile))
-        async with self._news:
+        async with self._answered:
             self._answer, self._answer_for = answer, report
-            self._news.notify_all()
+            self._answered.notify_all()
 
     def _own(self, report: Abilities | None) -> Abilities | None:
-        """What this node can do. None just after a start, while the profile of the last process counts."""
+        """The abilities of this node. None just after a start, while the last process's profile counts."""
         now = time.monotonic()
         if report is not None and self._snapshot is not None:
             return report._replace(is_running=now < self._absent_at)

@@ -29,7 +29,8 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Many images set it, and then every daemon that a test starts compiles all its sources first.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly wheel generate lock clean
+.PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly
+.PHONY: wheel generate lock clean
 
 help: ## this list
 	@echo "make TARGET [ARGS=...]"

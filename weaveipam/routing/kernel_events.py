@@ -1,10 +1,10 @@
-"""Listens to changes that the kernel reports, and selects those that may have removed a route."""
+"""Listens to changes that the kernel reports, and selects those that concern our routes or links."""
 
 from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from pyroute2.netlink.rtnl import (
     RTM_DELADDR,
@@ -20,54 +20,69 @@ from pyroute2.netlink.rtnl import (
     RTMGRP_LINK,
 )
 
-from weaveipam.routing.netlink import HOST_LENGTHS, parsed
+from weaveipam.routing.netlink import HOST_LENGTHS, Entry, parsed
 from weaveipam.routing.underlay import is_of_service
 
-_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_IFADDR | RTMGRP_IPV6_ROUTE
+_LINK_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 _INDEX = struct.Struct("=4xi")
 """Index of the device, in messages about links and addresses."""
 _ANSWER_BYTES_MAX = 1 << 16
 
 
-class Events(socket.socket):
-    """Changes that the kernel reports in the present network namespace. Readable when there are some."""
+class _Subscription(socket.socket):
+    """Changes in the present network namespace. Readable when there are some. Raises OSError if refused."""
 
-    def __init__(self, protocol: int, own_port: int) -> None:
-        """
-        Starts to listen.
-
-        Args:
-            protocol: The protocol number of our routes.
-            own_port: `Netlink.port`, whose changes are ignored.
-
-        Raises:
-            OSError: the kernel refuses.
-        """
-        self._protocol = protocol
-        self._own_port = own_port
+    def __init__(self, groups: int) -> None:
         super().__init__(socket.AF_NETLINK, socket.SOCK_RAW)
         self.setblocking(False)
-        self.bind((0, _GROUPS))
+        self.bind((0, groups))
 
-    def take(self, devices: Collection[int]) -> str:
-        """
-        Reads all changes since the last call. Returns why routes may be missing, or an empty string.
-
-        Args:
-            devices: The devices that our routes need.
-        """
-        reasons = ""
+    def _received(self) -> Iterator[Entry | None]:
+        """All changes since the last call. None stands for some that did not fit into the buffer."""
         while True:
             try:
-                data = self.recv(_ANSWER_BYTES_MAX)
+                yield from parsed(self.recv(_ANSWER_BYTES_MAX))
             except BlockingIOError:
-                return reasons
-            except OSError:  # the buffer was too small for all changes, so any may be missing
-                reasons = "the kernel reported too many changes to follow"
-                continue
-            for kind, _, _, port, entry in parsed(data):
-                if port != self._own_port:
-                    reasons = reasons or self._reason(kind, entry, devices)
+                return
+            except OSError:
+                yield None
+
+
+class LinkEvents(_Subscription):
+    """Changes of links and addresses."""
+
+    def __init__(self) -> None:
+        super().__init__(_LINK_GROUPS)
+
+    def take(self, devices: Collection[int]) -> bool:
+        """Reads all changes. Returns whether the link or an own address of these devices may have changed."""
+        is_changed = False
+        for change in self._received():
+            if change is None:
+                is_changed = True
+            elif _INDEX.unpack_from(change[-1])[0] in devices:
+                is_changed |= change[0] in {RTM_NEWLINK, RTM_DELLINK} or not is_of_service(change[-1])
+        return is_changed
+
+
+class Events(_Subscription):
+    """Changes that may remove routes of `protocol`, except those made by the `Netlink` at `own_port`."""
+
+    def __init__(self, protocol: int, own_port: int) -> None:
+        self._protocol = protocol
+        self._own_port = own_port
+        super().__init__(_LINK_GROUPS | RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE)
+
+    def take(self, devices: Collection[int]) -> str:
+        """Reads all changes. Returns why routes over these devices may be missing, or an empty string."""
+        reason = ""
+        for change in self._received():
+            match change:
+                case None:
+                    reason = "the kernel reported too many changes to follow"
+                case (kind, _, _, port, entry) if port != self._own_port:
+                    reason = reason or self._reason(kind, entry, devices)
+        return reason
 
     def _reason(self, kind: int, entry: bytes, devices: Collection[int]) -> str:
         if kind in {RTM_NEWROUTE, RTM_DELROUTE}:

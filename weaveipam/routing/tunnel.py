@@ -5,22 +5,16 @@ from __future__ import annotations
 import errno
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_interface
 from typing import Any
 
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL
-from pyroute2.netlink.rtnl import (
-    RTM_DELADDR,
-    RTM_DELLINK,
-    RTM_GETLINK,
-    RTM_NEWADDR,
-    RTM_NEWLINK,
-)
+from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK
 
 from weaveipam.routing.model import TUNNEL_DEVICE, Address
-from weaveipam.routing.netlink import FAMILIES, Netlink, Request
+from weaveipam.routing.netlink import Netlink, Request
 from weaveipam.routing.tunnel_peers import mac_of
-from weaveipam.routing.underlay import IFADDR, read_addresses
+from weaveipam.routing.underlay import IFADDR, Assigned, address_request, read_addresses
 
 DEVICE = TUNNEL_DEVICE
 OVERHEAD_BYTES: Mapping[int, int] = {4: 50, 6: 70}
@@ -161,12 +155,6 @@ def keep_addresses(netlink: Netlink, device: int, addresses: Collection[Address]
 
 
 def _assignment(kind: int, device: int, address: Address) -> Request:
-    fields = {
-        "family": FAMILIES[address.version],
-        "index": device,
-        "prefixlen": address.max_prefixlen,
-        # No check for duplicates is needed, because the address was allocated.
-        "flags": _NO_DAD if isinstance(address, IPv6Address) else 0,
-    }
-    values = [("IFA_LOCAL", str(address)), ("IFA_ADDRESS", str(address))]
-    return Request(kind, fields, values, NLM_F_CREATE if kind == RTM_NEWADDR else 0)
+    # No check for duplicates is needed, because the address was allocated.
+    flags = _NO_DAD if isinstance(address, IPv6Address) else 0
+    return address_request(kind, Assigned(ip_interface(address), device), flags=flags)

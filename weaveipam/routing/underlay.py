@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
-from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE
+from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
+from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE, RTM_NEWADDR
 
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import FAMILIES, HOST_LENGTHS, Netlink, Request, attributes
@@ -25,7 +26,7 @@ _PEER, _LOCAL, _METRIC = 1, 2, 9
 _LINK_SCOPE = 253
 """Addresses with this scope, or a higher one, can only be reached by neighbours."""
 _ROUTE_BYTES = 12
-_GATEWAY = 5
+_GATEWAY, _PRIORITY = 5, 6
 _MAIN_TABLE = 254
 _LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
 """`IFF_...`."""
@@ -97,12 +98,22 @@ def read_addresses(netlink: Netlink, keep: Callable[[bytes], bool]) -> list[Assi
     Raises:
         OSError: the kernel refuses.
     """
-    found = []
-    for entry in netlink.read(Request(RTM_GETADDR, {}), keep):
-        _, length, _, _, device = IFADDR.unpack_from(entry)
-        values = attributes(entry, IFADDR.size)
-        found.append(Assigned(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device))
-    return found
+    return [assigned_of(entry) for entry in netlink.read(Request(RTM_GETADDR, {}), keep)]
+
+
+def assigned_of(entry: bytes) -> Assigned:
+    """Decodes the kernel's entry for an address."""
+    _, length, _, _, device = IFADDR.unpack_from(entry)
+    values = attributes(entry, IFADDR.size)
+    return Assigned(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
+
+
+def address_request(kind: int, assigned: Assigned, *more: tuple[str, Any], **fields: int) -> Request:
+    """The change `RTM_NEWADDR` or `RTM_DELADDR`, with more attributes and fields. The first also renews."""
+    interface, device = assigned
+    fields.update(family=FAMILIES[interface.version], index=device, prefixlen=interface.network.prefixlen)
+    values = [("IFA_LOCAL", str(interface.ip)), ("IFA_ADDRESS", str(interface.ip)), *more]
+    return Request(kind, fields, values, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWADDR else 0)
 
 
 def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underlay:
@@ -132,7 +143,7 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
     )
     links = {device: read_link(netlink, device) for device in {address.device for address in assigned}}
     without_segment = frozenset(device for device, link in links.items() if link and not link.is_segment)
-    return Underlay(assigned, tuple(_default_gateways(netlink)), without_segment)
+    return Underlay(assigned, tuple(filter(None, map(gateway_of, default_routes(netlink)))), without_segment)
 
 
 def read_link(netlink: Netlink, device: int) -> Link | None:
@@ -141,13 +152,18 @@ def read_link(netlink: Netlink, device: int) -> Link | None:
     return None if link is None else Link(int(link.get_attr("IFLA_MTU")), int(link["flags"]))
 
 
-def _default_gateways(netlink: Netlink) -> Iterable[Address]:
+def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:
+    """The attributes of each default route. IPv4 comes first, and then the lowest metric."""
     for family in FAMILIES.values():
         request = Request(RTM_GETROUTE, {"family": family, "table": _MAIN_TABLE})
-        for entry in netlink.read(request, lambda entry: entry[1] == 0 and entry[4] == _MAIN_TABLE):
-            gateway = attributes(entry, _ROUTE_BYTES).get(_GATEWAY)
-            if gateway:
-                yield ip_address(gateway)
+        entries = netlink.read(request, lambda entry: entry[1] == 0 and entry[4] == _MAIN_TABLE)
+        routes = [attributes(entry, _ROUTE_BYTES) for entry in entries]
+        yield from sorted(routes, key=lambda values: struct.unpack("=I", values.get(_PRIORITY, bytes(4))))
+
+
+def gateway_of(values: dict[int, bytes]) -> Address | None:
+    """The gateway in the attributes of a route or a hop."""
+    return ip_address(values[_GATEWAY]) if _GATEWAY in values else None
 
 
 def why_unroutable(prefixes: Iterable[Prefix], underlay: Underlay, nodes: Iterable[Address]) -> str | None:

@@ -11,10 +11,9 @@ import errno
 import socket
 import time
 from collections.abc import Mapping, Sequence
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
 from typing import Any
 
-from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
 from pyroute2.netlink.rtnl import RTM_NEWADDR
 
 from weaveipam.client.blocking import Client
@@ -24,8 +23,10 @@ from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.facts import look_up
 from weaveipam.routing.check.losses import COMMON_MTUS, Result
 from weaveipam.routing.model import Address, Prefix, View
-from weaveipam.routing.netlink import FAMILIES, Netlink, Request
+from weaveipam.routing.netlink import Netlink, Request
+from weaveipam.routing.services.addresses import expiring
 from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel_addresses
+from weaveipam.routing.underlay import Assigned, address_request
 
 LIFETIME_S = 40
 """Of an address on `lo`. It is allocated for twice as long."""
@@ -33,7 +34,7 @@ ANSWER_S = 3.0
 """Seconds after which packets count as lost. Routes to a new address need some of this time."""
 _SIZES_S = 0.6
 _ALLOCATE_S = 2
-_HOST_SCOPE, _NO_DAD, _NO_PREFIX_ROUTE = 254, 0x02, 0x200
+_HOST_SCOPE = 254
 
 
 class Prober:
@@ -151,16 +152,5 @@ def _in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Addres
 
 def _assignment(address: Address) -> Request:
     """Other programs must not send from the address. So it has the scope `host`, or in IPv6 is deprecated."""
-    fields = {
-        "family": FAMILIES[address.version],
-        "index": socket.if_nametoindex("lo"),
-        "prefixlen": address.max_prefixlen,
-        "scope": _HOST_SCOPE,
-    }
-    values = [
-        ("IFA_LOCAL", str(address)),
-        ("IFA_ADDRESS", str(address)),
-        ("IFA_FLAGS", _NO_DAD | _NO_PREFIX_ROUTE),
-        ("IFA_CACHEINFO", {"ifa_preferred": 0, "ifa_valid": LIFETIME_S, "cstamp": 0, "tstamp": 0}),
-    ]
-    return Request(RTM_NEWADDR, fields, values, NLM_F_CREATE | NLM_F_REPLACE)
+    assigned = Assigned(ip_interface(address), socket.if_nametoindex("lo"))
+    return address_request(RTM_NEWADDR, assigned, *expiring(LIFETIME_S, has_route=False), scope=_HOST_SCOPE)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import math
 import socket
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from ipaddress import ip_interface
 from typing import NamedTuple
 
@@ -17,7 +17,7 @@ from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_probe import Probes
 from weaveipam.routing.services.addresses import Addresses, drop, hold, keep_dummy, read_all
-from weaveipam.routing.services.gratuitous_arp import tell_neighbours
+from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_report
 from weaveipam.routing.services.interfaces import IPVS_DEVICE, Interfaces
 from weaveipam.routing.underlay import Assigned
 from weaveipam.system.log import Log
@@ -30,8 +30,6 @@ RENEWED_BELOW = 0.75
 """An address is renewed when this share of its lifetime is left."""
 OVERLAP_S = 2.0
 """Seconds for which a node keeps an address that moves, because the next node may hear of it later."""
-TELL_AT_S = (0.0, 0.5, 1.5, 3.0, LOCAL_S + 1.0)
-"""When the neighbours are told of an address. At the last time, the previous node no longer has it."""
 RETRY_S = 60.0
 """Seconds for which this node leaves an address that the kernel has refused to other nodes."""
 SETTLING_S = 3.0
@@ -86,7 +84,7 @@ class Holder:
         self._announced: set[Assigned] = set()
         self._leaving: dict[Assigned, float] = {}
         """When addresses that move are removed."""
-        self._tell_at: dict[Assigned, list[float]] = {}
+        self._arp = GratuitousArp(log, last_s=LOCAL_S + 1.0)
         self._failures: dict[Address, tuple[float, str]] = {}
         """Until when this node does not take an address, and why."""
         self._unannounced: dict[Address, float] = {}
@@ -119,10 +117,10 @@ class Holder:
         """The addresses of Services that the host had at the last `look`."""
         return frozenset(held.interface.ip for held in self._present.held)
 
-    def tell_again(self, now: float) -> None:
+    def repeat_arp(self, now: float) -> None:
         """Tells the neighbours of all local addresses, as another node may have announced them meanwhile."""
         for assigned in self._announced:
-            self._plan_telling(assigned, now)
+            self._start_arp(assigned, now)
 
     def keep(self, choices: Sequence[Choice], now: float) -> float:
         """
@@ -145,14 +143,12 @@ class Holder:
         self._withdraw(wanted, by_address, now)
         self._step_back(wanted)
         self._announced &= {assigned for assigned in self._present.held if assigned in wanted}
-        self._tell_at = {place: times for place, times in self._tell_at.items() if place in self._announced}
         self._hold(wanted, now)
-        self._tell(now)
+        self._arp.send_due(self._announced, now)
         self._warn(choices, now)
         if failures != self._failures.keys() or self._reported != self._probes.conflicts.keys():
             return now  # the daemon must hear of it
-        telling = (times[0] for times in self._tell_at.values())
-        return min([self._probes.due_at, *self._leaving.values(), *telling])
+        return min([self._probes.due_at, self._arp.due_at, *self._leaving.values()])
 
     def _places(self, choices: Sequence[Choice], now: float) -> dict[Assigned, Choice]:
         """Where the addresses belong. Notes a failure for each that has no place."""
@@ -209,7 +205,7 @@ class Holder:
         try:
             self._probes.keep(new, now)
         except OSError as error:  # a Service without this check is better than none
-            new, report = {}, Report.warning("neighbours-not-told", why=_why_unsent(error))
+            new, report = {}, unsent_report(error)
             self._probes.keep({}, now)
         if new or report:
             self._log.update("probes", report)
@@ -292,35 +288,10 @@ class Holder:
         if assigned in self._announced:
             return
         self._announced.add(assigned)
-        self._plan_telling(assigned, now)
+        self._start_arp(assigned, now)
         address, device = str(assigned.interface), socket.if_indextoname(assigned.device)
         self._log(Report.info("address-announced", address=address, device=device, services=choice.services))
 
-    def _plan_telling(self, assigned: Assigned, now: float) -> None:
+    def _start_arp(self, assigned: Assigned, now: float) -> None:
         if self._config.gratuitous and assigned.device != self._dummy:
-            self._tell_at[assigned] = [now + after_s for after_s in TELL_AT_S]
-
-    def _tell(self, now: float) -> None:
-        due = [assigned for assigned, times in self._tell_at.items() if times[0] <= now]
-        for assigned in due:
-            if later := [at for at in self._tell_at.pop(assigned) if at > now]:
-                self._tell_at[assigned] = later
-        for device, addresses in _by_device(due).items():
-            report = None
-            try:
-                tell_neighbours(device, addresses)
-            except OSError as error:
-                report = Report.warning("neighbours-not-told", why=_why_unsent(error))
-            self._log.update(f"neighbours {device}", report)
-
-
-def _why_unsent(error: OSError) -> str:
-    advice = ". The process needs the capability NET_RAW" if error.errno == errno.EPERM else ""
-    return f"{error.strerror or error}{advice}"
-
-
-def _by_device(addresses: Iterable[Assigned]) -> dict[int, list[Address]]:
-    found: dict[int, list[Address]] = {}
-    for assigned in addresses:
-        found.setdefault(assigned.device, []).append(assigned.interface.ip)
-    return found
+            self._arp.start(assigned, now)

@@ -11,18 +11,24 @@ import errno
 import socket
 import struct
 from collections.abc import Iterator
-from ipaddress import IPv4Interface, ip_interface
+from ipaddress import IPv4Interface
 from typing import NamedTuple
 
-from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE
+from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL
 from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_GETADDR, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK
 
 from weaveipam.routing.model import Prefix
-from weaveipam.routing.netlink import FAMILIES, Netlink, Request, attributes
-from weaveipam.routing.underlay import IFADDR, SERVICE_METRIC, Assigned, is_of_service
+from weaveipam.routing.netlink import Netlink, Request, attributes
+from weaveipam.routing.underlay import (
+    IFADDR,
+    SERVICE_METRIC,
+    Assigned,
+    address_request,
+    assigned_of,
+    is_of_service,
+)
 
-_PEER, _LOCAL, _CACHEINFO = 1, 2, 6
-"""`IFA_...`."""
+_CACHEINFO = 6
 _NO_DAD, _TENTATIVE, _NO_PREFIX_ROUTE = 0x02, 0x40, 0x200
 _LIFETIMES = struct.Struct("=II8x")
 """`ifa_cacheinfo`: preferred and valid seconds."""
@@ -65,15 +71,10 @@ def read_all(netlink: Netlink) -> Addresses:
     found = Addresses([], {})
     states: dict[Assigned, tuple[int, bool, int]] = {}
     for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
-        _, length, flags, _, device = IFADDR.unpack_from(entry)
-        values = attributes(entry, IFADDR.size)
-        assigned = Assigned(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
+        assigned = assigned_of(entry)
         if is_of_service(entry):
-            states[assigned] = (
-                _LIFETIMES.unpack(values[_CACHEINFO])[1],
-                not flags & _TENTATIVE,
-                len(found.own),
-            )
+            _, left_s = _LIFETIMES.unpack(attributes(entry, IFADDR.size)[_CACHEINFO])
+            states[assigned] = left_s, not IFADDR.unpack_from(entry)[2] & _TENTATIVE, len(found.own)
         else:
             found.own.append(assigned)
     by_device: dict[int, list[tuple[int, Prefix]]] = {}
@@ -82,31 +83,27 @@ def read_all(netlink: Netlink) -> Addresses:
             by_device.setdefault(own.device, []).append((position, own.interface.network))
     for assigned, (left_s, is_usable, position) in states.items():
         beside = by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
-        rivals = [entry for entry in beside if assigned.interface.ip in entry[1]] or beside
-        found.held[assigned] = Held(left_s, is_usable, bool(rivals) and rivals[0][0] >= position)
+        own_beside = [entry for entry in beside if assigned.interface.ip in entry[1]] or beside
+        found.held[assigned] = Held(left_s, is_usable, bool(own_beside) and own_beside[0][0] >= position)
     return found
 
 
 def hold(assigned: Assigned, lifetime_s: int, *, has_route: bool) -> Request:
     """The change that adds an address, or renews it. `has_route`: with a route to its network."""
-    flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)  # `duplicates` needs a fraction of the time
+    values = expiring(lifetime_s, has_route=has_route)
+    return address_request(RTM_NEWADDR, assigned, *values, ("IFA_RT_PRIORITY", SERVICE_METRIC))
+
+
+def expiring(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
+    """The attributes of an address that is deprecated from the start, and ends unless it is renewed."""
+    flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)  # `address_probe` needs a fraction of the time
     lifetimes = {"ifa_preferred": 0, "ifa_valid": lifetime_s, "cstamp": 0, "tstamp": 0}
-    change = drop(assigned)
-    more = [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes), ("IFA_RT_PRIORITY", SERVICE_METRIC)]
-    return Request(RTM_NEWADDR, change.fields, [*change.attributes, *more], NLM_F_CREATE | NLM_F_REPLACE)
+    return [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes)]
 
 
 def drop(assigned: Assigned) -> Request:
     """The change that removes an address."""
-    interface = assigned.interface
-    fields = {
-        "family": FAMILIES[interface.version],
-        "index": assigned.device,
-        "prefixlen": interface.network.prefixlen,
-    }
-    return Request(
-        RTM_DELADDR, fields, [("IFA_LOCAL", str(interface.ip)), ("IFA_ADDRESS", str(interface.ip))]
-    )
+    return address_request(RTM_DELADDR, assigned)
 
 
 def keep_dummy(netlink: Netlink, name: str) -> int:

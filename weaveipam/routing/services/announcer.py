@@ -23,10 +23,10 @@ from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.abilities import Abilities, document_of
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import Port, ServicePorts
+from weaveipam.routing.kernel_events import LinkEvents
 from weaveipam.routing.model import Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import Choice, Holder
-from weaveipam.routing.services.interfaces import Changes
 from weaveipam.system.log import Log
 
 WAIT_S = 2.0
@@ -78,7 +78,7 @@ class Announcer:
         """
         holder = Holder(self._config, Netlink(), self._log)
         self._look(holder)  # before the first comparison of routes, so that exported ones stay
-        arguments = (holder, Changes())
+        arguments = (holder, LinkEvents())
         threading.Thread(target=self._keep_on, args=arguments, name="announcer", daemon=True).start()
         threading.Thread(target=self._listen, name="announcements", daemon=True).start()
 
@@ -95,7 +95,7 @@ class Announcer:
                 with suppress(BlockingIOError):  # the loop has enough to read
                     self._wires.send(b"!")
 
-    def _keep_on(self, holder: Holder, changes: Changes) -> None:
+    def _keep_on(self, holder: Holder, changes: LinkEvents) -> None:
         while True:
             try:
                 self._wait(holder, changes)
@@ -113,7 +113,7 @@ class Announcer:
                 continue
             self._due_at = 0.0
 
-    def _wait(self, holder: Holder, changes: Changes) -> None:
+    def _wait(self, holder: Holder, changes: LinkEvents) -> None:
         """Waits until the answer or an interface has changed, or for the next deadline."""
         until = min(self._due_at, time.monotonic() + (WAIT_S if self._choices else IDLE_S))
         while ready := select.select([self._bell, changes], [], [], max(0.0, until - time.monotonic()))[0]:
@@ -136,7 +136,7 @@ class Announcer:
         if answer["version"] != self._answer["version"]:
             self._choices = [_choice(entry, answer["name"]) for entry in answer["addresses"]]
         if answer["members"] != self._answer["members"]:
-            holder.tell_again(time.monotonic())
+            holder.repeat_arp(time.monotonic())
         self._answer = answer
         self._due_at = self._keep(holder) if answer["known"] else math.inf
 

@@ -1,12 +1,21 @@
-"""Tells the neighbours that an address is now on this host, so that they update their tables at once."""
+"""Sends and repeats gratuitous ARP and neighbour advertisements, so that neighbours update their tables."""
 
 from __future__ import annotations
 
+import errno
+import math
 import socket
 import struct
+from collections.abc import Collection
 from ipaddress import IPv4Address, IPv6Address
 
+from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
+from weaveipam.routing.underlay import Assigned
+from weaveipam.system.log import Log
+
+SEND_AT_S = (0.0, 0.5, 1.5, 3.0)
+"""Seconds after the start at which the packets are sent. A single one may be lost."""
 
 ETHERNET, IP, ARP = 1, 0x0800, 0x0806
 REQUEST, _REPLY = 1, 2
@@ -18,6 +27,47 @@ _ADVERTISEMENT = struct.Struct("!BBHI16sBB6s")
 NEIGHBOUR_ADVERTISEMENT, _OVERRIDE, _TARGET_OPTION = 136, 1 << 29, 2
 HOPS = 255
 """Receivers drop advertisements with another hop limit."""
+
+
+class GratuitousArp:
+    """Sends at `SEND_AT_S`, and again after `last_s`, when the previous node no longer has the address."""
+
+    def __init__(self, log: Log, last_s: float) -> None:
+        self._log = log
+        self._after_s = (*SEND_AT_S, last_s)
+        self._times: dict[Assigned, list[float]] = {}
+
+    @property
+    def due_at(self) -> float:
+        """When `send_due` must be called again."""
+        return min((times[0] for times in self._times.values()), default=math.inf)
+
+    def start(self, assigned: Assigned, now: float) -> None:
+        """Begins the repetitions for an address, or begins them again."""
+        self._times[assigned] = [now + after_s for after_s in self._after_s]
+
+    def send_due(self, announced: Collection[Assigned], now: float) -> None:
+        """Sends the packets that are due, and ends the repetitions of addresses that are not `announced`."""
+        due: dict[int, list[Address]] = {}
+        for assigned in list(self._times):
+            times = self._times.pop(assigned)
+            if assigned in announced and times[0] <= now:
+                due.setdefault(assigned.device, []).append(assigned.interface.ip)
+            if assigned in announced and now < times[-1]:
+                self._times[assigned] = [at for at in times if now < at]
+        for device, addresses in due.items():
+            report = None
+            try:
+                tell_neighbours(device, addresses)
+            except OSError as error:
+                report = unsent_report(error)
+            self._log.update(f"neighbours {device}", report)
+
+
+def unsent_report(error: OSError) -> Report:
+    """The warning for a packet to the neighbours that cannot be sent."""
+    advice = ". The process needs the capability NET_RAW" if error.errno == errno.EPERM else ""
+    return Report.warning("neighbours-not-told", why=f"{error.strerror or error}{advice}")
 
 
 def tell_neighbours(device: int, addresses: list[Address]) -> None:

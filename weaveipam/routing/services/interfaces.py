@@ -4,29 +4,18 @@ from __future__ import annotations
 
 import math
 import re
-import socket
 import struct
-from collections.abc import Collection, Iterable, Iterator
-from ipaddress import ip_address
+from collections.abc import Iterable, Iterator
 
-from pyroute2.netlink.rtnl import (
-    RTM_DELLINK,
-    RTM_GETLINK,
-    RTM_GETROUTE,
-    RTM_NEWLINK,
-    RTMGRP_IPV4_IFADDR,
-    RTMGRP_IPV6_IFADDR,
-    RTMGRP_LINK,
-)
+from pyroute2.netlink.rtnl import RTM_GETLINK
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.abilities import Link, LinkState
 from weaveipam.routing.chains import POD_DEVICES
-from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import FAMILIES, Netlink, Request, attributes, parsed
+from weaveipam.routing.model import TUNNEL_DEVICE, Address
+from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.services.gratuitous_arp import ETHERNET
-from weaveipam.routing.tunnel import DEVICE as TUNNEL
-from weaveipam.routing.underlay import Assigned, Interface, is_of_service
+from weaveipam.routing.underlay import Assigned, Interface, default_routes, gateway_of
 
 RECOVERY_S = 10.0
 """Seconds for which a link that was down comes last, so that a loose cable does not move addresses about."""
@@ -43,13 +32,10 @@ _RUNNING, _CARRIER, _NO_ARP = 0x40, 0x10000, 0x80
 """`IFF_...`. The kernel clears the first up to a second after the second."""
 _HARDWARE, _NAME, _MASTER = 1, 3, 10
 """`IFLA_...`."""
-_ROUTE_BYTES, _MAIN_TABLE = 12, 254
-_DEVICE, _GATEWAY, _METRIC, _MULTIPATH = 4, 5, 6, 9
+_DEVICE, _MULTIPATH = 4, 9
 """`RTA_...`."""
 _NEXT_HOP = struct.Struct("=H2xi")
 """`rtnexthop`: length, index of the device."""
-_INDEX = struct.Struct("=4xi")
-"""Index of the device, in messages about links and addresses."""
 
 
 class Interfaces:
@@ -96,7 +82,7 @@ class Interfaces:
             hardware = values[_HARDWARE].hex(":") if kind == ETHERNET and not flags & _NO_ARP else ""
             link = Link(name, tuple(addresses.get(index, ())), hardware, is_default=index == self._default)
             is_part = _MASTER in values or name.startswith(_OF_PODS)
-            is_ours = name in {TUNNEL, IPVS_DEVICE, self._config.service_device}
+            is_ours = name in {TUNNEL_DEVICE, IPVS_DEVICE, self._config.service_device}
             if not is_ours and (link.networks or (not is_part and (hardware or link.addresses))):
                 links[index] = self._with_state(link, index, flags, now)
         self.indices, self.links = indices, links
@@ -118,45 +104,12 @@ class Interfaces:
 
 
 def _default_hops(netlink: Netlink) -> Iterator[tuple[int, Address | None]]:
-    """The device and gateway of each default route. IPv4 comes first, and then the lowest metric."""
-    for family in FAMILIES.values():
-        request = Request(RTM_GETROUTE, {"family": family, "table": _MAIN_TABLE})
-        entries = netlink.read(request, lambda entry: entry[1] == 0 and entry[4] == _MAIN_TABLE)
-        routes = [attributes(entry, _ROUTE_BYTES) for entry in entries]
-        for values in sorted(routes, key=lambda values: struct.unpack("=I", values.get(_METRIC, bytes(4)))):
-            if _DEVICE in values:
-                yield struct.unpack("=i", values[_DEVICE])[0], _gateway(values)
-            rest = values.get(_MULTIPATH, b"")
-            while rest:
-                length, device = _NEXT_HOP.unpack_from(rest)
-                yield device, _gateway(attributes(rest[:length], _NEXT_HOP.size))
-                rest = rest[length:]
-
-
-def _gateway(values: dict[int, bytes]) -> Address | None:
-    return ip_address(values[_GATEWAY]) if _GATEWAY in values else None
-
-
-class Changes(socket.socket):
-    """Changes of links and addresses in the present network namespace. Readable when there are some."""
-
-    def __init__(self) -> None:
-        """Starts to listen. Raises an OSError if the kernel refuses."""
-        super().__init__(socket.AF_NETLINK, socket.SOCK_RAW)
-        self.setblocking(False)
-        self.bind((0, RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR))
-
-    def take(self, devices: Collection[int]) -> bool:
-        """Reads all changes. Returns whether the link or an own address of these devices may have changed."""
-        is_changed = False
-        while True:
-            try:
-                data = self.recv(1 << 16)
-            except BlockingIOError:
-                return is_changed
-            except OSError:  # the buffer was too small for all changes
-                is_changed = True
-                continue
-            for kind, *_, entry in parsed(data):
-                if _INDEX.unpack_from(entry)[0] in devices:
-                    is_changed |= kind in {RTM_NEWLINK, RTM_DELLINK} or not is_of_service(entry)
+    """The device and gateway of each hop of `default_routes`."""
+    for values in default_routes(netlink):
+        if _DEVICE in values:
+            yield struct.unpack("=i", values[_DEVICE])[0], gateway_of(values)
+        rest = values.get(_MULTIPATH, b"")
+        while rest:
+            length, device = _NEXT_HOP.unpack_from(rest)
+            yield device, gateway_of(attributes(rest[:length], _NEXT_HOP.size))
+            rest = rest[length:]

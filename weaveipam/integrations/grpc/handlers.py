@@ -1,11 +1,10 @@
-"""Connects the functions of a service to gRPC: messages, deadlines, limits, status codes and the log."""
+"""Connects the functions of a service to gRPC: messages, deadlines, status codes and the log."""
 
 from __future__ import annotations
 
-import asyncio
 import traceback
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing, asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TypeAlias
@@ -15,6 +14,7 @@ import grpc
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.refusals import Reason
+from weaveipam.integrations.grpc.call_limit import CallLimit
 from weaveipam.integrations.grpc.schemas import DecodeError, Message, Method, Service
 from weaveipam.integrations.grpc.status import TYPES, code_of
 from weaveipam.integrations.nephio.errors import PlanError
@@ -23,8 +23,6 @@ DETAIL_BYTES_MAX = 2000
 """The sentence travels in a header, where a byte can take three. Clients drop headers of more than 8 KiB."""
 REQUEST_BYTES_MAX = 1 << 20
 """As for HTTP."""
-CALLS_MAX = 600
-"""Calls at once, and as many streams. Nokia's server allows its clients the same."""
 TYPE_TRAILER = "weaveipam-type"
 """Has the `type` that HTTP has in its problem document."""
 
@@ -59,53 +57,11 @@ class Served:
     """Whether its calls count towards the limit. Streams always do."""
 
 
-class Load:
-    """The calls under way. Streams are counted apart, so that watchers never keep other clients out."""
-
-    def __init__(self, calls_max: int) -> None:
-        self._calls_max = calls_max
-        self._counts = {"calls": 0, "streams": 0}
-        self._streams: set[asyncio.Timeout] = set()
-
-    @contextmanager
-    def counted(self, kind: str) -> Iterator[None]:
-        """Counts one of the `calls` or `streams`, or raises `RefusedError` if there are too many."""
-        if self._counts[kind] >= self._calls_max:
-            detail = f"{self._calls_max} {kind} are under way. Try again later, or raise --max-calls."
-            raise RefusedError(Reason.OVERLOADED, detail)
-        self._counts[kind] += 1
-        try:
-            yield
-        finally:
-            self._counts[kind] -= 1
-
-    @asynccontextmanager
-    async def stream(self) -> AsyncIterator[None]:
-        """Counts a stream, and interrupts it with a `RefusedError` at `end_streams`."""
-        limit = asyncio.timeout(None)
-        try:
-            with self.counted("streams"):
-                async with limit:
-                    self._streams.add(limit)
-                    yield
-        except TimeoutError:
-            if not limit.expired():
-                raise
-            raise RefusedError(Reason.NOT_READY, "`weaveipam grpc` is stopping. Call again.") from None
-        finally:
-            self._streams.discard(limit)
-
-    def end_streams(self) -> None:
-        """Ends all streams, which would otherwise delay the end of the process."""
-        while self._streams:
-            self._streams.pop().reschedule(0)
-
-
 @dataclass(frozen=True, slots=True)
 class Handlers:
     """Makes the handlers for one socket or port."""
 
-    load: Load
+    limit: CallLimit
     report: Callable[[Report], None]
     authenticate: Authenticate | None = None
     admit: Admit | None = None
@@ -125,7 +81,7 @@ class Handlers:
             async with self._answering(method, context):
                 if not limited:
                     return _encode(method, await call(_decode(method, request)))
-                with self.load.counted("calls"):
+                with self.limit.counted("calls"):
                     return _encode(method, await call(_decode(method, request)))
 
         return grpc.unary_unary_rpc_method_handler(handle)
@@ -140,11 +96,11 @@ class Handlers:
                         return
 
         async def handle_one(request: bytes, context: Context) -> None:
-            async with self._answering(method, context), self.load.stream():
+            async with self._answering(method, context), self.limit.stream():
                 await send(request, context)
 
         async def handle_many(requests: AsyncIterator[bytes], context: Context) -> None:
-            async with self._answering(method, context), self.load.stream():
+            async with self._answering(method, context), self.limit.stream():
                 async for request in requests:
                     await send(request, context)
 

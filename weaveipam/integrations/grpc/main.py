@@ -14,16 +14,9 @@ from weaveipam.client.asynchronous import Daemon
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import ipam, nephio, purelb
+from weaveipam.integrations.grpc.call_limit import CALLS_MAX, CallLimit
 from weaveipam.integrations.grpc.callers import Callers
-from weaveipam.integrations.grpc.handlers import (
-    CALLS_MAX,
-    REQUEST_BYTES_MAX,
-    Admit,
-    Authenticate,
-    Handlers,
-    Load,
-    Served,
-)
+from weaveipam.integrations.grpc.handlers import REQUEST_BYTES_MAX, Admit, Authenticate, Handlers, Served
 from weaveipam.integrations.grpc.health_and_reflection import Readiness, with_standard
 from weaveipam.integrations.grpc.lost_claims import LostClaims
 from weaveipam.integrations.grpc.server import listen_tcp, listen_unix
@@ -70,9 +63,9 @@ class Settings:
 class _Servers:
     """One server for each socket or port, because each has its own services and authentication."""
 
-    def __init__(self, readiness: Readiness, load: Load, report: Callable[[Report], None]) -> None:
+    def __init__(self, readiness: Readiness, limit: CallLimit, report: Callable[[Report], None]) -> None:
         self._readiness = readiness
-        self._load = load
+        self._limit = limit
         self._report = report
         self._started: list[grpc.aio.Server] = []
 
@@ -83,7 +76,7 @@ class _Servers:
         authenticate: Authenticate | None = None,
         admit: Admit | None = None,
     ) -> None:
-        handlers = Handlers(self._load, self._report, authenticate)
+        handlers = Handlers(self._limit, self._report, authenticate)
         guarded = replace(handlers, admit=admit)  # not the health checks, because kubelet is no pod
         made = [
             (guarded if served in services else handlers).of(served)
@@ -95,7 +88,7 @@ class _Servers:
         self._started.append(server)
 
     async def aclose(self) -> None:
-        self._load.end_streams()
+        self._limit.end_streams()
         await asyncio.gather(*(server.stop(GRACE_S) for server in self._started))
 
 
@@ -116,7 +109,7 @@ async def running(settings: Settings, report: Callable[[Report], None]) -> Async
         _beside(stack, lost.follow(report))
         nokia = nephio.served(planner, lost, expires=expires)
         services = [ipam.served(daemon, Watchers(aside)), purelb.served(daemon), nokia]
-        servers = _Servers(Readiness(aside), Load(settings.calls_max), report)
+        servers = _Servers(Readiness(aside), CallLimit(settings.calls_max), report)
         stack.push_async_callback(servers.aclose)
         places = []
         if (port := settings.tcp) is not None:

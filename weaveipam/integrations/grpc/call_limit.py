@@ -1,0 +1,55 @@
+"""Limits the gRPC calls and streams that are under way at once: the option `--max-calls`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+
+from weaveipam.client.errors import RefusedError
+from weaveipam.core.protocol.refusals import Reason
+
+CALLS_MAX = 600
+"""Calls at once, and as many streams. Nokia's server allows its clients the same."""
+
+
+class CallLimit:
+    """Counts the calls under way. Streams are counted apart, so that watchers never block other clients."""
+
+    def __init__(self, calls_max: int) -> None:
+        self._calls_max = calls_max
+        self._counts = {"calls": 0, "streams": 0}
+        self._streams: set[asyncio.Timeout] = set()
+
+    @contextmanager
+    def counted(self, kind: str) -> Iterator[None]:
+        """Counts one of the `calls` or `streams`, or raises `RefusedError` if there are too many."""
+        if self._counts[kind] >= self._calls_max:
+            detail = f"{self._calls_max} {kind} are under way. Try again later, or raise --max-calls."
+            raise RefusedError(Reason.OVERLOADED, detail)
+        self._counts[kind] += 1
+        try:
+            yield
+        finally:
+            self._counts[kind] -= 1
+
+    @asynccontextmanager
+    async def stream(self) -> AsyncIterator[None]:
+        """Counts a stream, and interrupts it with a `RefusedError` at `end_streams`."""
+        limit = asyncio.timeout(None)
+        try:
+            with self.counted("streams"):
+                async with limit:
+                    self._streams.add(limit)
+                    yield
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            raise RefusedError(Reason.NOT_READY, "`weaveipam grpc` is stopping. Call again.") from None
+        finally:
+            self._streams.discard(limit)
+
+    def end_streams(self) -> None:
+        """Ends all streams, which would otherwise delay the end of the process."""
+        while self._streams:
+            self._streams.pop().reschedule(0)

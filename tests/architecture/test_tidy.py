@@ -136,7 +136,7 @@ TESTED_THROUGH = {
     "weaveipam.core.requests.name_pools": "tests/core/node/test_name_pools.py",
     "weaveipam.core.requests.routing": "tests/core/node/test_routing.py",
     "weaveipam.core.requests.views": "tests/core/node/test_node.py",
-    "weaveipam.routing.services.announcer": "tests/e2e/test_announcing.py",
+    "weaveipam.routing.services.loop": "tests/e2e/test_announcing.py",
     "weaveipam.routing.services.address_probe": "tests/routing/services/test_address_holder.py",
     "weaveipam.routing.check.echo": "tests/e2e/test_situations.py",
     "weaveipam.routing.services.gratuitous_arp": "tests/routing/services/test_address_holder.py",

@@ -18,7 +18,6 @@ from weaveipam.routing.forwarding import keep_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
 from weaveipam.routing.model import Address, Prefix, Route, View
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.next_hops import Ways
 from weaveipam.routing.plan import wanted
 from weaveipam.routing.prefixes import prefix_of
 from weaveipam.routing.route_table import MAIN_TABLE, Hop, Installed, Mark, Table, marked_tables
@@ -31,6 +30,7 @@ from weaveipam.routing.tunnel import (
     keep_device,
     tunnel_addresses,
 )
+from weaveipam.routing.tunnel_choice import Ways
 from weaveipam.routing.tunnel_peers import Remotes
 from weaveipam.routing.underlay import Underlay, contains, read_underlay, why_unroutable
 from weaveipam.routing.uplinks import read_uplinks

@@ -31,7 +31,7 @@ from weaveipam.routing.kernel_events import Events
 from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.owners import Answers
-from weaveipam.routing.services.announcer import Announcer
+from weaveipam.routing.services.loop import Announcer
 from weaveipam.routing.state import State, StateFile
 from weaveipam.routing.tunnel_addresses import Sources
 from weaveipam.system.log import Log

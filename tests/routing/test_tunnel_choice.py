@@ -7,8 +7,8 @@ from ipaddress import ip_address, ip_interface, ip_network
 import pytest
 
 from weaveipam.routing.model import Address, Route
-from weaveipam.routing.next_hops import Ways
 from weaveipam.routing.route_table import Hop
+from weaveipam.routing.tunnel_choice import Ways
 from weaveipam.routing.underlay import Assigned, Underlay
 
 OWN, NEAR, FAR = (ip_address(text) for text in ("172.30.0.1", "172.30.0.2", "172.30.1.1"))

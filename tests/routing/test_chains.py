@@ -20,7 +20,7 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods, Port
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 pytestmark = [
     pytest.mark.root,
@@ -93,7 +93,7 @@ def network(segments: Segments, request: pytest.FixtureRequest) -> Network:
 def keep(node: str, needs: Needs) -> None:
     """Sets the rules, as a process that has just started."""
     out = io.StringIO()
-    firewall = Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.WARNING, out))
+    firewall = Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.WARNING, out))
     within(node, lambda: firewall.keep(needs))
     assert not out.getvalue()
 

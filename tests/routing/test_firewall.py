@@ -15,7 +15,7 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables, of_host
 from weaveipam.routing.masquerade import masquerade_chain
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 pytestmark = [
     pytest.mark.root,
@@ -36,7 +36,7 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
     def change() -> None:
         Iptables(variant).restore(4, "*mangle\n:KUBE-KUBELET-CANARY - [0:0]\nCOMMIT\n")
         assert of_host().variant == variant
-        firewall = Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, out))
+        firewall = Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, out))
         firewall.keep(Needs(PODS))
         whole = saved(variant)
         firewall.keep(Needs(PODS))
@@ -47,7 +47,9 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
         assert saved(variant) != whole
         firewall.keep(Needs(PODS))
         assert saved(variant) == whole
-        Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, out)).keep(Needs(PODS))
+        Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, out)).keep(
+            Needs(PODS)
+        )
         assert saved(variant) == whole
         assert remove_rules() == ["WEAVEIPAM-MASQ", "WEAVEIPAM-FROM-NODE", "WEAVEIPAM-FORWARD"] * 2
         assert "WEAVEIPAM" not in saved(variant)
@@ -59,7 +61,7 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
 
 def test_rules_go_with_what_asked_for_them(host: str) -> None:
     """After a restart without masquerading or without IPv6 pods, the unneeded rules are removed."""
-    log = Log("json", Level.INFO, io.StringIO())
+    log = PlainLog("json", Level.INFO, io.StringIO())
 
     def change() -> None:
         Firewall(masquerade=True, forward_accept=True, log=log).keep(Needs(PODS))
@@ -85,7 +87,7 @@ def test_rules_of_others_may_say_anything(host: str) -> None:
     def change() -> None:
         assert Iptables("legacy").run(4, arguments) is not None
         assert Iptables("nft").run(4, arguments) is not None
-        Firewall(masquerade=True, forward_accept=True, log=Log("json", Level.INFO, io.StringIO())).keep(
+        Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, io.StringIO())).keep(
             Needs(PODS)
         )
         assert remove_rules()
@@ -124,7 +126,9 @@ def test_pools_and_destinations_can_be_left_out_of_masquerading() -> None:
 
 def test_the_setting_of_a_pool_overrides_that_of_the_node(host: str) -> None:
     """Only the pool that asks for it is masqueraded, and the chain goes with that setting."""
-    firewall = Firewall(masquerade=False, forward_accept=True, log=Log("json", Level.INFO, io.StringIO()))
+    firewall = Firewall(
+        masquerade=False, forward_accept=True, log=PlainLog("json", Level.INFO, io.StringIO())
+    )
 
     def change() -> None:
         firewall.keep(Needs(PODS, masquerade={PODS[1]: True}))

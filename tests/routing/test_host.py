@@ -20,12 +20,12 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods
 from weaveipam.routing.cleanup import undo
 from weaveipam.routing.host import Host
-from weaveipam.routing.model import Address, Piece, Pool, View
+from weaveipam.routing.model import Address, Piece, RoutedPool, View
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.route_table import MAIN_TABLE, Mark, read_routes
+from weaveipam.routing.route_table import MAIN_TABLE, RouteMark, read_routes
 from weaveipam.routing.tunnel import find_device
 from weaveipam.routing.tunnel_peers import mac_of
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.root
 
@@ -43,7 +43,7 @@ VIEW = View(
     state="ready",
     ready=True,
     known=True,
-    pools=(Pool("pods", (ip_network("10.32.0.0/24"),)),),
+    pools=(RoutedPool("pods", (ip_network("10.32.0.0/24"),)),),
     unrouted={},
     nodes=NODES,
     owned=tuple(Piece(Family.V4, parse_cidr(text)[1], name) for text, name in OWNED.items()),
@@ -65,11 +65,11 @@ class Kernel:
 
         def job() -> dict[str, str]:
             with Netlink() as netlink:
-                log = Log("json", Level.INFO, self.log)
+                log = PlainLog("json", Level.INFO, self.log)
                 host = Host(config, netlink, log)
                 self.unrouted = host.follow(view, {4: ip_address("10.32.0.9")}, "a test").unrouted
                 tunnel = find_device(netlink)
-                mark = Mark(config.protocol, config.metric, MAIN_TABLE)
+                mark = RouteMark(config.protocol, config.metric, MAIN_TABLE)
                 found = {
                     str(installed.prefix): installed.hop for installed in read_routes(netlink, mark, tunnel)
                 }
@@ -99,11 +99,11 @@ ALL = {"10.32.0.0/24": "None", "10.32.0.64/26": "172.30.0.2", FAR: "172.30.1.1 t
 
 def test_the_node_has_an_address_of_a_named_pool(kernel: Kernel) -> None:
     """If all pools are routed, a new one does not change the address."""
-    view = replace(VIEW, pools=(Pool("new", (ip_network("10.40.0.0/24"),)), *VIEW.pools))
+    view = replace(VIEW, pools=(RoutedPool("new", (ip_network("10.40.0.0/24"),)), *VIEW.pools))
 
     def needed(*pools: str) -> Mapping[int, str]:
         with Netlink() as netlink:
-            host = Host(RoutesConfig(pools=pools), netlink, Log("json", Level.INFO, kernel.log))
+            host = Host(RoutesConfig(pools=pools), netlink, PlainLog("json", Level.INFO, kernel.log))
             return host.follow(view, {}, "a test").sources
 
     assert kernel.run(lambda: needed("pods", "*")) == {4: "pods"}
@@ -148,7 +148,7 @@ def test_without_evidence_nothing_is_deleted(kernel: Kernel) -> None:
 
 def test_a_pool_that_would_cut_hosts_off_is_left_out(kernel: Kernel) -> None:
     """Other pools are routed, and the log says what to do."""
-    hosts = Pool("hosts", (ip_network("172.30.0.0/16"),))
+    hosts = RoutedPool("hosts", (ip_network("172.30.0.0/16"),))
 
     assert kernel.follow(replace(VIEW, pools=(hosts, *VIEW.pools))) == ALL
     assert "Take the pool out of routes.pools" in kernel.events()["pool-not-routed"]
@@ -179,7 +179,7 @@ def test_pods_keep_their_mtu_while_a_node_has_no_address(kernel: Kernel) -> None
 
     def job() -> list[int]:
         with Netlink() as netlink:
-            host = Host(RoutesConfig(), netlink, Log("json", Level.INFO, kernel.log))
+            host = Host(RoutesConfig(), netlink, PlainLog("json", Level.INFO, kernel.log))
             found = []
             for change in ("link set eth0 mtu 1400", "addr flush dev eth0"):
                 subprocess.run(["ip", *change.split()], check=True)
@@ -195,7 +195,7 @@ def test_own_ranges_can_be_exported(kernel: Kernel) -> None:
 
     def exported() -> list[str]:
         with Netlink() as netlink:
-            return [str(installed.prefix) for installed in read_routes(netlink, Mark(87, 2087, 200), 0)]
+            return [str(installed.prefix) for installed in read_routes(netlink, RouteMark(87, 2087, 200), 0)]
 
     assert kernel.run(exported) == ["10.32.0.0/26"]
     assert kernel.follow(VIEW) == ALL
@@ -221,7 +221,7 @@ def test_no_node_counts_as_a_pod(host: str) -> None:
 
     def job() -> None:
         with Netlink() as netlink:
-            follow = Host(RoutesConfig(), netlink, Log("json", Level.INFO, io.StringIO())).follow
+            follow = Host(RoutesConfig(), netlink, PlainLog("json", Level.INFO, io.StringIO())).follow
             assert follow(VIEW, {}, "a test").pods == Pods(VIEW.pools[0].prefixes, by_device=True)
             inside = replace(VIEW, nodes={**NODES, "far": ip_address("10.32.0.200")})
             assert follow(inside, {}, "a test").pods.prefixes == ()
@@ -235,7 +235,7 @@ def test_no_node_counts_as_a_pod(host: str) -> None:
 @pytest.mark.parametrize("nodes", [NODES, {"one": ip_address("fd30::1"), "far": ip_address("fd30:1::1")}])
 def test_ipv4_outlives_the_loss_of_ipv6(kernel: Kernel, nodes: Mapping[str, Address | None]) -> None:
     """While the tunnel is too narrow for IPv6, only IPv4 is routed, also to nodes with unknown addresses."""
-    pool = Pool("pods", (*VIEW.pools[0].prefixes, ip_network("fd00:32::/64")))
+    pool = RoutedPool("pods", (*VIEW.pools[0].prefixes, ip_network("fd00:32::/64")))
     view, narrow = replace(VIEW, pools=(pool,), nodes={"near": None, **nodes}), RoutesConfig(mtu=1200)
     whole = kernel.follow(view)
 

@@ -11,7 +11,7 @@ import pytest
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import set_sysctl
 from support.patience import PATIENCE_S
-from weaveipam.routing.kernel_events import Events
+from weaveipam.routing.kernel_events import RouteEvents
 
 pytestmark = pytest.mark.root
 
@@ -42,7 +42,7 @@ def test_only_what_may_cost_routes_is_a_reason(host: str, command: str, reason: 
     within(host, wait_for_carrier)
 
     def look() -> str:
-        with Events(protocol=87, own_port=1) as events:
+        with RouteEvents(protocol=87, own_port=1) as events:
             eth0 = socket.if_nametoindex("eth0")
             events.take([])
             subprocess.run(command.split(), check=True)

@@ -17,12 +17,12 @@ import pytest
 from weaveipam.client.blocking import Client
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Level
-from weaveipam.routing.main import Follower
+from weaveipam.routing.main import RoutesLoop
 from weaveipam.routing.model import Address
-from weaveipam.routing.owners import Answers, resolve, rest_s
+from weaveipam.routing.owners import OwnersWatch, resolve, rest_s
 from weaveipam.routing.state import read_state
-from weaveipam.routing.tunnel_addresses import Sources, key_of
-from weaveipam.system.log import Log
+from weaveipam.routing.tunnel_addresses import TunnelAddresses, key_of
+from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +56,7 @@ def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> No
     """Each new answer wakes the main loop. While the daemon is down, the last answer stays."""
     socket, end = daemon
     out, woken = io.StringIO(), threading.Event()
-    answers = Answers(Client(socket), ["p"], Log("json", Level.INFO, out), woken.set)
+    answers = OwnersWatch(Client(socket), ["p"], PlainLog("json", Level.INFO, out), woken.set)
     answers.start()
     wait(lambda: answers.view is not None and answers.view.known and answers.view.ready)
     assert woken.is_set()
@@ -72,7 +72,9 @@ def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> No
 def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> None:
     """A pool that is created later is in the next answer, if it has a gateway for pods."""
     socket, _ = daemon
-    answers = Answers(Client(socket), ["p", "*"], Log("json", Level.INFO, io.StringIO()), lambda: None)
+    answers = OwnersWatch(
+        Client(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
+    )
     answers.start()
     wait(lambda: answers.view is not None and answers.view.ready)
     pools = {
@@ -112,7 +114,7 @@ def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callab
     """The address has a key of the node. It is the same after a restart, and is released at the end."""
     client = Client(daemon[0])
     wait(lambda: Path(daemon[0]).exists())
-    sources = Sources(client, Log("json", Level.INFO, io.StringIO()), lambda: None)
+    sources = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)
     sources.start({})
     sources.want("n1", {4: "p"})
     wait(lambda: sources.addresses)
@@ -140,7 +142,7 @@ def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callab
     sources.want("n1", {4: "p"})
     wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.32.0."))
 
-    again = Sources(client, Log("json", Level.INFO, io.StringIO()), lambda: None)
+    again = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)
     again.start(sources.addresses)
     again.want("n1", {4: "p"})
     again.want("n1", {})
@@ -164,9 +166,9 @@ def test_no_thread_ends_alone() -> None:
 def test_the_state_says_what_is_waited_for(tmp_path: Path) -> None:
     """Without a daemon the process runs, changes nothing, and reports why it is not ready."""
     socket = str(tmp_path / "api.sock")
-    follower = Follower(
+    follower = RoutesLoop(
         RoutesConfig(pools=("p",), socket=socket, masquerade=False, forward_accept=False),
-        Log("json", Level.INFO, io.StringIO()),
+        PlainLog("json", Level.INFO, io.StringIO()),
         lambda _: None,
     )
     thread = threading.Thread(target=follower.run)

@@ -13,7 +13,7 @@ import pytest
 from ring.address import Family, Range, blocks, parse_cidr
 from ring.changes import divide
 from ring.ring import Peer
-from weaveipam.routing.model import Address, Piece, Pool, Route, View
+from weaveipam.routing.model import Address, NodeRoute, Piece, RoutedPool, View
 from weaveipam.routing.plan import changes, wanted
 from weaveipam.routing.prefixes import prefix_of, range_of
 
@@ -36,7 +36,7 @@ Table: TypeAlias = dict[tuple[Family, int, int], Address | None]
 """The nodes by family, first address counted from `FIRST`, and size of the prefix."""
 
 
-def _table(routes: Iterable[Route]) -> Table:
+def _table(routes: Iterable[NodeRoute]) -> Table:
     table: Table = {}
     for route in routes:
         assert _key(route) not in table, "one route to a prefix"
@@ -44,7 +44,7 @@ def _table(routes: Iterable[Route]) -> Table:
     return table
 
 
-def _key(route: Route) -> tuple[Family, int, int]:
+def _key(route: NodeRoute) -> tuple[Family, int, int]:
     family, what = Family(route.prefix.version), range_of(route.prefix)
     return family, what.start - FIRST[family], what.size
 
@@ -70,7 +70,7 @@ def _view(rng: Random) -> View:
         start = rng.randrange(SIZE)
         whole = range(start, rng.randint(start + 1, SIZE))
         pool = Range(FIRST[family] + whole.start, FIRST[family] + whole.stop)
-        pools.append(Pool(f"v{family}", tuple(prefix_of(family, block) for block in blocks(pool))))
+        pools.append(RoutedPool(f"v{family}", tuple(prefix_of(family, block) for block in blocks(pool))))
         owners, holders = _members(rng), _members(rng)
         for at in whole:
             place = Range(FIRST[family] + at, FIRST[family] + at + 1)
@@ -92,7 +92,7 @@ def _view(rng: Random) -> View:
     )
 
 
-def _pairs(seed: int) -> Iterator[tuple[frozenset[Route], View]]:
+def _pairs(seed: int) -> Iterator[tuple[frozenset[NodeRoute], View]]:
     """Existing routes and the next answer."""
     rng = Random(seed)
     for _ in range(30):
@@ -169,7 +169,7 @@ def _shared(pool: str, count: int, *, owned: bool = True) -> View:
         state="ready",
         ready=True,
         known=True,
-        pools=(Pool("p", (prefix_of(family, whole),)),),
+        pools=(RoutedPool("p", (prefix_of(family, whole),)),),
         unrouted={},
         nodes={peer.name: IPv4Address("192.0.2.10") + number for number, peer in enumerate(peers, 1)},
         owned=tuple(Piece(family, Range(run.start, run.stop), run.owner.name) for run in runs),
@@ -194,7 +194,7 @@ def test_three_nodes_need_seven_routes() -> None:
 def test_pools_bring_routes_and_take_them_along() -> None:
     """A new pool is unreachable until its addresses have owners. A deleted one has no routes."""
     new = wanted(_shared("10.32.0.0/16", 3, owned=False))
-    assert {Route(ip_network("10.32.0.0/16"), None)} == new
+    assert {NodeRoute(ip_network("10.32.0.0/16"), None)} == new
     shared = _shared("10.32.0.0/16", 3)
     assert frozenset() == wanted(replace(shared, pools=(), owned=()), wanted(shared))
 

@@ -11,8 +11,8 @@ from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.route_table import (
     MAIN_TABLE,
     Hop,
-    Installed,
-    Mark,
+    KernelRoute,
+    RouteMark,
     delete_route,
     read_routes,
     set_route,
@@ -20,7 +20,7 @@ from weaveipam.routing.route_table import (
 
 pytestmark = pytest.mark.root
 
-MARK = Mark(87, 2087, MAIN_TABLE)
+MARK = RouteMark(87, 2087, MAIN_TABLE)
 NEIGHBOURS = {4: ip_address("172.30.0.2"), 6: ip_address("fd30:0::2")}
 
 
@@ -30,7 +30,7 @@ def test_a_route_is_read_as_it_was_set(host: str, text: str) -> None:
     prefix = ip_network(text)
     hops = [Hop(None), Hop(NEIGHBOURS[prefix.version]), Hop(None)]
 
-    def change() -> list[list[Installed]]:
+    def change() -> list[list[KernelRoute]]:
         found = []
         with Netlink() as netlink:
             for hop in hops:
@@ -39,4 +39,4 @@ def test_a_route_is_read_as_it_was_set(host: str, text: str) -> None:
             netlink.demand(delete_route(prefix, MARK))
             return [*found, read_routes(netlink, MARK, 0)]
 
-    assert within(host, change) == [*([Installed(prefix, MARK.metric, hop)] for hop in hops), []]
+    assert within(host, change) == [*([KernelRoute(prefix, MARK.metric, hop)] for hop in hops), []]

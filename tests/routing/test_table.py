@@ -10,18 +10,18 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
-from weaveipam.routing.model import Route
+from weaveipam.routing.model import NodeRoute
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.route_table import Hop, Installed, Mark, Table
-from weaveipam.system.log import Log
+from weaveipam.routing.route_table import Hop, KernelRoute, RouteMark, RouteTable
+from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.root
 
 NEAR, LOST = (
-    Route(ip_network("10.32.0.0/25"), ip_address("172.30.0.2")),
-    Route(ip_network("10.32.1.0/24"), None),
+    NodeRoute(ip_network("10.32.0.0/25"), ip_address("172.30.0.2")),
+    NodeRoute(ip_network("10.32.1.0/24"), None),
 )
-NOWHERE = Route(ip_network("10.32.2.0/24"), ip_address("192.0.2.1"))
+NOWHERE = NodeRoute(ip_network("10.32.2.0/24"), ip_address("192.0.2.1"))
 
 
 def test_routes_become_those_wanted(host: str) -> None:
@@ -32,11 +32,11 @@ def test_routes_become_those_wanted(host: str) -> None:
     """
     out = io.StringIO()
 
-    def change() -> list[list[Installed]]:
+    def change() -> list[list[KernelRoute]]:
         found = []
         with Netlink() as netlink:
-            log = Log("json", Level.INFO, out)
-            old, new = (Table(netlink, Mark(87, metric, 100_000), log) for metric in (50, 60))
+            log = PlainLog("json", Level.INFO, out)
+            old, new = (RouteTable(netlink, RouteMark(87, metric, 100_000), log) for metric in (50, 60))
             hop = lambda route: Hop(route.node)  # noqa: E731 - of a route without a tunnel
             assert old.settle(old.read(), [LOST], hop, "a test") == 0
             for wanted, refused in (([NEAR, LOST, NOWHERE], 1), ([NEAR], 0), ([NEAR], 0), ([], 0)):
@@ -44,7 +44,7 @@ def test_routes_become_those_wanted(host: str) -> None:
                 found.append(new.read())
         return found
 
-    near, lost = Installed(NEAR.prefix, 60, Hop(NEAR.node)), Installed(LOST.prefix, 60, Hop(None))
+    near, lost = KernelRoute(NEAR.prefix, 60, Hop(NEAR.node)), KernelRoute(LOST.prefix, 60, Hop(None))
     assert within(host, change) == [[near, lost], [near], [near], []]
     lines = [json.loads(line) for line in out.getvalue().splitlines()]
     assert [line["event"] for line in lines] == ["routes-changed", "routes-refused", *["routes-changed"] * 3]

@@ -11,7 +11,7 @@ import pytest
 from simulations.testbeds.hosts.place import within
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.route_table import MAIN_TABLE, Installed, Mark, read_routes, set_route
+from weaveipam.routing.route_table import MAIN_TABLE, KernelRoute, RouteMark, read_routes, set_route
 from weaveipam.routing.tunnel import (
     TunnelPlan,
     delete_device,
@@ -24,7 +24,7 @@ from weaveipam.routing.tunnel_peers import Remotes, hop_through, mac_of
 
 pytestmark = pytest.mark.root
 
-MARK = Mark(87, 2087, MAIN_TABLE)
+MARK = RouteMark(87, 2087, MAIN_TABLE)
 PLAN = TunnelPlan(node=ip_address("172.30.0.1"), mtu=1450, vni=87, port=6785)
 PLANS = [PLAN, replace(PLAN, node=ip_address("fd30:0::1"), mtu=1430)]
 
@@ -85,7 +85,7 @@ def test_a_route_through_the_tunnel_is_read_as_it_was_set(host: str, text: str, 
             for node in nodes:
                 hop = hop_through(device, node, prefix.version, sources[prefix.version])
                 netlink.demand(set_route(prefix, hop, MARK))
-                assert read_routes(netlink, MARK, device) == [Installed(prefix, MARK.metric, hop)]
+                assert read_routes(netlink, MARK, device) == [KernelRoute(prefix, MARK.metric, hop)]
                 assert hop.gateway is not None
                 assert remotes.node_behind(hop.gateway) == node
             assert delete_device(netlink)

@@ -6,13 +6,13 @@ from ipaddress import ip_address, ip_interface, ip_network
 
 import pytest
 
-from weaveipam.routing.model import Address, Route
+from weaveipam.routing.model import Address, NodeRoute
 from weaveipam.routing.route_table import Hop
-from weaveipam.routing.tunnel_choice import Ways
-from weaveipam.routing.underlay import Assigned, Underlay
+from weaveipam.routing.tunnel_choice import NextHops
+from weaveipam.routing.underlay import DeviceAddress, Underlay
 
 OWN, NEAR, FAR = (ip_address(text) for text in ("172.30.0.1", "172.30.0.2", "172.30.1.1"))
-UNDERLAY = Underlay((Assigned(ip_interface("172.30.0.1/24"), 2),), ())
+UNDERLAY = Underlay((DeviceAddress(ip_interface("172.30.0.1/24"), 2),), ())
 SOURCES = {4: ip_address("10.32.0.9")}
 TUNNEL = 7
 
@@ -26,18 +26,18 @@ TUNNEL = 7
 )
 def test_the_tunnel_is_for_those_who_are_no_neighbours(mode: str, near: Hop, far: Hop) -> None:
     """Neighbours are reached directly, unless the tunnel is configured for all nodes."""
-    ways = Ways(mode, UNDERLAY, OWN, SOURCES, TUNNEL)
+    ways = NextHops(mode, UNDERLAY, OWN, SOURCES, TUNNEL)
     pods = ip_network("10.32.0.0/24")
 
-    assert (near, far) == (ways.hop(Route(pods, NEAR)), ways.hop(Route(pods, FAR)))
-    assert ways.hop(Route(pods, None)) == Hop(None)
+    assert (near, far) == (ways.hop(NodeRoute(pods, NEAR)), ways.hop(NodeRoute(pods, FAR)))
+    assert ways.hop(NodeRoute(pods, None)) == Hop(None)
 
 
 def test_what_no_way_leads_to_is_unreachable() -> None:
     """Without a tunnel, packets to distant nodes are refused, and do not go to the default gateway."""
-    ways = Ways("direct", UNDERLAY, OWN, {})
+    ways = NextHops("direct", UNDERLAY, OWN, {})
 
-    assert ways.hop(Route(ip_network("10.32.0.0/24"), FAR)) == Hop(None)
+    assert ways.hop(NodeRoute(ip_network("10.32.0.0/24"), FAR)) == Hop(None)
     assert ways.far([NEAR, FAR], [4]) == {FAR}
     assert ways.far([NEAR, FAR], [4, 6]) == {NEAR, FAR}, "IPv6 has no way by an IPv4 address"
 
@@ -49,4 +49,4 @@ def test_a_vpn_needs_the_tunnel(mode: str, older: list[Address], is_direct: bool
     """Direct routes are only used if they are configured, or the other node is too old for a tunnel."""
     vpn = Underlay(UNDERLAY.assigned, (), without_segment=frozenset({2}))
 
-    assert Ways(mode, vpn, OWN, SOURCES, TUNNEL, older).is_direct(NEAR, 4) is is_direct
+    assert NextHops(mode, vpn, OWN, SOURCES, TUNNEL, older).is_direct(NEAR, 4) is is_direct

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ring.address import Family, Range
-from weaveipam.routing.model import Piece, Pool
+from weaveipam.routing.model import Piece, RoutedPool
 from weaveipam.routing.owners import names, read
 
 V4, V6 = Family
@@ -43,7 +43,7 @@ def test_an_answer_is_read(document: Any) -> None:
     assert ("7", "a", "ready", True, True) == (view.version, view.name, view.state, view.ready, view.known)
     assert {"q": "there is no pool q."} == view.unrouted
     prefixes = tuple(map(ip_network, ("10.0.0.0/30", "10.0.0.4/31", "fd00::/126")))
-    assert (Pool("p", prefixes),) == view.pools
+    assert (RoutedPool("p", prefixes),) == view.pools
     hosts = {"a": ip_address("192.0.2.1"), "b": None, "c": ip_address("2001:db8::1"), "d": None}
     assert hosts == view.nodes
     assert view.owned == (

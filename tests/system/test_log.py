@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 REPORT = Report(Level.WARNING, "daemon-away", (("why", "no daemon"), ("routes", 3)))
 
@@ -17,7 +17,7 @@ REPORT = Report(Level.WARNING, "daemon-away", (("why", "no daemon"), ("routes", 
 def test_lines_have_the_form_of_the_daemons() -> None:
     """A line has the time, the level and the event, and then the report's own fields."""
     out = io.StringIO()
-    Log("json", Level.INFO, out, clock=lambda: 1.5)(REPORT)
+    PlainLog("json", Level.INFO, out, clock=lambda: 1.5)(REPORT)
 
     line = json.loads(out.getvalue())
     assert list(line) == ["ts", "level", "event", "why", "routes"]
@@ -28,7 +28,7 @@ def test_lines_have_the_form_of_the_daemons() -> None:
 def test_what_stays_so_is_told_once(style: str) -> None:
     """A state is logged when it begins, and again only after another state."""
     out = io.StringIO()
-    log = Log(style, Level.INFO, out)
+    log = PlainLog(style, Level.INFO, out)
 
     for report in (None, REPORT, REPORT, None, REPORT, replace(REPORT, fields=())):
         log.update("daemon", report)
@@ -39,6 +39,6 @@ def test_what_stays_so_is_told_once(style: str) -> None:
 def test_quiet_reports_are_left_out() -> None:
     """Reports below the level are not written."""
     out = io.StringIO()
-    Log("json", Level.ERROR, out)(REPORT)
+    PlainLog("json", Level.ERROR, out)(REPORT)
 
     assert out.getvalue() == ""

@@ -62,11 +62,11 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
     # Imported here because they are slow, and help must be quick.
     import asyncio  # noqa: PLC0415 - see above
 
-    from weaveipam.integrations.nephio.fill.main import Settings, run  # noqa: PLC0415 - see above
+    from weaveipam.integrations.nephio.fill.main import FillSettings, run  # noqa: PLC0415 - see above
     from weaveipam.integrations.nephio.fill.resources import PIPE, Checkout  # noqa: PLC0415 - see above
     from weaveipam.integrations.nephio.fill.takeover import read_config_maps  # noqa: PLC0415 - see above
 
-    settings = Settings(**options)
+    settings = FillSettings(**options)
     if settings.from_k8s_ipam and sum(options.values()) > 1:
         raise click.UsageError(
             "--from-k8s-ipam cannot be used with --dry-run, --release, --release-all or --adopt"

@@ -15,7 +15,7 @@ from weaveipam.cli.flags import combined, config_option, log_format_of, setting_
 from weaveipam.cli.output import Table, emit, printable
 from weaveipam.client.errors import UnreachableError
 from weaveipam.core.protocol.reports import Level
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 if TYPE_CHECKING:
     from weaveipam.config.netbox import NetBoxConfig
@@ -145,7 +145,7 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
 
     token = token_reader(config.token_file, os.environ)
     client = configured(lambda: NetBox(config.url, token, config.ca_file, config.timeout))
-    log = Log(
+    log = PlainLog(
         log_format_of(config.log_format),
         Level.ERROR if quiet else Level[config.log_level.upper()],
         sys.stderr,

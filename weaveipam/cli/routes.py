@@ -15,7 +15,7 @@ from weaveipam.cli.common import Failure, common, configured, socket_flag
 from weaveipam.cli.flags import config_option, log_format_of, setting_option
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 
 @common(
@@ -104,11 +104,11 @@ def _follow(config: RoutesConfig, conf_dir: Path, *, installs: bool) -> None:
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - has to come before the others
 
     import_messages_only()
-    from weaveipam.routing.main import Follower, end_with_threads  # noqa: PLC0415 - slow to import
+    from weaveipam.routing.main import RoutesLoop, end_with_threads  # noqa: PLC0415 - slow to import
 
-    log = Log(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
+    log = PlainLog(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
     ready = partial(_install, Path(config.socket), conf_dir, log) if installs else (lambda _: None)
-    follower = Follower(config, log, ready, partial(_cni_findings, conf_dir))
+    follower = RoutesLoop(config, log, ready, partial(_cni_findings, conf_dir))
     end_with_threads()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: follower.end())
@@ -123,7 +123,7 @@ def _cni_findings(conf_dir: Path) -> list[Report]:
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
-def _install(socket: Path, conf_dir: Path, log: Log, mtu: int) -> None:
+def _install(socket: Path, conf_dir: Path, log: PlainLog, mtu: int) -> None:
     """Writes the runtime's network configuration unless it exists."""
     try:
         path = place_routed(conf_dir, socket, mtu)

@@ -10,7 +10,7 @@ from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.firewall import remove_rules
 from weaveipam.routing.iptables import IptablesError
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.route_table import Mark, delete_route, marked_tables, read_routes
+from weaveipam.routing.route_table import RouteMark, delete_route, marked_tables, read_routes
 from weaveipam.routing.services.addresses import remove_all
 from weaveipam.routing.tunnel import delete_device
 from weaveipam.routing.tunnel_addresses import key_of
@@ -31,7 +31,7 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
     """As `undo`, but does not release the node's addresses, for a host without a daemon."""
     with Netlink() as netlink:
         for table in marked_tables(netlink, config.protocol):
-            mark = Mark(config.protocol, config.metric, table)
+            mark = RouteMark(config.protocol, config.metric, table)
             present = read_routes(netlink, mark, 0)
             requests = [
                 delete_route(installed.prefix, mark._replace(metric=installed.metric))

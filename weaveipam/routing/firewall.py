@@ -26,7 +26,7 @@ from weaveipam.routing.chains import (
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
 from weaveipam.routing.masquerade import from_node_chain, masquerade_chain
 from weaveipam.routing.model import Address, Prefix
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 
 class Needs(NamedTuple):
@@ -49,7 +49,12 @@ class Firewall:
     """Keeps the rules up to date."""
 
     def __init__(
-        self, *, masquerade: bool, forward_accept: bool, log: Log, masquerade_except: Collection[Prefix] = ()
+        self,
+        *,
+        masquerade: bool,
+        forward_accept: bool,
+        log: PlainLog,
+        masquerade_except: Collection[Prefix] = (),
     ) -> None:
         """The arguments but `log` are those of `RoutesConfig`."""
         self._masquerade = masquerade

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 _SETTINGS = Path("/proc/sys/net")
 _MOUNTED = Path("/host/proc/sys/net")
@@ -24,7 +24,7 @@ _RTF_ADDRCONF = 0x40000
 """The flag of a route that came from an advertisement."""
 
 
-def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: Log) -> None:
+def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: PlainLog) -> None:
     """
     Turns forwarding on where it is off, and never off. If the kernel refuses, the log says what to do.
 

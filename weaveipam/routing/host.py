@@ -16,11 +16,11 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES, Pods
 from weaveipam.routing.forwarding import keep_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
-from weaveipam.routing.model import Address, Prefix, Route, View
+from weaveipam.routing.model import Address, NodeRoute, Prefix, View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.plan import wanted
 from weaveipam.routing.prefixes import prefix_of
-from weaveipam.routing.route_table import MAIN_TABLE, Hop, Installed, Mark, Table, marked_tables
+from weaveipam.routing.route_table import MAIN_TABLE, Hop, KernelRoute, RouteMark, RouteTable, marked_tables
 from weaveipam.routing.tunnel import (
     OVERHEAD_BYTES,
     TunnelPlan,
@@ -30,17 +30,17 @@ from weaveipam.routing.tunnel import (
     keep_device,
     tunnel_addresses,
 )
-from weaveipam.routing.tunnel_choice import Ways
+from weaveipam.routing.tunnel_choice import NextHops
 from weaveipam.routing.tunnel_peers import Remotes
 from weaveipam.routing.underlay import Underlay, contains, read_underlay, why_unroutable
 from weaveipam.routing.uplinks import read_uplinks
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 _MTU = 1500
 """MTU of the network between nodes while its device is not known."""
 
 
-class Outcome(NamedTuple):
+class Comparison(NamedTuple):
     """The result of one comparison."""
 
     prefixes: tuple[Prefix, ...]
@@ -61,19 +61,21 @@ class Outcome(NamedTuple):
 class Host:
     """Our part of the kernel's tables."""
 
-    def __init__(self, config: RoutesConfig, netlink: Netlink, log: Log) -> None:
+    def __init__(self, config: RoutesConfig, netlink: Netlink, log: PlainLog) -> None:
         self._config = config
         self._netlink = netlink
         self._log = log
-        self._table = Table(netlink, Mark(config.protocol, config.metric, MAIN_TABLE), log)
-        self._exported: Table | None = None
+        self._table = RouteTable(netlink, RouteMark(config.protocol, config.metric, MAIN_TABLE), log)
+        self._exported: RouteTable | None = None
         if config.export_table is not None:
-            self._exported = Table(netlink, Mark(config.protocol, config.metric, config.export_table), log)
+            self._exported = RouteTable(
+                netlink, RouteMark(config.protocol, config.metric, config.export_table), log
+            )
         self._whole_mtu = _MTU
         """MTU of the network between nodes. Unchanged while the node has no address."""
         self._swept = False
         """Whether our routes in other tables were removed."""
-        self._latest: tuple[View, Sequence[Installed], Collection[Route]] | None = None
+        self._latest: tuple[View, Sequence[KernelRoute], Collection[NodeRoute]] | None = None
         """The input and result of the last planning."""
         self.services: Collection[Prefix] = ()
         """The networks of remote addresses of Services, which the next `follow` exports."""
@@ -85,7 +87,7 @@ class Host:
         present = tunnel_addresses(self._netlink, find_device(self._netlink))
         return {address.version: address for address in present}
 
-    def follow(self, view: View, sources: Mapping[int, Address], why: str) -> Outcome:
+    def follow(self, view: View, sources: Mapping[int, Address], why: str) -> Comparison:
         """
         Makes the kernel match the daemon's answer.
 
@@ -102,7 +104,7 @@ class Host:
         underlay = read_underlay(self._netlink, own, tunnel)
         view, overlaps = self._routable(view, underlay)
         older = {node for name in view.older if (node := view.nodes.get(name)) is not None}
-        ways = Ways(self._config.mode, underlay, own, sources, older=older)
+        ways = NextHops(self._config.mode, underlay, own, sources, older=older)
         others = {node for name, node in view.nodes.items() if node is not None and name != view.name}
         uplinks = self._uplinks(underlay, own, others, tunnel)
         far = ways.far(others, {prefix.version for pool in view.pools for prefix in pool.prefixes})
@@ -135,9 +137,9 @@ class Host:
         )
         pods = _pods(prefixes, {own, *others}, uplinks)
         source_pools = self._needed_sources(view, far, ways)
-        return Outcome(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
+        return Comparison(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
 
-    def _keep_routes(self, view: View, ways: Ways, far: frozenset[Address], why: str) -> int:
+    def _keep_routes(self, view: View, ways: NextHops, far: frozenset[Address], why: str) -> int:
         """Sets the routes, and the entries and addresses of the tunnel. Returns how many were refused."""
         remotes, sources = ways.remotes, ways.sources.values()
         if remotes is not None:
@@ -156,7 +158,9 @@ class Host:
             keep_addresses(self._netlink, ways.tunnel, sources)
         return refused
 
-    def _wanted(self, view: View, present: Sequence[Installed], remotes: Remotes | None) -> Collection[Route]:
+    def _wanted(
+        self, view: View, present: Sequence[KernelRoute], remotes: Remotes | None
+    ) -> Collection[NodeRoute]:
         """
         The routes that the host needs.
 
@@ -164,7 +168,9 @@ class Host:
         """
         if self._latest is None or self._latest[:2] != (view, present):
             nodes = [_node(installed.hop, remotes) for installed in present]
-            before = [Route(installed.prefix, node) for installed, node in zip(present, nodes, strict=True)]
+            before = [
+                NodeRoute(installed.prefix, node) for installed, node in zip(present, nodes, strict=True)
+            ]
             gc.disable()  # otherwise half of the time is spent on looking through the planner's trees
             try:
                 self._latest = view, present, wanted(view, before)
@@ -180,20 +186,20 @@ class Host:
         if self._exported is None:
             return
         owned = [
-            Route(prefix_of(piece.family, block), None)
+            NodeRoute(prefix_of(piece.family, block), None)
             for piece in view.owned
             if piece.member == view.name
             for block in blocks(piece.range)
         ]
-        routes = dict.fromkeys([*owned, *(Route(prefix, None) for prefix in self.services)])
+        routes = dict.fromkeys([*owned, *(NodeRoute(prefix, None) for prefix in self.services)])
         self._exported.settle(self._exported.read(), routes, lambda _: Hop(None), why)
 
     def _sweep(self, why: str) -> None:
         """Removes routes in other tables, which a BGP daemon would still use after a restart."""
         for table in marked_tables(self._netlink, self._config.protocol):
             if table not in {MAIN_TABLE, self._config.export_table}:
-                mark = Mark(self._config.protocol, self._config.metric, table)
-                left = Table(self._netlink, mark, self._log)
+                mark = RouteMark(self._config.protocol, self._config.metric, table)
+                left = RouteTable(self._netlink, mark, self._log)
                 left.settle(left.read(), (), lambda _: Hop(None), why)
 
     def _routable(self, view: View, underlay: Underlay) -> tuple[View, dict[str, str]]:
@@ -257,7 +263,7 @@ class Host:
             self._log(Report.info("tunnel-changed", what=done, node=str(own), port=plan.port, mtu=mtu))
         return device
 
-    def _needed_sources(self, view: View, far: Collection[Address], ways: Ways) -> dict[int, str]:
+    def _needed_sources(self, view: View, far: Collection[Address], ways: NextHops) -> dict[int, str]:
         """
         For each family, a pool whose addresses are reached through the tunnel.
 
@@ -271,7 +277,7 @@ class Host:
             if ways.tunnel and ways.far(far, {prefix.version})
         }
 
-    def _tell_unreached(self, far: Collection[Address], ways: Ways, trouble: str) -> None:
+    def _tell_unreached(self, far: Collection[Address], ways: NextHops, trouble: str) -> None:
         """
         Reports the nodes whose pods cannot be reached, and what to do.
 

@@ -65,7 +65,7 @@ class LinkEvents(_Subscription):
         return is_changed
 
 
-class Events(_Subscription):
+class RouteEvents(_Subscription):
     """Changes that may remove routes of `protocol`, except those made by the `Netlink` at `own_port`."""
 
     def __init__(self, protocol: int, own_port: int) -> None:

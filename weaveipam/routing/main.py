@@ -22,19 +22,19 @@ from weaveipam.client.errors import DaemonError
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import Port
-from weaveipam.routing.check.inspection import Inspection, Routed
+from weaveipam.routing.check.inspection import HostInspector, Routed
 from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.check.server import serve
 from weaveipam.routing.firewall import Firewall, Needs
-from weaveipam.routing.host import Host, Outcome
-from weaveipam.routing.kernel_events import Events
+from weaveipam.routing.host import Comparison, Host
+from weaveipam.routing.kernel_events import RouteEvents
 from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.owners import Answers
+from weaveipam.routing.owners import OwnersWatch
 from weaveipam.routing.services.loop import Announcer
 from weaveipam.routing.state import State, StateFile
-from weaveipam.routing.tunnel_addresses import Sources
-from weaveipam.system.log import Log
+from weaveipam.routing.tunnel_addresses import TunnelAddresses
+from weaveipam.system.log import PlainLog
 
 CHECK_S = 10.0
 """Seconds between comparisons if nothing seems to have changed."""
@@ -58,7 +58,7 @@ def end_with_threads() -> None:
     threading.excepthook = end
 
 
-class Follower:
+class RoutesLoop:
     """
     Keeps this host's routes until `end` is called.
 
@@ -72,7 +72,7 @@ class Follower:
     def __init__(
         self,
         config: RoutesConfig,
-        log: Log,
+        log: PlainLog,
         ready: Callable[[int], None],
         findings: Callable[[], Sequence[Report]] = tuple,
     ) -> None:
@@ -83,8 +83,8 @@ class Follower:
         self._bell.setblocking(False)
         self._wires.setblocking(False)
         self._client = Client(config.socket)
-        self._answers = Answers(self._client, config.pools, log, self.wake)
-        self._sources = Sources(self._client, log, self.wake)
+        self._answers = OwnersWatch(self._client, config.pools, log, self.wake)
+        self._sources = TunnelAddresses(self._client, log, self.wake)
         self._rules_due = threading.Event()
         self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
@@ -94,7 +94,7 @@ class Follower:
         """For which the rules of iptables were last set, or attempted."""
         self._comparisons = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
-        self._inspection = Inspection(config, log, self._repair, findings)
+        self._inspection = HostInspector(config, log, self._repair, findings)
         self._ended = False
 
     def wake(self) -> None:
@@ -120,7 +120,7 @@ class Follower:
         if self._ended:
             return  # the socket belongs to the other process
         self._serve()
-        with Netlink() as netlink, Events(self._config.protocol, netlink.port) as events:
+        with Netlink() as netlink, RouteEvents(self._config.protocol, netlink.port) as events:
             host = Host(self._config, netlink, self._log)
             self._sources.start(host.sources())
             self._answers.start()
@@ -201,7 +201,7 @@ class Follower:
         gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._answers.gossip_ports)
         return frozenset({*gossip, Port("udp", self._config.port)})
 
-    def _say(self, view: View, outcome: Outcome) -> None:
+    def _say(self, view: View, outcome: Comparison) -> None:
         if outcome.refused:
             self._state.say(State(ready=False, detail=f"the kernel refused {outcome.refused} routes"))
         elif not outcome.prefixes:
@@ -235,7 +235,7 @@ class Follower:
                 self.wake()
             self._rules_due.wait(CHECK_S)
 
-    def _wait(self, events: Events, devices: Collection[int]) -> str:
+    def _wait(self, events: RouteEvents, devices: Collection[int]) -> str:
         """Waits until there is a reason to compare everything, and returns it."""
         deadline = time.monotonic() + CHECK_S
         while (left_s := deadline - time.monotonic()) > 0:

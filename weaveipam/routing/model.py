@@ -21,7 +21,7 @@ Prefix: TypeAlias = IPv4Network | IPv6Network
 TUNNEL_DEVICE = "weaveipam0"
 
 
-class Route(NamedTuple):
+class NodeRoute(NamedTuple):
     """Where packets for the addresses of a prefix go, unless there is a route with a longer prefix."""
 
     prefix: Prefix
@@ -33,15 +33,15 @@ class Route(NamedTuple):
     """
 
 
-class Change(NamedTuple):
+class RouteChange(NamedTuple):
     """One step from the present routes to the wanted ones."""
 
-    route: Route
+    route: NodeRoute
     present: bool
     """True: set it, and replace any other route to its prefix.  False: delete it."""
 
 
-class Pool(NamedTuple):
+class RoutedPool(NamedTuple):
     """A pool to route."""
 
     name: str
@@ -78,7 +78,7 @@ class View:
 
     If not, no route is changed because of this answer: the daemon has just started, or belongs to no cluster.
     """
-    pools: tuple[Pool, ...]
+    pools: tuple[RoutedPool, ...]
     """The requested pools that exist and can be routed."""
     unrouted: Mapping[str, str]
     """Why the other requested pools are not routed: a sentence for each name."""

@@ -19,9 +19,9 @@ from ring.address import Family, Range, blocks
 from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import Address, Piece, Pool, View
+from weaveipam.routing.model import Address, Piece, RoutedPool, View
 from weaveipam.routing.prefixes import prefix_of
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 GOSSIP_PORT = 6783
 """The default of daemons."""
@@ -36,7 +36,7 @@ _REST = 4.0
 _REST_S_MAX = 1.0
 
 
-class Answers:
+class OwnersWatch:
     """
     The latest answer of the daemon.
 
@@ -47,7 +47,7 @@ class Answers:
         wake: Called in another thread when `view` has changed.
     """
 
-    def __init__(self, client: Client, pools: Sequence[str], log: Log, wake: Callable[[], None]) -> None:
+    def __init__(self, client: Client, pools: Sequence[str], log: PlainLog, wake: Callable[[], None]) -> None:
         self._client = client
         self._pools = ",".join(pools)
         self._log = log
@@ -191,12 +191,12 @@ def _read(document: Any, resolved: Mapping[str, Address | None]) -> View:
     )
 
 
-def _pool(document: Any) -> Pool:
+def _pool(document: Any) -> RoutedPool:
     ranges = [_range(part["range"]) for part in document["ranges"]]
     prefixes = [
         prefix_of(family, block) for family, addresses in sorted(ranges) for block in blocks(addresses)
     ]
-    return Pool(document["name"], tuple(prefixes), document.get("masquerade"))
+    return RoutedPool(document["name"], tuple(prefixes), document.get("masquerade"))
 
 
 def _pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:

@@ -7,7 +7,7 @@ from enum import Enum
 from typing import Final, Literal, TypeAlias
 
 from ring.address import Family, Range, union
-from weaveipam.routing.model import Address, Change, Piece, Route, View
+from weaveipam.routing.model import Address, NodeRoute, Piece, RouteChange, View
 from weaveipam.routing.prefixes import Stretch, aggregated, flattened, laid_over, prefix_of, range_of
 
 
@@ -22,7 +22,7 @@ _UNKNOWN: Final = _Unknown.UNKNOWN
 _Hop: TypeAlias = Address | Literal[_Unknown.UNKNOWN] | None
 
 
-def wanted(view: View, before: Collection[Route] = ()) -> frozenset[Route]:
+def wanted(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRoute]:
     """
     The routes that a node needs: at most one to each prefix, and as few as possible.
 
@@ -42,7 +42,7 @@ def wanted(view: View, before: Collection[Route] = ()) -> frozenset[Route]:
     return frozenset(route for family in Family for route in _routes(view, before, family))
 
 
-def _routes(view: View, before: Iterable[Route], family: Family) -> Iterator[Route]:
+def _routes(view: View, before: Iterable[NodeRoute], family: Family) -> Iterator[NodeRoute]:
     """The routes of one family."""
     whole = union(
         range_of(prefix) for pool in view.pools for prefix in pool.prefixes if prefix.version == family
@@ -56,7 +56,7 @@ def _routes(view: View, before: Iterable[Route], family: Family) -> Iterator[Rou
         found = laid_over(found, _as_before(unknown, before, family))
     for start, stop, hop in aggregated(found, sorted({stretch.hop for stretch in found}, key=_rank)):
         assert hop is not _UNKNOWN, "what is not known is as before"
-        yield Route(prefix_of(family, Range(start, stop)), hop)
+        yield NodeRoute(prefix_of(family, Range(start, stop)), hop)
 
 
 def _hops(view: View) -> dict[str, _Hop]:
@@ -81,7 +81,7 @@ def _stretches(pieces: Iterable[Piece], hops: Mapping[str, _Hop], family: Family
 
 
 def _as_before(
-    unknown: Sequence[Stretch[_Hop]], before: Iterable[Route], family: Family
+    unknown: Sequence[Stretch[_Hop]], before: Iterable[NodeRoute], family: Family
 ) -> list[Stretch[_Hop]]:
     """Where the present routes lead for these addresses; unreachable without a route."""
     there: list[Stretch[_Hop]] = [
@@ -98,7 +98,7 @@ def _rank(hop: _Hop) -> tuple[int, int]:
     return (0, 0) if hop is None or hop is _UNKNOWN else (hop.version, int(hop))
 
 
-def changes(old: Iterable[Route], new: Iterable[Route]) -> list[Change]:
+def changes(old: Iterable[NodeRoute], new: Iterable[NodeRoute]) -> list[RouteChange]:
     """
     The steps from old routes to new ones, ordered so that every address always leads to its old or new node.
 
@@ -109,10 +109,10 @@ def changes(old: Iterable[Route], new: Iterable[Route]) -> list[Change]:
     kept = {route.prefix for route in after}
     fresh = sorted(after - before, key=_length, reverse=True)
     stale = sorted((route for route in before if route.prefix not in kept), key=_length)
-    return [*(Change(route, True) for route in fresh), *(Change(route, False) for route in stale)]
+    return [*(RouteChange(route, True) for route in fresh), *(RouteChange(route, False) for route in stale)]
 
 
-def _length(route: Route) -> tuple[int, int, int]:
+def _length(route: NodeRoute) -> tuple[int, int, int]:
     """Sorts by prefix length, then by family and address, so that the order is always the same."""
     prefix = route.prefix
     return prefix.prefixlen, prefix.version, int(prefix.network_address)

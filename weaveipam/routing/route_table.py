@@ -21,10 +21,10 @@ from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
 from pyroute2.netlink.rtnl import RTM_DELROUTE, RTM_GETROUTE, RTM_NEWROUTE
 
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.routing.model import Address, Change, Prefix, Route
+from weaveipam.routing.model import Address, NodeRoute, Prefix, RouteChange
 from weaveipam.routing.netlink import FAMILIES, Netlink, Request, attributes
 from weaveipam.routing.plan import changes
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 MAIN_TABLE = 254
 
@@ -54,7 +54,7 @@ class Hop(NamedTuple):
     """The source address of this host's own packets. None: the kernel chooses."""
 
 
-class Mark(NamedTuple):
+class RouteMark(NamedTuple):
     """Table, protocol and metric, which identify this program's routes."""
 
     protocol: int
@@ -62,7 +62,7 @@ class Mark(NamedTuple):
     table: int
 
 
-class Installed(NamedTuple):
+class KernelRoute(NamedTuple):
     """A route as the kernel has it."""
 
     prefix: Prefix
@@ -70,7 +70,7 @@ class Installed(NamedTuple):
     hop: Hop
 
 
-def read_routes(netlink: Netlink, mark: Mark, tunnel: int) -> list[Installed]:
+def read_routes(netlink: Netlink, mark: RouteMark, tunnel: int) -> list[KernelRoute]:
     """
     Reads the routes in the mark's table with its protocol, and any metric.
 
@@ -111,7 +111,7 @@ def marked_tables(netlink: Netlink, protocol: int) -> list[int]:
     )
 
 
-def set_route(prefix: Prefix, hop: Hop, mark: Mark) -> Request:
+def set_route(prefix: Prefix, hop: Hop, mark: RouteMark) -> Request:
     """The change that sets the route to a prefix, and replaces an existing one with the mark's metric."""
     extra: list[tuple[str, Any]] = []
     if hop.gateway is not None:
@@ -129,13 +129,13 @@ def set_route(prefix: Prefix, hop: Hop, mark: Mark) -> Request:
     return _request(RTM_NEWROUTE, prefix, mark, fields, extra)
 
 
-def delete_route(prefix: Prefix, mark: Mark) -> Request:
+def delete_route(prefix: Prefix, mark: RouteMark) -> Request:
     """The change that deletes the route with this mark to a prefix."""
     return _request(RTM_DELROUTE, prefix, mark, {"scope": _NOWHERE}, [])
 
 
 def _request(
-    kind: int, prefix: Prefix, mark: Mark, fields: Mapping[str, int], extra: Iterable[tuple[str, Any]]
+    kind: int, prefix: Prefix, mark: RouteMark, fields: Mapping[str, int], extra: Iterable[tuple[str, Any]]
 ) -> Request:
     common = {
         "family": FAMILIES[prefix.version],
@@ -154,7 +154,7 @@ def _request(
 
 
 @lru_cache(maxsize=1 << 13)  # the same routes are read again and again
-def _read(entry: bytes, tunnel: int) -> tuple[int, Installed]:
+def _read(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
     """A route, and the number of its table."""
     values = attributes(entry, _ROUTE.size)
     family, length, _, _, _, _, _, kind, _ = _ROUTE.unpack_from(entry)
@@ -171,7 +171,7 @@ def _read(entry: bytes, tunnel: int) -> tuple[int, Installed]:
             ip_address(source) if source else None,
         )
     metric, table = (_number(values.get(number, bytes(4))) for number in (_PRIORITY, _TABLE))
-    return table, Installed(ip_network((network, length)), metric, hop)
+    return table, KernelRoute(ip_network((network, length)), metric, hop)
 
 
 def _short(table: int) -> int:
@@ -188,14 +188,14 @@ _GONE = frozenset({errno.ESRCH, errno.ENOENT})
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class RouteTable:
     """The routes with our mark."""
 
     netlink: Netlink
-    mark: Mark
-    log: Log
+    mark: RouteMark
+    log: PlainLog
 
-    def read(self, tunnel: int = 0) -> list[Installed]:
+    def read(self, tunnel: int = 0) -> list[KernelRoute]:
         """
         Reads the present routes, also those with an older metric. `tunnel` is as in `read_routes`.
 
@@ -205,7 +205,11 @@ class Table:
         return read_routes(self.netlink, self.mark, tunnel)
 
     def settle(
-        self, present: Collection[Installed], wanted: Collection[Route], hop: Callable[[Route], Hop], why: str
+        self,
+        present: Collection[KernelRoute],
+        wanted: Collection[NodeRoute],
+        hop: Callable[[NodeRoute], Hop],
+        why: str,
     ) -> int:
         """
         Makes the routes those that are wanted. Returns how many changes the kernel refused.
@@ -225,7 +229,7 @@ class Table:
         }
         strays = [installed for installed in present if installed.metric != self.mark.metric]
         fresh = [route for route in wanted if hops.pop(route.prefix, None) != hop(route)]
-        steps = changes([Route(prefix, _OTHER) for prefix in hops], fresh)
+        steps = changes([NodeRoute(prefix, _OTHER) for prefix in hops], fresh)
         requests = [
             set_route(step.route.prefix, hop(step.route), self.mark)
             if step.present
@@ -245,7 +249,7 @@ class Table:
             self.log(Report(Level.INFO, "routes-changed", (("table", self.mark.table), *fields)))
         return refused
 
-    def _refused(self, steps: Sequence[Change], errors: Sequence[OSError | None]) -> int:
+    def _refused(self, steps: Sequence[RouteChange], errors: Sequence[OSError | None]) -> int:
         refused = [
             (step.route, error)
             for step, error in zip(steps, errors, strict=True)

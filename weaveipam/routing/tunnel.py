@@ -14,7 +14,7 @@ from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_GETLINK, RTM_NEW
 from weaveipam.routing.model import TUNNEL_DEVICE, Address
 from weaveipam.routing.netlink import Netlink, Request
 from weaveipam.routing.tunnel_peers import mac_of
-from weaveipam.routing.underlay import IFADDR, Assigned, address_request, read_addresses
+from weaveipam.routing.underlay import IFADDR, DeviceAddress, address_request, read_addresses
 
 DEVICE = TUNNEL_DEVICE
 OVERHEAD_BYTES: Mapping[int, int] = {4: 50, 6: 70}
@@ -157,4 +157,4 @@ def keep_addresses(netlink: Netlink, device: int, addresses: Collection[Address]
 def _assignment(kind: int, device: int, address: Address) -> Request:
     # No check for duplicates is needed, because the address was allocated.
     flags = _NO_DAD if isinstance(address, IPv6Address) else 0
-    return address_request(kind, Assigned(ip_interface(address), device), flags=flags)
+    return address_request(kind, DeviceAddress(ip_interface(address), device), flags=flags)

@@ -18,7 +18,7 @@ from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.model import Address
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 TTL_S = 30 * 86400
 """Seconds after which the address of a node that has disappeared is free again."""
@@ -32,7 +32,7 @@ def key_of(node: str, version: int) -> str:
     return node_key(node, f"ipv{version}")
 
 
-class Sources:
+class TunnelAddresses:
     """
     Keeps the addresses allocated as long as they are needed.
 
@@ -42,7 +42,7 @@ class Sources:
         wake: Called in another thread when `addresses` has changed.
     """
 
-    def __init__(self, client: Client, log: Log, wake: Callable[[], None]) -> None:
+    def __init__(self, client: Client, log: PlainLog, wake: Callable[[], None]) -> None:
         self._client = client
         self._log = log
         self._wake = wake

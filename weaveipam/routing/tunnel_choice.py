@@ -6,14 +6,14 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address
 
-from weaveipam.routing.model import Address, Route
+from weaveipam.routing.model import Address, NodeRoute
 from weaveipam.routing.route_table import Hop
 from weaveipam.routing.tunnel_peers import Remotes, hop_through
 from weaveipam.routing.underlay import Underlay
 
 
 @dataclass(slots=True)
-class Ways:
+class NextHops:
     """The ways from this host to others."""
 
     mode: str
@@ -54,7 +54,7 @@ class Ways:
         through = self.tunnel and self.own is not None and self.own.version == node.version
         return bool(through) or self.is_direct(node, version)
 
-    def hop(self, route: Route) -> Hop:
+    def hop(self, route: NodeRoute) -> Hop:
         """The kernel's next hop for a route. Without a way to the node, the addresses are unreachable."""
         version = route.prefix.version
         if route.node is None or not self.reaches(route.node, version):

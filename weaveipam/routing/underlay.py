@@ -32,7 +32,7 @@ _LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
 """`IFF_...`."""
 
 
-class Link(NamedTuple):
+class DeviceState(NamedTuple):
     """A network device."""
 
     mtu: int
@@ -54,7 +54,7 @@ class Link(NamedTuple):
         return self.is_segment or bool(self.flags & _POINT_TO_POINT)
 
 
-class Assigned(NamedTuple):
+class DeviceAddress(NamedTuple):
     """An address of this host, and the network of its neighbours."""
 
     interface: Interface
@@ -65,7 +65,7 @@ class Assigned(NamedTuple):
 class Underlay:
     """How this host reaches others at one moment."""
 
-    assigned: tuple[Assigned, ...]
+    assigned: tuple[DeviceAddress, ...]
     """Addresses that have neighbours, and the node's own; not those of the tunnel or of Services."""
     gateways: tuple[Address, ...]
     """The gateways of the default routes."""
@@ -91,7 +91,7 @@ def is_of_service(entry: bytes) -> bool:
     return attributes(entry, IFADDR.size).get(_METRIC) == struct.pack("=I", SERVICE_METRIC)
 
 
-def read_addresses(netlink: Netlink, keep: Callable[[bytes], bool]) -> list[Assigned]:
+def read_addresses(netlink: Netlink, keep: Callable[[bytes], bool]) -> list[DeviceAddress]:
     """
     Reads this host's addresses. `keep` gets the kernel's entry for each, which begins with `IFADDR`.
 
@@ -101,14 +101,14 @@ def read_addresses(netlink: Netlink, keep: Callable[[bytes], bool]) -> list[Assi
     return [assigned_of(entry) for entry in netlink.read(Request(RTM_GETADDR, {}), keep)]
 
 
-def assigned_of(entry: bytes) -> Assigned:
+def assigned_of(entry: bytes) -> DeviceAddress:
     """Decodes the kernel's entry for an address."""
     _, length, _, _, device = IFADDR.unpack_from(entry)
     values = attributes(entry, IFADDR.size)
-    return Assigned(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
+    return DeviceAddress(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
 
 
-def address_request(kind: int, assigned: Assigned, *more: tuple[str, Any], **fields: int) -> Request:
+def address_request(kind: int, assigned: DeviceAddress, *more: tuple[str, Any], **fields: int) -> Request:
     """The change `RTM_NEWADDR` or `RTM_DELADDR`, with more attributes and fields. The first also renews."""
     interface, device = assigned
     fields.update(family=FAMILIES[interface.version], index=device, prefixlen=interface.network.prefixlen)
@@ -146,10 +146,10 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
     return Underlay(assigned, tuple(filter(None, map(gateway_of, default_routes(netlink)))), without_segment)
 
 
-def read_link(netlink: Netlink, device: int) -> Link | None:
+def read_link(netlink: Netlink, device: int) -> DeviceState | None:
     """The device with an index; None if there is none."""
     link = netlink.get(Request(RTM_GETLINK, {"index": device}))
-    return None if link is None else Link(int(link.get_attr("IFLA_MTU")), int(link["flags"]))
+    return None if link is None else DeviceState(int(link.get_attr("IFLA_MTU")), int(link["flags"]))
 
 
 def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:

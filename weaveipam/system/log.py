@@ -17,7 +17,7 @@ from typing import TextIO
 from weaveipam.core.protocol.reports import Level, Report
 
 
-class Log:
+class PlainLog:
     """
     Writes reports. Can be called from any thread, and never raises.
 

@@ -15,19 +15,19 @@ from weaveipam.core.protocol.selectors import labels_problems
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.documents import read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.plan import Plan, Prefix
+from weaveipam.integrations.nephio.plan import InstancePlan, PlanPrefix
 from weaveipam.integrations.nephio.values import InstanceName, Owner
 
 BLOCKS = {4: ("10.0.0.0/8", "10.1.0.0/16", "10.1.1.0/24"), 6: ("fd00::/16", "fd00:1::/32", "fd00:1:1::/48")}
 
 
-def plan(*entries: tuple[str, str]) -> Plan:
+def plan(*entries: tuple[str, str]) -> InstancePlan:
     """Prefixes by kind and block. Each has its number as the label `n`."""
     prefixes = [
-        Prefix(f"p{number}", PrefixKind(kind), ip_network(block), {"n": str(number)})
+        PlanPrefix(f"p{number}", PrefixKind(kind), ip_network(block), {"n": str(number)})
         for number, (kind, block) in enumerate(entries)
     ]
-    return Plan(InstanceName("default", "vpc"), prefixes)
+    return InstancePlan(InstanceName("default", "vpc"), prefixes)
 
 
 def refusal(check: Callable[..., object], *arguments: object) -> Reason | None:
@@ -39,7 +39,7 @@ def refusal(check: Callable[..., object], *arguments: object) -> Reason | None:
     return None
 
 
-def prefix_refusal(present: Plan, kind: PrefixKind, block: str) -> Reason | None:
+def prefix_refusal(present: InstancePlan, kind: PrefixKind, block: str) -> Reason | None:
     """Why a new prefix is refused."""
     wanted = read_claim(prefix("vpc", "new", block, kind=kind))
     return refusal(placement.check_prefix, present, wanted, ip_network(block))

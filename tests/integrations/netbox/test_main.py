@@ -30,7 +30,7 @@ from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
 from weaveipam.integrations.netbox.client import NetBox
 from weaveipam.integrations.netbox.main import Synchroniser
 from weaveipam.integrations.netbox.metrics import serving
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.slow
 Build = Callable[..., Synchroniser]
@@ -64,7 +64,7 @@ async def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> 
         config = load_netbox(
             {"url": server.url, "cluster": "c", "socket": str(daemons[0].socket), **flags}, {}, None
         )
-        log = Log("json", Level.DEBUG, io.StringIO())
+        log = PlainLog("json", Level.DEBUG, io.StringIO())
         daemon = asynchronous.Daemon(config.socket)
         stack.push_async_callback(daemon.aclose)
         return Synchroniser(config, netbox, daemon, log)

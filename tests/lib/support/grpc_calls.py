@@ -13,7 +13,7 @@ import pytest
 from simulations.testbeds.hosts.processes import Daemon
 from support.patience import PATIENCE_S
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.main import Settings, running
+from weaveipam.integrations.grpc.main import GrpcSettings, running
 
 
 @dataclass(frozen=True)
@@ -21,7 +21,7 @@ class Caller:
     """Calls the methods of one service."""
 
     channel: grpc.aio.Channel
-    service: schemas.Service
+    service: schemas.ServiceSchema
     timeout_s: float = PATIENCE_S
     headers: tuple[tuple[str, str], ...] = ()
 
@@ -43,7 +43,7 @@ class Caller:
 async def serving(daemon: Daemon, **options: Any) -> AsyncIterator[Caller]:
     """A new server on a unix socket, and a client of our own service."""
     path = daemon.plan.directory / "grpc.sock"
-    settings = replace(Settings(daemon=str(daemon.socket), listen=path), **options)
+    settings = replace(GrpcSettings(daemon=str(daemon.socket), listen=path), **options)
     async with running(settings, print), grpc.aio.insecure_channel(f"unix:{path}") as channel:
         yield Caller(channel, schemas.ipam())
 

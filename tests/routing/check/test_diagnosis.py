@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from weaveipam.routing.check.diagnosis import Drop, Facts, Lookup, Way, diagnose, packets
+from weaveipam.routing.check.diagnosis import Drop, Facts, RouteLookup, Way, diagnose, packets
 from weaveipam.routing.check.verdicts import Device
 
 POOL = ip_network("10.32.0.0/16")
-UPLINK = Lookup(Device("eth0.7", 2), 1500, ip_address("192.0.2.1"))
-OURS = Lookup(Device("weaveipam0", 3), 1450, route=ip_network("10.32.1.0/24"), protocol=87)
+UPLINK = RouteLookup(Device("eth0.7", 2), 1500, ip_address("192.0.2.1"))
+OURS = RouteLookup(Device("weaveipam0", 3), 1450, route=ip_network("10.32.1.0/24"), protocol=87)
 FAR = Way("b", POOL, ip_address("10.32.1.128"), OURS, ip_address("198.51.100.2"), UPLINK)
 NEAR = FAR._replace(member="c", to_address=OURS._replace(device=UPLINK.device), node=ip_address("192.0.2.3"))
 HEALTHY = Facts(own=UPLINK.source, port=6785, mtu=1450, protocol=87, prefixes=[POOL], ways=[FAR, NEAR])
@@ -42,7 +42,7 @@ def routed(**changes: Any) -> dict[str, Any]:
         routed(protocol=3, route=ip_network("10.32.1.128/32")),
         routed(protocol=3, route=ip_network("0.0.0.0/0")),
         routed(protocol=2, table=255, is_local=True),
-        {"ways": [FAR._replace(node=None, to_address=Lookup(is_blocked=True))]},
+        {"ways": [FAR._replace(node=None, to_address=RouteLookup(is_blocked=True))]},
         {"drops": dict.fromkeys(packets(HEALTHY)[:1], Drop("iptables", "POLICY-OF-ONE-POD"))},
     ],
 )

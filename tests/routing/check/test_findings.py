@@ -6,12 +6,12 @@ import io
 
 from weaveipam.core.protocol.reports import Level, Report
 from weaveipam.routing.check.findings import OF_A_KIND_MAX, Finding, findings_of
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 
 def test_a_finding_lasts_as_long_as_its_report() -> None:
     """The level of the log does not matter."""
-    log = Log("json", Level.ERROR, io.StringIO())
+    log = PlainLog("json", Level.ERROR, io.StringIO())
     log.update("forwarding", Report.warning("forwarding-off", why="set it"))
     log.update_all("pool", {name: Report.error("pool-overlaps", pool=name, why="move it") for name in "ab"})
     assert len(findings_of(log.standing())) == 3

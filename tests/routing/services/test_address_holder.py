@@ -22,11 +22,11 @@ from weaveipam.core.protocol.abilities import Abilities
 from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.services.address_holder import LOCAL_S, OVERLAP_S, SETTLING_S, Choice, Holder
+from weaveipam.routing.services.address_holder import LOCAL_S, OVERLAP_S, SETTLING_S, AddressHolder, Choice
 from weaveipam.routing.services.addresses import remove_all
 from weaveipam.routing.services.interfaces import RECOVERY_S
 from weaveipam.routing.underlay import read_underlay
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
 
@@ -58,7 +58,9 @@ class Node:
         self.namespace = namespace
         self.log = io.StringIO()
         self.netlink = within(namespace, Netlink)
-        self._holder = Holder(RoutesConfig(**options), self.netlink, Log("json", Level.INFO, self.log))
+        self._holder = AddressHolder(
+            RoutesConfig(**options), self.netlink, PlainLog("json", Level.INFO, self.log)
+        )
 
     def keep(self, *choices: Choice, now: float = 0.0) -> None:
         """One turn of the loop. Like the daemon, it holds back the addresses that another host has."""
@@ -291,7 +293,7 @@ def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
     ip(host, "link add kube-ipvs0 type bridge")
     ip(host, f"address add {V4}/32 dev kube-ipvs0")
     with within(host, Netlink) as netlink:
-        holder = Holder(RoutesConfig(), netlink, Log("json", Level.INFO, io.StringIO()))
+        holder = AddressHolder(RoutesConfig(), netlink, PlainLog("json", Level.INFO, io.StringIO()))
         within(host, lambda: holder.look(0))
 
     assert holder.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}

@@ -33,7 +33,7 @@ from weaveipam.daemon.http.announcements import routes as announcement_routes
 from weaveipam.daemon.http.changes import routes as change_routes
 from weaveipam.daemon.http.cluster import routes as cluster_routes
 from weaveipam.daemon.http.config import routes as config_routes
-from weaveipam.daemon.http.connections import LIMITS, Connection, Connections, Limits, Tell, attended
+from weaveipam.daemon.http.connections import LIMITS, Connection, ConnectionLimit, Limits, Tell, attended
 from weaveipam.daemon.http.documents import answer_document, problem
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.page import Door
@@ -180,7 +180,7 @@ async def serve(
     runner = web.AppRunner(api, handler_cancellation=True, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
     assert runner.server is not None, "it is set up"
-    connection = partial(Connection, runner.server, Connections(limits, report), _logger())
+    connection = partial(Connection, runner.server, ConnectionLimit(limits, report), _logger())
     loop = asyncio.get_running_loop()
     return Serving(
         runner, [await loop.create_server(connection, sock=sock, backlog=BACKLOG) for sock in sockets]

@@ -40,7 +40,7 @@ LIMITS = Limits()
 
 
 @dataclass(frozen=True, slots=True)
-class Connections:
+class ConnectionLimit:
     """All connections of one API server."""
 
     limits: Limits
@@ -70,7 +70,7 @@ class Connections:
 class Connection(web.RequestHandler):
     """A connection of aiohttp that can be closed while it is idle."""
 
-    def __init__(self, server: web.Server, connections: Connections, logger: logging.Logger) -> None:
+    def __init__(self, server: web.Server, connections: ConnectionLimit, logger: logging.Logger) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), access_log=logger, logger=logger)
         self._connections = connections
         self._connection: asyncio.Transport

@@ -15,7 +15,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.call_limit import CallLimit
-from weaveipam.integrations.grpc.schemas import DecodeError, Message, Method, Service
+from weaveipam.integrations.grpc.schemas import DecodeError, Message, Method, ServiceSchema
 from weaveipam.integrations.grpc.status import TYPES, code_of
 from weaveipam.integrations.nephio.errors import PlanError
 
@@ -50,7 +50,7 @@ def time_left_s() -> float | None:
 class Served:
     """A service with a function for each method."""
 
-    service: Service
+    service: ServiceSchema
     calls: Mapping[str, Call]
     streams: Mapping[str, Stream] = field(default_factory=dict)
     limited: bool = True

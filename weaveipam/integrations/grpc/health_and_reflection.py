@@ -23,7 +23,7 @@ ANSWER_S = 5.0
 """A daemon that takes longer counts as not ready."""
 
 
-class Readiness:
+class DaemonHealth:
     """Whether the daemon can allocate."""
 
     def __init__(self, daemon: Daemon) -> None:
@@ -45,7 +45,7 @@ class Readiness:
             return self._status
 
 
-def with_standard(services: Sequence[Served], readiness: Readiness) -> list[Served]:
+def with_standard(services: Sequence[Served], readiness: DaemonHealth) -> list[Served]:
     """These services, and health checks and reflection for them."""
     names = [served.service.name for served in services]
     health = _health(names, readiness)
@@ -54,7 +54,7 @@ def with_standard(services: Sequence[Served], readiness: Readiness) -> list[Serv
     return [*services, health, reflection, replace(reflection, service=older)]
 
 
-def _health(names: Collection[str], readiness: Readiness) -> Served:
+def _health(names: Collection[str], readiness: DaemonHealth) -> Served:
     async def status_of(name: str) -> str:
         return await readiness.status() if not name or name in names else "SERVICE_UNKNOWN"
 

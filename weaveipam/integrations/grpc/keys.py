@@ -22,7 +22,7 @@ WAIT_S = 4.0
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class KeyEntry:
     """An allocation with one address."""
 
     key: str
@@ -76,16 +76,16 @@ class Keys:
         self._pools.append(created)
         return name
 
-    async def find(self, key: str) -> Entry | None:
+    async def find(self, key: str) -> KeyEntry | None:
         """The allocation of a key. Only the daemon that may have it must answer."""
         place = format_address(Family.V6, name_address(cluster_name(key)).start)
         return await self._first(key=key, range=place)
 
-    async def holder(self, address: str) -> Entry | None:
+    async def holder(self, address: str) -> KeyEntry | None:
         """The allocation that has an address."""
         return await self._first(range=address)
 
-    async def another(self, label: str, value: str, *, than: str) -> Entry | None:
+    async def another(self, label: str, value: str, *, than: str) -> KeyEntry | None:
         """An allocation with a label, except that of a key. If there is none, owners of names must answer."""
         return await self._first(
             other_than=than, label=f"{label}={value}", range=format_range(Family.V6, NAMES)
@@ -97,15 +97,15 @@ class Keys:
         answer = await self._daemon.allocate(body | fields, WAIT_S)
         return str(answer["addresses"][0]["address"])
 
-    async def release(self, entry: Entry) -> None:
+    async def release(self, entry: KeyEntry) -> None:
         """Releases an allocation at its daemon."""
         _require_all(await self._daemon.release(entry.key, self._network, entry.node, WAIT_S))
 
-    async def _first(self, *, key: str | None = None, other_than: str = "", **query: str) -> Entry | None:
+    async def _first(self, *, key: str | None = None, other_than: str = "", **query: str) -> KeyEntry | None:
         answer = await self._daemon.allocations(WAIT_S, network=self._network, **query)
         for row in answer["allocations"]:
             if key in {None, row["key"]} and row["key"] != other_than:
-                return Entry(row["key"], row["addresses"][0]["address"], row["labels"], row["node"])
+                return KeyEntry(row["key"], row["addresses"][0]["address"], row["labels"], row["node"])
         _require_all(answer["unanswered"])
         return None
 

@@ -17,7 +17,7 @@ from weaveipam.integrations.grpc import ipam, nephio, purelb
 from weaveipam.integrations.grpc.call_limit import CALLS_MAX, CallLimit
 from weaveipam.integrations.grpc.callers import Callers
 from weaveipam.integrations.grpc.handlers import REQUEST_BYTES_MAX, Admit, Authenticate, Handlers, Served
-from weaveipam.integrations.grpc.health_and_reflection import Readiness, with_standard
+from weaveipam.integrations.grpc.health_and_reflection import DaemonHealth, with_standard
 from weaveipam.integrations.grpc.lost_claims import LostClaims
 from weaveipam.integrations.grpc.server import listen_tcp, listen_unix
 from weaveipam.integrations.grpc.tls import Credentials, TlsPort
@@ -42,7 +42,7 @@ OPTIONS = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class GrpcSettings:
     """The options of the process."""
 
     daemon: str
@@ -63,7 +63,7 @@ class Settings:
 class _Servers:
     """One server for each socket or port, because each has its own services and authentication."""
 
-    def __init__(self, readiness: Readiness, limit: CallLimit, report: Callable[[Report], None]) -> None:
+    def __init__(self, readiness: DaemonHealth, limit: CallLimit, report: Callable[[Report], None]) -> None:
         self._readiness = readiness
         self._limit = limit
         self._report = report
@@ -93,7 +93,7 @@ class _Servers:
 
 
 @asynccontextmanager
-async def running(settings: Settings, report: Callable[[Report], None]) -> AsyncIterator[None]:
+async def running(settings: GrpcSettings, report: Callable[[Report], None]) -> AsyncIterator[None]:
     """
     Serves during the `with` block. The daemon does not have to run yet.
 
@@ -109,7 +109,7 @@ async def running(settings: Settings, report: Callable[[Report], None]) -> Async
         _beside(stack, lost.follow(report))
         nokia = nephio.served(planner, lost, expires=expires)
         services = [ipam.served(daemon, Watchers(aside)), purelb.served(daemon), nokia]
-        servers = _Servers(Readiness(aside), CallLimit(settings.calls_max), report)
+        servers = _Servers(DaemonHealth(aside), CallLimit(settings.calls_max), report)
         stack.push_async_callback(servers.aclose)
         places = []
         if (port := settings.tcp) is not None:
@@ -140,7 +140,7 @@ def _beside(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
     stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack keeps the task
 
 
-async def run(settings: Settings, report: Callable[[Report], None]) -> None:
+async def run(settings: GrpcSettings, report: Callable[[Report], None]) -> None:
     """Serves until SIGTERM or SIGINT. Raises as `running` does."""
     stopping = stop_event()
     async with running(settings, report):

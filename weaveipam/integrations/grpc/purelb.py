@@ -13,7 +13,7 @@ from weaveipam.core.protocol.values import LABEL_BYTES_MAX
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.handlers import Fields, Served
 from weaveipam.integrations.grpc.keys import Keys
-from weaveipam.integrations.grpc.purelb_store import Holder, Holdings
+from weaveipam.integrations.grpc.purelb_store import PoolService, ServiceStore
 from weaveipam.integrations.grpc.schemas import Message
 
 UINT64_MAX = (1 << 64) - 1
@@ -31,12 +31,12 @@ def served(daemon: Daemon) -> Served:
 class _Calls:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
-        self._holdings = Holdings()
+        self._holdings = ServiceStore()
 
     async def allocate(self, request: Message) -> Fields:
         service, wanted = _service(request.service), _wanted(request)
         _check_sharing_key(request.sharing_key)
-        holder = Holder(await Keys.of(self._daemon, request.pool), *service)
+        holder = PoolService(await Keys.of(self._daemon, request.pool), *service)
         if not wanted:
             usual = min(parse_range(text)[0] for text in holder.keys.ranges)
             wanted = dict.fromkeys(await self._holdings.addresses(holder) or [usual])
@@ -57,7 +57,7 @@ class _Calls:
             if error.reason != Reason.NO_SUCH_POOL:
                 raise
             return {}  # PureLB asks all external groups, and serves no Service while one of them refuses
-        await self._holdings.release(Holder(keys, *service), wanted)
+        await self._holdings.release(PoolService(keys, *service), wanted)
         return {}
 
     async def stats(self, request: Message) -> Fields:

@@ -34,7 +34,7 @@ SHARES_RANGE = "100:0:0:1::/64"
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class PoolService:
     """A Service in a pool."""
 
     keys: Keys
@@ -51,14 +51,14 @@ class Holder:
         return {"namespace": self.namespace, "service": self.name, **MANAGED}
 
 
-class Holdings:
+class ServiceStore:
     """Gives and takes addresses. Calls for one Service or sharing key run one after the other."""
 
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[tuple[str, ...], asyncio.Lock] = WeakValueDictionary()
 
     async def allocate(
-        self, holder: Holder, wanted: Mapping[Family, str | None], sharing_key: str
+        self, holder: PoolService, wanted: Mapping[Family, str | None], sharing_key: str
     ) -> list[str]:
         """
         Returns an address for each family: the one that the Service has, or a new one.
@@ -74,17 +74,17 @@ class Holdings:
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
             return await _to_its_end(self._allocate(holder, wanted, sharing_key))
 
-    async def release(self, holder: Holder, wanted: Mapping[Family, str | None]) -> None:
+    async def release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
         """Takes these addresses from a Service, if it has them. None: any. Raises `RefusedError`."""
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
             await _to_its_end(self._release(holder, wanted))
 
-    async def addresses(self, holder: Holder) -> dict[Family, str]:
+    async def addresses(self, holder: PoolService) -> dict[Family, str]:
         """What a Service has. Raises `RefusedError`."""
         return {family: address for family in Family if (address := await _address(holder, family))}
 
     async def _allocate(
-        self, holder: Holder, wanted: Mapping[Family, str | None], sharing_key: str
+        self, holder: PoolService, wanted: Mapping[Family, str | None], sharing_key: str
     ) -> list[str]:
         held = {family: address for family in wanted if (address := await _address(holder, family))}
         for family, address in held.items():
@@ -105,7 +105,7 @@ class Holdings:
             raise
         return [held[family] for family in wanted]
 
-    async def _take(self, holder: Holder, family: Family, address: str | None, sharing_key: str) -> str:
+    async def _take(self, holder: PoolService, family: Family, address: str | None, sharing_key: str) -> str:
         keys = holder.keys
         fields = {"pool": keys.pool, **({"address": address} if address else {"family": int(family)})}
         await self._drop(holder, family, None)  # a share without an address, left by a killed process
@@ -122,7 +122,7 @@ class Holdings:
             )
             return await keys.allocate(shared, labels, **fields)
 
-    async def _release(self, holder: Holder, wanted: Mapping[Family, str | None]) -> None:
+    async def _release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
         """Releases as much as it can, even if the daemon of one family is away."""
         refusals: list[DaemonError] = []
         for family, address in wanted.items():
@@ -133,7 +133,7 @@ class Holdings:
         if refusals:
             raise refusals[0]
 
-    async def _drop(self, holder: Holder, family: Family, address: str | None) -> None:
+    async def _drop(self, holder: PoolService, family: Family, address: str | None) -> None:
         keys = holder.keys
         own = await keys.find(holder.key(family))
         if own is None:
@@ -155,7 +155,7 @@ class Holdings:
         return self._locks.setdefault(name, asyncio.Lock())
 
 
-async def _address(holder: Holder, family: Family) -> str | None:
+async def _address(holder: PoolService, family: Family) -> str | None:
     """The address that a Service has, alone or with others."""
     entry = await holder.keys.find(holder.key(family))
     if entry is not None and SHARE_OF in entry.labels:

@@ -36,7 +36,7 @@ class Method:
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class ServiceSchema:
     """A service of a schema."""
 
     name: str
@@ -46,7 +46,7 @@ class Service:
 
 
 @functools.cache
-def load(file: str, name: str) -> Service:
+def load(file: str, name: str) -> ServiceSchema:
     """Returns the service with this full name, from a `.proto` file beside this module."""
     for compiled in _compile(file).file:
         DESCRIPTORS.Add(compiled)
@@ -59,20 +59,20 @@ def load(file: str, name: str) -> Service:
         )
         for method in DESCRIPTORS.FindServiceByName(name).methods
     }
-    return Service(name, methods)
+    return ServiceSchema(name, methods)
 
 
-def purelb() -> Service:
+def purelb() -> ServiceSchema:
     """The service of PureLB's external groups."""
     return load("purelb.proto", "purelb.ipam.v1.IPAM")
 
 
-def ipam() -> Service:
+def ipam() -> ServiceSchema:
     """Our own service."""
     return load("weaveipam.proto", "weaveipam.v1.IPAM")
 
 
-def nephio() -> Service:
+def nephio() -> ServiceSchema:
     """The service of Nokia's k8s-ipam."""
     return load("resource.proto", "resource.Resource")
 

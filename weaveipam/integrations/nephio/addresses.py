@@ -10,12 +10,12 @@ from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix
-from weaveipam.integrations.nephio.store import Store
+from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix
+from weaveipam.integrations.nephio.store import PlanStore
 from weaveipam.integrations.nephio.values import GATEWAY_LABEL, Claim
 
 
-async def fits(store: Store, plan: Plan, claim: Claim, held: Address) -> bool:
+async def fits(store: PlanStore, plan: InstancePlan, claim: Claim, held: Address) -> bool:
     """Whether a claim keeps its address."""
     if claim.is_prefix or held.labels.get(names.KIND) != claim.kind:
         return False
@@ -27,7 +27,7 @@ async def fits(store: Store, plan: Plan, claim: Claim, held: Address) -> bool:
     return held.ip in placement.selected_addresses(plan, claim, [target] if target else [])
 
 
-async def is_dangling(store: Store, plan: Plan, held: Address) -> bool:
+async def is_dangling(store: PlanStore, plan: InstancePlan, held: Address) -> bool:
     """Whether it refers to an address that its owner no longer has, and that others can get."""
     if not held.is_reference or any(held.ip == prefix.own_gateway for prefix in plan.around(held.ip)):
         return False
@@ -42,7 +42,9 @@ def _stored(claim: Claim, labels: Mapping[str, str], refers_to: Ip | None = None
     return stored | ({names.REFERS: str(refers_to)} if refers_to else {})
 
 
-async def update(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str], held: Address) -> Address:
+async def update(
+    store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: Address
+) -> Address:
     """Changes the labels of an address. The daemons cannot, so it is released and allocated again."""
     stored = _stored(claim, labels, held.ip if held.is_reference else None)
     if stored == held.labels:
@@ -55,7 +57,7 @@ async def update(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
     return await _allocate_at(store, plan, claim, stored, held.ip, list(PrefixKind))
 
 
-async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Address:
+async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
     """Gives an address to a claim that has nothing."""
     stored = _stored(claim, labels)
     if claim.static is not None:
@@ -86,7 +88,7 @@ async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
         raise
 
 
-async def _check_reachable(store: Store, plan: Plan, sources: Sequence[Prefix]) -> None:
+async def _check_reachable(store: PlanStore, plan: InstancePlan, sources: Sequence[PlanPrefix]) -> None:
     """Refuses if a silent daemon may have free addresses of some prefixes."""
     for source in sources:
         # Only the silent members matter, and the label keeps the list short.
@@ -94,8 +96,8 @@ async def _check_reachable(store: Store, plan: Plan, sources: Sequence[Prefix]) 
 
 
 async def _allocate_at(
-    store: Store,
-    plan: Plan,
+    store: PlanStore,
+    plan: InstancePlan,
     claim: Claim,
     stored: Mapping[str, str],
     address: Ip,
@@ -114,7 +116,7 @@ async def _allocate_at(
         raise PlanError(Reason.TAKEN, detail) from None
 
 
-async def _refer(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Address:
+async def _refer(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
     """Gives a claim that selects no prefix the static address that it selects."""
     statics = await store.claims(plan.instance, label=f"{names.STATIC}=true")
     selected = placement.selected_addresses(plan, claim, statics.found)
@@ -126,7 +128,7 @@ async def _refer(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
     return await store.allocate(plan.instance, names.key_of(claim.owner), _stored(claim, labels, address), ())
 
 
-async def note_gateway(store: Store, plan: Plan, held: Address, *, goes: bool = False) -> None:
+async def note_gateway(store: PlanStore, plan: InstancePlan, held: Address, *, goes: bool = False) -> None:
     """Notes in a network whether an address is its gateway, so that other claims need not search for it."""
     around = plan.around(held.ip)
     if held.is_reference or not around or around[0].kind is not PrefixKind.NETWORK:
@@ -137,14 +139,14 @@ async def note_gateway(store: Store, plan: Plan, held: Address, *, goes: bool = 
         await store.label(around[0], names.GATEWAY, host if is_gateway else None)
 
 
-async def delete(store: Store, plan: Plan, held: Address) -> None:
+async def delete(store: PlanStore, plan: InstancePlan, held: Address) -> None:
     """Releases an address, unless other claims refer to it."""
     await _check_unreferred(store, plan, held)
     await note_gateway(store, plan, held, goes=True)
     await store.release(plan.instance, [held])
 
 
-async def restore(store: Store, plan: Plan, held: Address) -> None:
+async def restore(store: PlanStore, plan: InstancePlan, held: Address) -> None:
     """Undoes `delete`. The cooldown has kept the address free, unless its prefix is full."""
     if held.is_reference:
         await store.allocate(plan.instance, held.key, held.labels, ())
@@ -153,7 +155,7 @@ async def restore(store: Store, plan: Plan, held: Address) -> None:
         await note_gateway(store, await store.plan(plan.instance), held)
 
 
-async def _check_unreferred(store: Store, plan: Plan, held: Address) -> None:
+async def _check_unreferred(store: PlanStore, plan: InstancePlan, held: Address) -> None:
     if names.STATIC not in held.labels:
         return
     listed = await store.claims(plan.instance, label=f"{names.REFERS}={held.ip}")

@@ -17,7 +17,7 @@ from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import Operator, Requirement
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.integrations.nephio.errors import PlanError
-from weaveipam.integrations.nephio.fields import Fields, invalid
+from weaveipam.integrations.nephio.fields import DocumentFields, invalid
 from weaveipam.integrations.nephio.values import (
     CLAIM,
     DEFAULT_NAMESPACE,
@@ -95,7 +95,7 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
 
     The labels `nephio.org/owner-*` name the object for which a program claims, as in k8s-ipam.
     """
-    top = Fields(document)
+    top = DocumentFields(document)
     spec = top.part("spec")
     labels = (top.part("metadata").part("labels"), spec.part("labels"))
     kind, *made_for = (labels[0].text(key) or labels[1].text(key) for key in OWNER_LABELS)
@@ -155,7 +155,7 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
 
 def is_query(document: object) -> bool:
     """Whether an IPClaim in a package only looks up. Raises PlanError."""
-    top = Fields(document)
+    top = DocumentFields(document)
     return kind_of(document) == CLAIM and ACTION in top.part("metadata").part("annotations").values
 
 
@@ -173,13 +173,13 @@ def read_query(document: object) -> Query:
     )
 
 
-def _top(document: object) -> Fields:
-    top = Fields(document).only("apiVersion", "kind", "metadata", "spec", "status")
+def _top(document: object) -> DocumentFields:
+    top = DocumentFields(document).only("apiVersion", "kind", "metadata", "spec", "status")
     top.part("metadata").only(*_METADATA)
     return top
 
 
-def _spec(top: Fields) -> Fields:
+def _spec(top: DocumentFields) -> DocumentFields:
     return top.part("spec").only(*_SPEC, *(_RETIRED_SPEC if _group(top.values) in RETIRED_GROUPS else ()))
 
 
@@ -236,7 +236,7 @@ def _dynamic(claim: Claim, length: int | None) -> Claim:
     return replace(claim, length=length, family=claim.family or (6 if family == 6 else None))  # noqa: PLR2004 - IPv6
 
 
-def _name(top: Fields) -> tuple[str, str]:
+def _name(top: DocumentFields) -> tuple[str, str]:
     about = top.part("metadata")
     if not about.text("name"):
         raise about.wrong("name", "is missing. Give the document a name")
@@ -247,18 +247,18 @@ def _group(document: Mapping[str, Any]) -> str:
     return str(document.get("apiVersion")).partition("/")[0]
 
 
-def _first_labels(top: Fields) -> dict[str, str]:
+def _first_labels(top: DocumentFields) -> dict[str, str]:
     spec = top.part("spec")
     network = {"nephio.org/network-name": spec.text("network")} if spec.text("network") else {}
     return network | top.part("metadata").labels("labels") | spec.labels("labels")
 
 
-def _hint(top: Fields) -> Interface | None:
+def _hint(top: DocumentFields) -> Interface | None:
     """The prefix in the status. A wrong one is ignored: the next status replaces it."""
     written = top.get("status")
     for key in written if isinstance(written, Mapping) else ():  # other programs can add their own fields
         if key not in _HINTS and did_you_mean(str(key), _HINTS):
-            Fields({key: None}, "status").only(*_HINTS)
+            DocumentFields({key: None}, "status").only(*_HINTS)
     with suppress(PlanError, ValueError):
         status = top.part("status")
         return ip_interface(status.text("prefix") or status.text("allocatedPrefix"))

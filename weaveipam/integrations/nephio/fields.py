@@ -54,7 +54,7 @@ def free_texts(labels: Mapping[str, str]) -> str:
     return json.dumps(texts, sort_keys=True, separators=(",", ":")) if texts else ""
 
 
-class Fields:
+class DocumentFields:
     """A mapping in a document. Missing fields and `null` are empty. All methods raise PlanError."""
 
     def __init__(self, values: object, path: str = "") -> None:
@@ -68,7 +68,7 @@ class Fields:
         """The refusal of a field. `problem` continues a sentence that begins with the field's name."""
         return invalid(f"The field {self._path}{key} {problem}.")
 
-    def only(self, *known: str) -> Fields:
+    def only(self, *known: str) -> DocumentFields:
         """Refuses other keys than these, and returns the mapping."""
         for key in self.values:
             if key not in known:
@@ -81,13 +81,13 @@ class Fields:
         """The value, unchecked."""
         return self.values.get(key)
 
-    def part(self, key: str) -> Fields:
+    def part(self, key: str) -> DocumentFields:
         """A mapping."""
-        return Fields(self.get(key), self._path + key)
+        return DocumentFields(self.get(key), self._path + key)
 
-    def parts(self, key: str) -> list[Fields]:
+    def parts(self, key: str) -> list[DocumentFields]:
         """A list of mappings."""
-        return [Fields(entry, f"{self._path}{key}[{at}]") for at, entry in enumerate(self._list(key))]
+        return [DocumentFields(entry, f"{self._path}{key}[{at}]") for at, entry in enumerate(self._list(key))]
 
     def text(self, key: str) -> str:
         """A text, without spaces around it."""

@@ -10,14 +10,14 @@ from weaveipam.core.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PA
 from weaveipam.core.protocol.selectors import Operator, Selector
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, order
+from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, order
 from weaveipam.integrations.nephio.values import GATEWAY_LABEL, NAME_LABEL, Block, Claim, Holding, Query
 
 KIND_LABEL = "nephio.org/prefix-kind"
 _GATEWAY = {GATEWAY_LABEL: "true", names.KIND: PrefixKind.NETWORK.value}
 
 
-def check_prefix(plan: Plan, claim: Claim, block: Block) -> None:
+def check_prefix(plan: InstancePlan, claim: Claim, block: Block) -> None:
     """Refuses a new prefix that does not fit the prefixes around it and inside it."""
     if any(block.overlaps(own) for own in (names.NAMES, names.RECORDS)):
         detail = (
@@ -38,7 +38,7 @@ def check_prefix(plan: Plan, claim: Claim, block: Block) -> None:
         raise _in_the_way(claim.kind, block, inside[0])
 
 
-def check_addresses_inside(new: Prefix, addresses: Iterable[Address]) -> None:
+def check_addresses_inside(new: PlanPrefix, addresses: Iterable[Address]) -> None:
     """Refuses a new prefix that cannot become the parent of the addresses that are in its place."""
     for address in addresses:
         is_host = address.labels.get(names.KIND) == new.kind == PrefixKind.NETWORK and not new.sets_aside(
@@ -49,8 +49,8 @@ def check_addresses_inside(new: Prefix, addresses: Iterable[Address]) -> None:
 
 
 def parent_of_address(
-    plan: Plan, kind: PrefixKind, address: Ip, allowed: Sequence[PrefixKind] = ()
-) -> Prefix:
+    plan: InstancePlan, kind: PrefixKind, address: Ip, allowed: Sequence[PrefixKind] = ()
+) -> PlanPrefix:
     """The prefix that gives out one particular address. `allowed` replaces the kinds that it may have."""
     what = f"The {kind} address {address}"
     parent = _parent(plan, ip_network(address), what, allowed or ADDRESS_PARENTS[kind])
@@ -59,7 +59,7 @@ def parent_of_address(
     return parent
 
 
-def _parent(plan: Plan, block: Block, what: str, allowed: Sequence[PrefixKind]) -> Prefix:
+def _parent(plan: InstancePlan, block: Block, what: str, allowed: Sequence[PrefixKind]) -> PlanPrefix:
     around, kinds = plan.around(block), " or ".join(allowed)
     if not around:
         raise PlanError(
@@ -76,7 +76,7 @@ def _parent(plan: Plan, block: Block, what: str, allowed: Sequence[PrefixKind]) 
     return around[0]
 
 
-def _in_the_way(kind: PrefixKind, block: Block, child: Prefix | Address) -> PlanError:
+def _in_the_way(kind: PrefixKind, block: Block, child: PlanPrefix | Address) -> PlanError:
     return PlanError(
         Reason.NESTING,
         f"The {kind} prefix {block} cannot be created around the {child}, which was claimed before. "
@@ -84,7 +84,7 @@ def _in_the_way(kind: PrefixKind, block: Block, child: Prefix | Address) -> Plan
     )
 
 
-def sources(plan: Plan, claim: Claim) -> list[Prefix]:
+def sources(plan: InstancePlan, claim: Claim) -> list[PlanPrefix]:
     """
     The prefixes that serve a dynamic claim, in the order in which they are tried.
 
@@ -98,7 +98,7 @@ def sources(plan: Plan, claim: Claim) -> list[Prefix]:
         and (claim.length is None or prefix.block.prefixlen < claim.length)
     ]
 
-    def rank(prefix: Prefix) -> tuple[int, int]:
+    def rank(prefix: PlanPrefix) -> tuple[int, int]:
         return source_kinds(claim).index(prefix.kind), prefix.block.version
 
     best = min(map(rank, fitting), default=None)
@@ -120,7 +120,7 @@ def source_kinds(claim: Claim) -> Sequence[PrefixKind]:
     return ADDRESS_SOURCES[claim.kind]
 
 
-def hint_kinds(plan: Plan, claim: Claim) -> Sequence[PrefixKind]:
+def hint_kinds(plan: InstancePlan, claim: Claim) -> Sequence[PrefixKind]:
     """The kinds that can give back an address. k8s-ipam also takes network addresses from aggregates."""
     named = plan.at(claim.hint.network) if claim.hint else None
     return (
@@ -128,7 +128,7 @@ def hint_kinds(plan: Plan, claim: Claim) -> Sequence[PrefixKind]:
     )
 
 
-def no_source(plan: Plan, claim: Claim) -> PlanError:
+def no_source(plan: InstancePlan, claim: Claim) -> PlanError:
     """The refusal of a dynamic claim that has no `sources`."""
     selected = f" matches the selector {claim.selector}" if claim.selector.requirements else " exists"
     if not plan.matching(claim.selector):
@@ -140,7 +140,7 @@ def no_source(plan: Plan, claim: Claim) -> PlanError:
     return PlanError(Reason.NO_PARENT, f"{detail}. Create such a prefix, or change the claim.")
 
 
-def no_room(claim: Claim, full: Sequence[Prefix]) -> PlanError:
+def no_room(claim: Claim, full: Sequence[PlanPrefix]) -> PlanError:
     """The refusal of a dynamic claim whose `sources` are full."""
     wanted = "address" if claim.length is None else f"/{claim.length}"
     others = f", nor in {len(full) - 1} more matching prefixes" if full[1:] else ""
@@ -148,7 +148,7 @@ def no_room(claim: Claim, full: Sequence[Prefix]) -> PlanError:
     return PlanError(Reason.EXHAUSTED, detail)
 
 
-def indexed(source: Prefix, claim: Claim, index: int) -> Block:
+def indexed(source: PlanPrefix, claim: Claim, index: int) -> Block:
     """The address or block with a number in a prefix."""
     bits = source.block.max_prefixlen
     length = bits if claim.length is None else claim.length
@@ -171,7 +171,7 @@ def _range(block: Block) -> Range:
     return Range(int(block[0]), int(block[0]) + block.num_addresses)
 
 
-def suits(plan: Plan, claim: Claim, block: Block) -> bool:
+def suits(plan: InstancePlan, claim: Claim, block: Block) -> bool:
     """Whether a claim may keep a block or an address, or get it back."""
     if claim.static is not None:
         return block == (claim.static.network if claim.is_prefix else ip_network(claim.static.ip))
@@ -190,7 +190,7 @@ def suits(plan: Plan, claim: Claim, block: Block) -> bool:
     )
 
 
-def selected_addresses(plan: Plan, claim: Claim, statics: Iterable[Address]) -> list[Ip]:
+def selected_addresses(plan: InstancePlan, claim: Claim, statics: Iterable[Address]) -> list[Ip]:
     """
     The addresses of others that a claim selects by their labels, in order.
 
@@ -206,7 +206,7 @@ def selected_addresses(plan: Plan, claim: Claim, statics: Iterable[Address]) -> 
     ]
 
 
-def _selected(plan: Plan, claim: Claim | Query, addresses: Iterable[Address]) -> list[Address]:
+def _selected(plan: InstancePlan, claim: Claim | Query, addresses: Iterable[Address]) -> list[Address]:
     """An address also has the labels of its parent, but the selector must name one of its own."""
     named = {requirement.key for requirement in claim.selector.requirements}
     gateways = [
@@ -225,16 +225,16 @@ def _selected(plan: Plan, claim: Claim | Query, addresses: Iterable[Address]) ->
     return sorted(found, key=lambda address: order(ip_network(address.ip)))
 
 
-def is_selected(plan: Plan, selector: Selector, held: Prefix | Address) -> bool:
+def is_selected(plan: InstancePlan, selector: Selector, held: PlanPrefix | Address) -> bool:
     """Whether a selector matches a prefix or an address, or a prefix around it."""
-    own = plan.labels_of(held) if isinstance(held, Prefix) else plan.labels_of_address(held)
-    around = plan.around(held.block if isinstance(held, Prefix) else held.ip)
+    own = plan.labels_of(held) if isinstance(held, PlanPrefix) else plan.labels_of_address(held)
+    around = plan.around(held.block if isinstance(held, PlanPrefix) else held.ip)
     return any(selector.matches(labels) for labels in (own, *map(plan.labels_of, around)))
 
 
-def answer(plan: Plan, query: Query, addresses: Iterable[Address]) -> Holding | None:
+def answer(plan: InstancePlan, query: Query, addresses: Iterable[Address]) -> Holding | None:
     """The lowest prefix or address that a query selects. An empty selector selects nothing."""
-    found: Sequence[Prefix | Address]
+    found: Sequence[PlanPrefix | Address]
     if query.is_prefix:
         matching = plan.matching(query.selector) if query.selector.requirements else []
         found = [prefix for prefix in matching if query.family in {None, prefix.block.version}]

@@ -21,7 +21,7 @@ SELECTORS_MAX = 1024
 
 
 @dataclass(frozen=True)
-class Prefix:
+class PlanPrefix:
     """A pool with a kind."""
 
     pool: str
@@ -106,41 +106,41 @@ def order(block: Block) -> tuple[int, int, int]:
     return block.version, int(block.network_address), block.prefixlen
 
 
-class Plan:
+class InstancePlan:
     """The prefixes of one instance at one time."""
 
-    def __init__(self, instance: InstanceName, prefixes: Iterable[Prefix]) -> None:
+    def __init__(self, instance: InstanceName, prefixes: Iterable[PlanPrefix]) -> None:
         self.instance = instance
         self.prefixes = sorted(prefixes, key=lambda prefix: order(prefix.block))
         self._by_pool = {prefix.pool: prefix for prefix in self.prefixes}
         self._by_place = {order(prefix.block): prefix for prefix in self.prefixes}
         self._lengths = sorted({prefix.block.prefixlen for prefix in self.prefixes}, reverse=True)
-        self._matching: dict[Selector, list[Prefix]] = {}
+        self._matching: dict[Selector, list[PlanPrefix]] = {}
 
     @cached_property
     def digest(self) -> str:
         """Differs if a prefix differs."""
         return names.digest([(str(prefix), prefix.labels) for prefix in self.prefixes])
 
-    def of(self, owner: Owner) -> Prefix | None:
+    def of(self, owner: Owner) -> PlanPrefix | None:
         """The prefix of an owner."""
         return self._by_pool.get(names.pool_of(self.instance, owner))
 
-    def at(self, block: Block) -> Prefix | None:
+    def at(self, block: Block) -> PlanPrefix | None:
         """The prefix with exactly these addresses."""
         return self._by_place.get(order(block))
 
-    def around(self, place: Block | Ip) -> list[Prefix]:
+    def around(self, place: Block | Ip) -> list[PlanPrefix]:
         """The larger prefixes that contain a block or an address, the parent first."""
         block = ip_network(place)
         blocks = (block.supernet(new_prefix=length) for length in self._lengths if length < block.prefixlen)
         return [prefix for outer in blocks if (prefix := self.at(outer))]
 
-    def inside(self, block: Block) -> list[Prefix]:
+    def inside(self, block: Block) -> list[PlanPrefix]:
         """The smaller prefixes in a block, outer ones first."""
         return [prefix for prefix in self.prefixes if prefix.block != block and covers(block, prefix.block)]
 
-    def is_filled(self, prefix: Prefix) -> bool:
+    def is_filled(self, prefix: PlanPrefix) -> bool:
         """Whether all addresses of a prefix are in other prefixes."""
         return self._given_away[prefix.pool] == prefix.block.num_addresses
 
@@ -153,11 +153,13 @@ class Plan:
                 sizes[parent.pool] += prefix.block.num_addresses
         return sizes
 
-    def without(self, gone: Prefix) -> Plan:
+    def without(self, gone: PlanPrefix) -> InstancePlan:
         """The plan after the deletion of a prefix and all that it contains."""
-        return Plan(self.instance, (other for other in self.prefixes if not covers(gone.block, other.block)))
+        return InstancePlan(
+            self.instance, (other for other in self.prefixes if not covers(gone.block, other.block))
+        )
 
-    def labels_of(self, prefix: Prefix) -> dict[str, str]:
+    def labels_of(self, prefix: PlanPrefix) -> dict[str, str]:
         """The labels that selectors see. That of the gateway belongs to one address, not to the prefix."""
         labels = names.users_labels(prefix.labels)
         labels.pop(GATEWAY_LABEL, None)
@@ -171,7 +173,7 @@ class Plan:
         system = names.system_labels(self.instance, owner, PrefixKind(kind), around[0].block)
         return self.labels_of(around[0]) | names.users_labels(address.labels) | system
 
-    def matching(self, selector: Selector) -> list[Prefix]:
+    def matching(self, selector: Selector) -> list[PlanPrefix]:
         """The prefixes with some labels, in the order of their addresses."""
         if selector not in self._matching:
             if len(self._matching) >= SELECTORS_MAX:
@@ -180,10 +182,10 @@ class Plan:
             self._matching[selector] = found
         return self._matching[selector]
 
-    def holding(self, owner: Owner, held: Prefix | Address) -> Holding:
+    def holding(self, owner: Owner, held: PlanPrefix | Address) -> Holding:
         """The answer for the owner of a prefix or an address."""
-        around = self.around(held.block if isinstance(held, Prefix) else held.ip)
-        if isinstance(held, Prefix):
+        around = self.around(held.block if isinstance(held, PlanPrefix) else held.ip)
+        if isinstance(held, PlanPrefix):
             text = f"{held.block[int(held.labels.get(names.HOST, 0))]}/{held.block.prefixlen}"
             gateway = held.own_gateway
         elif around and held.labels.get(names.KIND) == PrefixKind.NETWORK:

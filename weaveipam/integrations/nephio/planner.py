@@ -15,9 +15,9 @@ from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import addresses, names, placement, prefixes
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.plan import Address, Plan, Prefix
+from weaveipam.integrations.nephio.plan import Address, InstancePlan, PlanPrefix
 from weaveipam.integrations.nephio.preview import Preview
-from weaveipam.integrations.nephio.store import Listed, Store
+from weaveipam.integrations.nephio.store import Listed, PlanStore
 from weaveipam.integrations.nephio.values import (
     INSTANCE,
     Claim,
@@ -48,7 +48,7 @@ class Planner:
 
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
-        self._store = Store(daemon)
+        self._store = PlanStore(daemon)
         self._locks: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
 
     async def create_instance(self, instance: Instance, *, prune: bool = False) -> list[Holding]:
@@ -166,11 +166,13 @@ class Planner:
             if prefix.owner.kind == INSTANCE and prefix.owner not in listed:
                 await self._delete(instance.name, prefix.owner)
 
-    async def _held(self, plan: Plan, owner: Owner, *, is_sure: bool = True) -> Prefix | Address | None:
+    async def _held(
+        self, plan: InstancePlan, owner: Owner, *, is_sure: bool = True
+    ) -> PlanPrefix | Address | None:
         return plan.of(owner) or await self._store.held(plan.instance, owner, is_sure=is_sure)
 
-    async def _fits(self, plan: Plan, claim: Claim, held: Prefix | Address) -> bool:
-        if isinstance(held, Prefix):
+    async def _fits(self, plan: InstancePlan, claim: Claim, held: PlanPrefix | Address) -> bool:
+        if isinstance(held, PlanPrefix):
             return prefixes.fits(plan, claim, held)
         return await addresses.fits(self._store, plan, claim, held)
 
@@ -206,7 +208,7 @@ class Planner:
             await store.start_timer(claim.instance, claim.owner, ttl_s)
             labels[names.EXPIRES] = "true"
         if held is not None and not await self._fits(plan, claim, held):
-            if isinstance(held, Prefix) or not await addresses.is_dangling(store, plan, held):
+            if isinstance(held, PlanPrefix) or not await addresses.is_dangling(store, plan, held):
                 return await self._replace(plan, claim, labels, held)
             await self._give_up(plan, held)
             held = None
@@ -218,13 +220,13 @@ class Planner:
         if held is None or not await self._fits(plan, claim, held):
             await self._preview(plan, claim, held)
 
-    async def _preview(self, plan: Plan, claim: Claim, held: Prefix | Address | None) -> None:
+    async def _preview(self, plan: InstancePlan, claim: Claim, held: PlanPrefix | Address | None) -> None:
         preview = Preview(self._daemon, plan, held)
         create = prefixes.create if claim.is_prefix else addresses.create
         await create(preview, preview.remaining, claim, names.owner_labels(claim.owner) | dict(claim.labels))
 
     async def _replace(
-        self, plan: Plan, claim: Claim, labels: Mapping[str, str], held: Prefix | Address
+        self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: PlanPrefix | Address
     ) -> Holding:
         """An owner can have only one prefix or address. So the new one is tried before the old one goes."""
         await self._preview(plan, claim, held)
@@ -233,18 +235,18 @@ class Planner:
             return await self._store_claim(await self._store.plan(claim.instance), claim, labels, None)
         except (PlanError, DaemonError):  # another client was faster, or a daemon is away
             with suppress(PlanError, DaemonError):
-                if isinstance(held, Prefix):
+                if isinstance(held, PlanPrefix):
                     await prefixes.restore(self._store, plan, held)
                 else:
                     await addresses.restore(self._store, plan, held)
             raise
 
     async def _store_claim(
-        self, plan: Plan, claim: Claim, labels: Mapping[str, str], held: Prefix | Address | None
+        self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: PlanPrefix | Address | None
     ) -> Holding:
         """Updates what the owner has and keeps, or creates what it asks for."""
         store = self._store
-        if isinstance(held, Prefix):
+        if isinstance(held, PlanPrefix):
             prefix = prefixes.wanted(claim, held.block, labels, held)
             await prefixes.update(store, plan, held, prefix)
             return plan.holding(claim.owner, prefix)
@@ -262,8 +264,8 @@ class Planner:
         if plan is not None and (held := await self._held(plan, owner)):
             await self._give_up(plan, held)
 
-    async def _give_up(self, plan: Plan, held: Prefix | Address) -> None:
-        if isinstance(held, Prefix):
+    async def _give_up(self, plan: InstancePlan, held: PlanPrefix | Address) -> None:
+        if isinstance(held, PlanPrefix):
             await prefixes.delete(self._store, plan, held)
         else:
             await addresses.delete(self._store, plan, held)
@@ -276,14 +278,14 @@ class Planner:
         there = {address.ip for address in found if names.STATIC in address.labels}
         there.update(prefix.own_gateway for prefix in plan.prefixes if prefix.own_gateway)
         valid = [address for address in found if not address.is_reference or address.ip in there]
-        entries: list[Prefix | Address] = [*plan.prefixes, *valid]
+        entries: list[PlanPrefix | Address] = [*plan.prefixes, *valid]
         return [plan.holding(held.owner, held) for held in entries if held.owner]
 
     async def _overdue(self, instance: InstanceName) -> list[Owner]:
         plan = (await self._store.plans()).get(instance)
         if plan is None:
             return []
-        entries: list[Prefix | Address] = [
+        entries: list[PlanPrefix | Address] = [
             *(await self._store.claims(instance, label=f"{names.EXPIRES}=true")).found,
             *(prefix for prefix in plan.prefixes if names.EXPIRES in prefix.labels),
         ]

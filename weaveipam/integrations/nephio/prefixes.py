@@ -7,27 +7,29 @@ from dataclasses import replace
 
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.plan import Plan, Prefix
-from weaveipam.integrations.nephio.store import Store
+from weaveipam.integrations.nephio.plan import InstancePlan, PlanPrefix
+from weaveipam.integrations.nephio.store import PlanStore
 from weaveipam.integrations.nephio.values import Block, Claim
 
 
-def fits(plan: Plan, claim: Claim, held: Prefix) -> bool:
+def fits(plan: InstancePlan, claim: Claim, held: PlanPrefix) -> bool:
     """Whether a claim keeps its prefix."""
     return claim.is_prefix and held.kind is claim.kind and placement.suits(plan, claim, held.block)
 
 
-def wanted(claim: Claim, block: Block, labels: Mapping[str, str], held: Prefix | None = None) -> Prefix:
+def wanted(
+    claim: Claim, block: Block, labels: Mapping[str, str], held: PlanPrefix | None = None
+) -> PlanPrefix:
     """The prefix that a claim should have. `held` is the one with the same block that it has."""
     stored = dict(labels)
     if claim.static is not None and (host := int(claim.static.ip) - int(block[0])):
         stored[names.HOST] = str(host)
     if held is not None and names.GATEWAY in held.labels:
         stored[names.GATEWAY] = held.labels[names.GATEWAY]
-    return Prefix(names.pool_of(claim.instance, claim.owner), claim.kind, block, stored)
+    return PlanPrefix(names.pool_of(claim.instance, claim.owner), claim.kind, block, stored)
 
 
-async def update(store: Store, plan: Plan, held: Prefix, new: Prefix) -> None:
+async def update(store: PlanStore, plan: InstancePlan, held: PlanPrefix, new: PlanPrefix) -> None:
     """Changes the labels and the own address of a prefix. Everything inside it stays."""
     own = new.own_address
     if own is not None and own != held.own_address and (user := await store.user(plan.instance, own)):
@@ -37,7 +39,7 @@ async def update(store: Store, plan: Plan, held: Prefix, new: Prefix) -> None:
         await store.put(plan.instance, new, exists=True)
 
 
-async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, str]) -> Prefix:
+async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> PlanPrefix:
     """Creates the prefix of a claim that has nothing."""
     if claim.static is not None:
         return await _create_at(store, plan, claim, wanted(claim, claim.static.network, labels))
@@ -50,7 +52,7 @@ async def create(store: Store, plan: Plan, claim: Claim, labels: Mapping[str, st
     return await _create_at(store, plan, claim, wanted(claim, await _choose(store, plan, claim), labels))
 
 
-async def _choose(store: Store, plan: Plan, claim: Claim) -> Block:
+async def _choose(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
     assert claim.length is not None, "a dynamic prefix has a length"
     sources = placement.sources(plan, claim)
     if not sources:
@@ -72,7 +74,7 @@ async def _choose(store: Store, plan: Plan, claim: Claim) -> Block:
     raise placement.no_room(claim, sources)
 
 
-async def _create_at(store: Store, plan: Plan, claim: Claim, new: Prefix) -> Prefix:
+async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: PlanPrefix) -> PlanPrefix:
     placement.check_prefix(plan, claim, new.block)
     outer = plan.around(new.block)[:1]
     found = (await store.addresses(plan.instance, new.block)).complete() if outer else []
@@ -90,13 +92,13 @@ async def _create_at(store: Store, plan: Plan, claim: Claim, new: Prefix) -> Pre
     return new
 
 
-async def restore(store: Store, plan: Plan, held: Prefix) -> None:
+async def restore(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None:
     """Creates a deleted prefix again, without what it contained."""
     labels = {name: value for name, value in held.labels.items() if name != names.GATEWAY}
     await store.put(plan.instance, replace(held, labels=labels))
 
 
-async def delete(store: Store, plan: Plan, held: Prefix) -> None:
+async def delete(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None:
     """Deletes a prefix with all prefixes and addresses in it, and the references to these."""
     nested = [*reversed(plan.inside(held.block)), held]
     inside = (await store.addresses(plan.instance, held.block)).complete()

@@ -9,12 +9,12 @@ from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.errors import RefusedError
 from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
-from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, covers
-from weaveipam.integrations.nephio.store import Listed, Store
+from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, covers
+from weaveipam.integrations.nephio.store import Listed, PlanStore
 from weaveipam.integrations.nephio.values import Block, InstanceName
 
 
-class Preview(Store):
+class Preview(PlanStore):
     """
     The store for a trial of `addresses.create` or `prefixes.create`, without what the owner would give up.
 
@@ -22,13 +22,13 @@ class Preview(Store):
     as free, so that this daemon stops no change.
     """
 
-    def __init__(self, daemon: Daemon, plan: Plan, gone: Prefix | Address | None) -> None:
+    def __init__(self, daemon: Daemon, plan: InstancePlan, gone: PlanPrefix | Address | None) -> None:
         super().__init__(daemon)
-        self.remaining = plan.without(gone) if isinstance(gone, Prefix) else plan
+        self.remaining = plan.without(gone) if isinstance(gone, PlanPrefix) else plan
         self._gone = gone
 
     async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
-        """As in `Store`."""
+        """As in `PlanStore`."""
         listed = await super().addresses(instance, block, **filters)
         return listed._replace(found=[address for address in listed.found if not self._is_gone(address)])
 
@@ -37,7 +37,7 @@ class Preview(Store):
         instance: InstanceName,
         key: str,
         labels: Mapping[str, str],
-        parents: Sequence[Prefix],
+        parents: Sequence[PlanPrefix],
         address: Ip | None = None,
     ) -> Address:
         """Only checks that the address is free, or that a parent has room. The result has no real address."""
@@ -49,7 +49,7 @@ class Preview(Store):
             raise RefusedError(Refusal.EXHAUSTED, f"The {parents[0]} is full.")
         return Address(key, "", names.RECORDS, labels)
 
-    async def put(self, instance: InstanceName, prefix: Prefix, *, exists: bool = False) -> None:
+    async def put(self, instance: InstanceName, prefix: PlanPrefix, *, exists: bool = False) -> None:
         """Does nothing."""
 
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
@@ -58,7 +58,7 @@ class Preview(Store):
     def _is_gone(self, address: Address) -> bool:
         return self._gone is not None and covers(self._gone.block, address.block)
 
-    async def _has_room(self, parents: Sequence[Prefix]) -> bool:
+    async def _has_room(self, parents: Sequence[PlanPrefix]) -> bool:
         for parent in parents:
             block = parent.block
             special = (block[0], block[-1], parent.own_address or block[0])

@@ -17,7 +17,7 @@ from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.state.sticky_names import name_address
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.plan import Address, Ip, Plan, Prefix, order
+from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, order
 from weaveipam.integrations.nephio.values import Block, InstanceName, Owner
 
 AT_ONCE = 16
@@ -38,7 +38,7 @@ class Listed(NamedTuple):
         return self.found
 
 
-class Store:
+class PlanStore:
     """One daemon. Methods raise its RefusedError, and PlanError if members do not answer."""
 
     def __init__(self, daemon: Daemon) -> None:
@@ -52,7 +52,7 @@ class Store:
         """At which the pools were read."""
         self._pools: Mapping[str, list[Pool]] = {}
         """By network."""
-        self._plans: dict[InstanceName, Plan] = {}
+        self._plans: dict[InstanceName, InstancePlan] = {}
 
     async def revision(self) -> str:
         """Changes with each decision of the members. A new cluster has other electors."""
@@ -60,7 +60,7 @@ class Store:
         self.electors = names.digest(roll_call["electors"])
         return names.digest(roll_call["decisions"], roll_call["electors"])
 
-    async def plans(self) -> Mapping[InstanceName, Plan]:
+    async def plans(self) -> Mapping[InstanceName, InstancePlan]:
         """All instances. The pools are only read again after a decision."""
         async with self._reading:
             revision = await self.revision()
@@ -76,7 +76,7 @@ class Store:
                 self._revision, self._pools = revision, dict(pools)
             return self._plans
 
-    async def plan(self, instance: InstanceName) -> Plan:
+    async def plan(self, instance: InstanceName) -> InstancePlan:
         """The prefixes of an instance, which must exist."""
         if plan := (await self.plans()).get(instance):
             return plan
@@ -119,7 +119,7 @@ class Store:
                 return pool["name"]
         return None
 
-    async def put(self, instance: InstanceName, prefix: Prefix, *, exists: bool = False) -> None:
+    async def put(self, instance: InstanceName, prefix: PlanPrefix, *, exists: bool = False) -> None:
         """Creates the pool of a prefix, or replaces it."""
         table = _table(instance, prefix.pool, prefix.block, prefix.labels)
         table |= {"kind": prefix.kind.value, "order": "sequential"}
@@ -132,7 +132,7 @@ class Store:
         else:
             await self._daemon.create_pool(table)
 
-    async def label(self, prefix: Prefix, name: str, value: str | None) -> None:
+    async def label(self, prefix: PlanPrefix, name: str, value: str | None) -> None:
         """Sets or removes one label of a prefix."""
         await self._daemon.patch_pool(prefix.pool, {"labels": {name: value}})
 
@@ -187,7 +187,7 @@ class Store:
         instance: InstanceName,
         key: str,
         labels: Mapping[str, str],
-        parents: Sequence[Prefix],
+        parents: Sequence[PlanPrefix],
         address: Ip | None = None,
     ) -> Address:
         """Allocates an address of the first parent that has one. Without parents, it stores a reference."""
@@ -229,16 +229,16 @@ def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str,
     }
 
 
-def _plan(pools: Sequence[Pool]) -> Plan | None:
+def _plan(pools: Sequence[Pool]) -> InstancePlan | None:
     """The plan in the pools of one network, if that is an instance."""
     marks = (names.instance_in(_labels(pool)) for pool in pools if not pool["kind"])
     instance = next(filter(None, marks), None)
-    return Plan(instance, _prefixes(pools)) if instance else None
+    return InstancePlan(instance, _prefixes(pools)) if instance else None
 
 
-def _prefixes(pools: Iterable[Pool]) -> list[Prefix]:
+def _prefixes(pools: Iterable[Pool]) -> list[PlanPrefix]:
     return [
-        Prefix(pool["name"], PrefixKind(pool["kind"]), ip_network(pool["ranges"][0]), _labels(pool))
+        PlanPrefix(pool["name"], PrefixKind(pool["kind"]), ip_network(pool["ranges"][0]), _labels(pool))
         for pool in pools
         if pool["kind"] in list(PrefixKind)
     ]

@@ -19,7 +19,7 @@ _NO_HOSTS = ip_network("100::/63")
 """The pools of names and of shares. Their addresses only number the entries."""
 
 
-class Place(NamedTuple):
+class RecordPlace(NamedTuple):
     """What only one record should have."""
 
     path: str
@@ -39,7 +39,7 @@ class Place(NamedTuple):
         return cls.of(path, vrf_of(record), record[FIELDS[path]])
 
 
-class Entry(NamedTuple):
+class RecordContent(NamedTuple):
     """The fields of a record that the mirror keeps equal. Users may change all others."""
 
     cidr: str
@@ -51,7 +51,7 @@ class Entry(NamedTuple):
         return cls(str(ip_interface(record[FIELDS[path]])), record["description"])
 
 
-class Difference(NamedTuple):
+class Discrepancy(NamedTuple):
     """One thing in which NetBox and the cluster differ."""
 
     kind: str
@@ -63,9 +63,9 @@ class Difference(NamedTuple):
 
 async def read_entries(
     daemon: Daemon, config: NetBoxConfig, mark: Mark, pools: list[str | None]
-) -> tuple[dict[Place, Entry], list[str]]:
+) -> tuple[dict[RecordPlace, RecordContent], list[str]]:
     """The entries for the allocations in pools (None: all), and members that did not answer."""
-    entries: dict[Place, Entry] = {}
+    entries: dict[RecordPlace, RecordContent] = {}
     silent: set[str] = set()
     for pool in pools:
         async for kind, item in daemon.stream_allocations(pool):
@@ -78,14 +78,16 @@ async def read_entries(
     return entries, sorted(silent)
 
 
-def _entries(allocation: Document, pool: str | None, vrf: str, mark: Mark) -> Iterator[tuple[Place, Entry]]:
+def _entries(
+    allocation: Document, pool: str | None, vrf: str, mark: Mark
+) -> Iterator[tuple[RecordPlace, RecordContent]]:
     description = mark.describe(_user_of(allocation))
     for given in allocation["addresses"]:
         if pool in {None, given["pool"]} and ip_address(given["address"]) not in _NO_HOSTS:
             is_block = "/" in given["range"]
             cidr = given["range"] if is_block else f"{given['address']}/{given['prefix_length']}"
-            place = Place.of(PREFIXES if is_block else ADDRESSES, vrf, cidr)
-            yield place, Entry(str(ip_interface(cidr)), description)
+            place = RecordPlace.of(PREFIXES if is_block else ADDRESSES, vrf, cidr)
+            yield place, RecordContent(str(ip_interface(cidr)), description)
 
 
 def _user_of(allocation: Document) -> str:

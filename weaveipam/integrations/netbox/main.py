@@ -13,10 +13,10 @@ from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox.client import NetBox
-from weaveipam.integrations.netbox.entries import Difference
+from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.mirror import Mirror
 from weaveipam.integrations.netbox.source import Supply, read_pools
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 FAILURES = (ManagerError, DaemonError)
 """The errors of NetBox and of the daemon."""
@@ -31,7 +31,7 @@ IDLE_RATIO = 10
 class Synchroniser:
     """Keeps one cluster and NetBox in step."""
 
-    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, log: Log) -> None:
+    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, log: PlainLog) -> None:
         self._config = config
         self._netbox = netbox
         self._daemon = daemon
@@ -62,10 +62,10 @@ class Synchroniser:
             await self._round("mirror", self._reflect)
         return list(dict.fromkeys(problem for part in self.problems.values() for problem in part))
 
-    async def differences(self) -> list[Difference]:
+    async def differences(self) -> list[Discrepancy]:
         """Compares, and changes nothing. Raises one of `FAILURES`."""
         await self._identify()
-        found: list[Difference] = []
+        found: list[Discrepancy] = []
         pools = await read_pools(self._daemon)
         for supply in self._supplies:
             found += await supply.differences(pools)
@@ -73,9 +73,9 @@ class Synchroniser:
             await self.mirror.read_cluster()
             await self.mirror.read_netbox()
             found += await self.mirror.differences()
-            found += [Difference("no-pool", "", "", problem) for problem in self._unknown_pools()]
+            found += [Discrepancy("no-pool", "", "", problem) for problem in self._unknown_pools()]
         if pools.silent:
-            found.append(Difference("unanswered", "", "", f"{', '.join(pools.silent)} did not answer"))
+            found.append(Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not answer"))
         return found
 
     async def _repeat(self, part: str, work: Callable[[], Awaitable[list[str]]]) -> None:

@@ -24,7 +24,13 @@ from weaveipam.integrations.netbox.client import (
     lacking_fields,
     new_fields,
 )
-from weaveipam.integrations.netbox.entries import FIELDS, Difference, Entry, Place, read_entries
+from weaveipam.integrations.netbox.entries import (
+    FIELDS,
+    Discrepancy,
+    RecordContent,
+    RecordPlace,
+    read_entries,
+)
 from weaveipam.integrations.netbox.marks import Mark
 
 BATCH = 50
@@ -40,13 +46,13 @@ class Mirror:
         self._netbox = netbox
         self._daemon = daemon
         self._mark = Mark.of(name)
-        self._wanted: dict[Place, Entry] = {}
-        self._stored: dict[Place, dict[int, Entry]] = {}
+        self._wanted: dict[RecordPlace, RecordContent] = {}
+        self._stored: dict[RecordPlace, dict[int, RecordContent]] = {}
         """Our records in NetBox, by their id."""
         self._stored_until = 0.0
-        self._blocked: dict[Place, Difference] = {}
+        self._blocked: dict[RecordPlace, Discrepancy] = {}
         """What cannot be written. It is tried again when all records are read again."""
-        self._interrupted: set[Place] = set()
+        self._interrupted: set[RecordPlace] = set()
         self._ids: dict[tuple[str, str], int] = {}
         self.hold = ""
         """Why nothing may be deleted. Empty: the list of allocations is complete."""
@@ -75,23 +81,23 @@ class Mirror:
         """Reads all of our records, if the copy is too old."""
         if time.monotonic() < self._stored_until:
             return
-        stored: dict[Place, dict[int, Entry]] = {}
+        stored: dict[RecordPlace, dict[int, RecordContent]] = {}
         for path in FIELDS:
             for record in await self._netbox.records(path, self._mark.filters, self._mark.is_on):
-                place = Place.of_record(path, record)
-                stored.setdefault(place, {})[record["id"]] = Entry.of_record(path, record)
+                place = RecordPlace.of_record(path, record)
+                stored.setdefault(place, {})[record["id"]] = RecordContent.of_record(path, record)
         self._stored, self._blocked, self._ids = stored, {}, {}
         self._stored_until = time.monotonic() + self._config.verify_interval
 
-    def backlog(self) -> list[Place]:
+    def backlog(self) -> list[RecordPlace]:
         """The places that differ, and can be written."""
         return [place for place in self._differing() if place not in self._blocked]
 
-    def blocked(self) -> list[Difference]:
+    def blocked(self) -> list[Discrepancy]:
         """The places that NetBox has refused, or where it has a record of somebody else."""
         return list(self._blocked.values())
 
-    async def differences(self) -> list[Difference]:
+    async def differences(self) -> list[Discrepancy]:
         """All differences. It looks up the missing addresses in NetBox, and changes nothing."""
         for batch in _batches(place for place in self.backlog() if place not in self._stored):
             await self._read_again(batch)
@@ -109,13 +115,13 @@ class Mirror:
             await self._write([place for place in batch if place not in self._blocked], records)
         self._interrupted.clear()
 
-    def _differing(self) -> Iterator[Place]:
+    def _differing(self) -> Iterator[RecordPlace]:
         for place, entry in self._wanted.items():
             if list(self._stored.get(place, {}).values()) != [entry]:
                 yield place
         yield from (place for place in self._stored if place not in self._wanted)
 
-    def _difference(self, place: Place) -> Difference:
+    def _difference(self, place: RecordPlace) -> Discrepancy:
         wanted, stored = self._wanted.get(place), list(self._stored.get(place, {}).values())
         if wanted is None:
             kind, detail = ("held", self.hold) if self.hold else ("stale", stored[0].description)
@@ -123,33 +129,33 @@ class Mirror:
             kind, detail = "missing", wanted.description
         else:
             kind, detail = "changed", f"{' '.join(wanted)}; NetBox has {', '.join(map(' '.join, stored))}"
-        return Difference(kind, place.address, place.vrf, detail)
+        return Discrepancy(kind, place.address, place.vrf, detail)
 
-    async def _read_again(self, batch: Sequence[Place]) -> dict[int, Record]:
+    async def _read_again(self, batch: Sequence[RecordPlace]) -> dict[int, Record]:
         """Returns the records at these places, by their id."""
         path = batch[0].path
         records = await self._netbox.records(
             path,
             {FIELDS[path]: [place.address for place in batch]},
-            lambda record: Place.of_record(path, record) in batch,
+            lambda record: RecordPlace.of_record(path, record) in batch,
         )
         for place in batch:
             self._stored.pop(place, None)
         self._keep(path, filter(self._mark.is_on, records))
         for record in records:
-            place = Place.of_record(path, record)
+            place = RecordPlace.of_record(path, record)
             if place in self._wanted and place not in self._stored:
                 why = f"{self._wanted[place].description}; NetBox has another: {record['description']!r}"
-                self._blocked[place] = Difference("taken", place.address, place.vrf, why)
+                self._blocked[place] = Discrepancy("taken", place.address, place.vrf, why)
         return {record["id"]: record for record in records}
 
     def _keep(self, path: str, records: Iterable[Record]) -> None:
         for record in records:
-            place = Place.of_record(path, record)
-            self._stored.setdefault(place, {})[record["id"]] = Entry.of_record(path, record)
+            place = RecordPlace.of_record(path, record)
+            self._stored.setdefault(place, {})[record["id"]] = RecordContent.of_record(path, record)
 
-    async def _write(self, batch: Sequence[Place], records: Mapping[int, Record]) -> None:
-        requests: dict[str, list[tuple[Place, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
+    async def _write(self, batch: Sequence[RecordPlace], records: Mapping[int, Record]) -> None:
+        requests: dict[str, list[tuple[RecordPlace, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
         for place in batch:
             wanted, stored = self._wanted.get(place), self._stored.get(place, {})
             ids = sorted(stored)
@@ -170,7 +176,7 @@ class Mirror:
         if len(refused) == BATCH:  # probably the next batch fails too, so wait before it
             raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
 
-    async def _send(self, method: str, items: Sequence[tuple[Place, Record]]) -> None:
+    async def _send(self, method: str, items: Sequence[tuple[RecordPlace, Record]]) -> None:
         """NetBox writes all records of a request or none, so a refused request is halved."""
         path, vrf, _ = items[0][0]
         try:
@@ -194,9 +200,9 @@ class Mirror:
             if not self._stored[place]:
                 del self._stored[place]
 
-    def _refuse(self, items: Sequence[tuple[Place, Record]], error: RejectedError) -> None:
+    def _refuse(self, items: Sequence[tuple[RecordPlace, Record]], error: RejectedError) -> None:
         for place, _ in items:
-            self._blocked[place] = Difference("refused", place.address, place.vrf, str(error))
+            self._blocked[place] = Discrepancy("refused", place.address, place.vrf, str(error))
 
     def _extra(self, kind: str) -> Mapping[str, Any]:
         return self._config.address_fields if kind == ADDRESSES else self._config.prefix_fields
@@ -212,9 +218,9 @@ class Mirror:
         return fields
 
 
-def _batches(places: Iterable[Place]) -> Iterator[list[Place]]:
+def _batches(places: Iterable[RecordPlace]) -> Iterator[list[RecordPlace]]:
     """Groups of places of the same kind and VRF."""
-    groups: dict[tuple[str, str], list[Place]] = {}
+    groups: dict[tuple[str, str], list[RecordPlace]] = {}
     for place in places:
         groups.setdefault((place.path, place.vrf), []).append(place)
     for group in groups.values():

@@ -28,7 +28,7 @@ from weaveipam.integrations.netbox.client import (
     RejectedError,
     new_fields,
 )
-from weaveipam.integrations.netbox.entries import Difference
+from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.hidden import find_hidden
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 
@@ -36,7 +36,7 @@ AGREE_S = 15.0
 """How long the members have to agree to a change of a pool."""
 
 
-class Pools(NamedTuple):
+class PoolSnapshot(NamedTuple):
     """The pools of the cluster at one time."""
 
     by_name: dict[str, Pool]
@@ -45,11 +45,11 @@ class Pools(NamedTuple):
     """Members that did not answer."""
 
 
-async def read_pools(daemon: Daemon) -> Pools:
+async def read_pools(daemon: Daemon) -> PoolSnapshot:
     """Reads the settings first, so that the counts are never older."""
     by_name = {pool["name"]: pool for pool in await daemon.pools()}
     usage = await daemon.usage()
-    return Pools(by_name, usage["pools"], [member["name"] for member in usage["unanswered"]])
+    return PoolSnapshot(by_name, usage["pools"], [member["name"] for member in usage["unanswered"]])
 
 
 class Supply:
@@ -73,7 +73,7 @@ class Supply:
         self._taken: Record | None = None
         """The last block, until it is known that the token can view it."""
 
-    async def step(self, pools: Pools) -> list[str] | None:
+    async def step(self, pools: PoolSnapshot) -> list[str] | None:
         """
         Adds blocks that the pool lacks, or takes one if it is low.
 
@@ -100,40 +100,40 @@ class Supply:
             await self._add(entries)
         return [entry["range"] for entry in entries]
 
-    async def differences(self, pools: Pools) -> list[Difference]:
+    async def differences(self, pools: PoolSnapshot) -> list[Discrepancy]:
         """Compares the pool with its blocks in NetBox, and changes nothing."""
         name, vrf = self.source.pool, self._vrf(pools)
         await self._parent(vrf)
         held = await self._held(pools)
         found = [
-            Difference("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
+            Discrepancy("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
             for entry in await self._lacking(held, pools)
         ]
         pool = pools.by_name.get(name)
         if not found and self._is_low(pools):
             why = f"pool {name} needs a block of /{self.source.block}"
             why = (pool and blocks.obstacle(self.source, pool)) or why
-            found.append(Difference("low", str(self.source.prefix), vrf, why))
+            found.append(Discrepancy("low", str(self.source.prefix), vrf, why))
         whole = blocks.range_of(self.source.prefix)
         known = union(map(_range, held))
         for piece in subtract(blocks.ranges_in(pool["ranges"] if pool else (), self._family), known):
             if both := piece.meet(whole):
                 why = f"pool {name} has it, but NetBox has no such block of this pool"
-                found.append(Difference("unknown-block", format_range(self._family, both), vrf, why))
+                found.append(Discrepancy("unknown-block", format_range(self._family, both), vrf, why))
         return found
 
-    def _is_low(self, pools: Pools) -> bool:
+    def _is_low(self, pools: PoolSnapshot) -> bool:
         pool = pools.by_name.get(self.source.pool)
         return pool is None or blocks.is_low(self.source, pool, pools.counts)
 
-    def _network(self, pools: Pools) -> str:
+    def _network(self, pools: PoolSnapshot) -> str:
         pool = pools.by_name.get(self.source.pool)
         return pool["network"] if pool else self.source.network
 
-    def _vrf(self, pools: Pools) -> str:
+    def _vrf(self, pools: PoolSnapshot) -> str:
         return self._config.vrf_of(self._network(pools))
 
-    async def _held(self, pools: Pools) -> list[Record]:
+    async def _held(self, pools: PoolSnapshot) -> list[Record]:
         """The blocks of this pool in NetBox."""
         vrf, whole = self._vrf(pools), blocks.range_of(self.source.prefix)
         records = await self._netbox.records(
@@ -152,7 +152,7 @@ class Supply:
             if ip_network(record["prefix"]).version == self._family and whole.covers(_range(record))
         ]
 
-    async def _lacking(self, held: list[Record], pools: Pools) -> list[Record]:
+    async def _lacking(self, held: list[Record], pools: PoolSnapshot) -> list[Record]:
         """Entries of `ranges` for the parts of these blocks that are in no pool."""
         network = self._network(pools)
         texts = (
@@ -209,7 +209,7 @@ class Supply:
             raise ManagerError(f"NetBox has no prefix {prefix} in {table}. Create it, or correct vrfs")
         return found[0]
 
-    async def _take(self, pools: Pools) -> Record:
+    async def _take(self, pools: PoolSnapshot) -> Record:
         parent = await self._parent(self._vrf(pools))
         if self._taken is not None:  # without this check, each round would take another block
             raise _invisible(self._taken)

@@ -26,7 +26,7 @@ _PREFIXES_MAX = 8
 _NODES_MAX = 3
 
 
-class Lookup(NamedTuple):
+class RouteLookup(NamedTuple):
     """The kernel's answer to the question where it sends a packet."""
 
     device: Device = Device()
@@ -49,10 +49,10 @@ class Way(NamedTuple):
     prefix: Prefix
     """Of the pool."""
     address: Address
-    to_address: Lookup
+    to_address: RouteLookup
     node: Address | None = None
     """The address of the owner; None if that is this node."""
-    to_node: Lookup = Lookup()
+    to_node: RouteLookup = RouteLookup()
 
     @property
     def is_tunnelled(self) -> bool:
@@ -202,7 +202,7 @@ def _mtu(facts: Facts) -> Iterator[Report]:
         for way in facts.ways
         if way.node is not None and way.to_node.mtu and not way.to_node.is_local
     ]
-    most, narrowest = min(room, key=lambda entry: entry[0], default=(facts.mtu, Lookup()))
+    most, narrowest = min(room, key=lambda entry: entry[0], default=(facts.mtu, RouteLookup()))
     if most < facts.mtu:
         why = (
             f"pods have the MTU {facts.mtu}, but the way to other nodes over {narrowest.device.name} has "

@@ -13,7 +13,7 @@ from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_GETROUTE
 
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.routing.check.diagnosis import Drop, Facts, Lookup, Way
+from weaveipam.routing.check.diagnosis import Drop, Facts, RouteLookup, Way
 from weaveipam.routing.check.iptables_rules import FilterTable
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.verdicts import Device, Packet
@@ -75,11 +75,11 @@ def _ways(
         prefix = next((prefix for prefix in prefixes if address in prefix), None)
         node = None if piece.member == view.name else view.nodes[piece.member]
         if prefix is not None:
-            to_node = Lookup() if node is None else look_up(netlink, node, own)
+            to_node = RouteLookup() if node is None else look_up(netlink, node, own)
             yield Way(piece.member, prefix, address, look_up(netlink, address), node, to_node)
 
 
-def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -> Lookup:
+def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -> RouteLookup:
     """Asks the kernel where it sends this host's packets to an address, as `ip route get` does."""
     fields = {"family": FAMILIES[address.version], "dst_len": address.max_prefixlen}
     values = [("RTA_DST", str(address))]
@@ -91,13 +91,13 @@ def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -
         used = netlink.get(request)
         route = netlink.get(request._replace(fields={**fields, "flags": _FIB_MATCH[address.version]}))
     except OSError as error:
-        return Lookup(is_blocked=error.errno in _BLOCKED)
+        return RouteLookup(is_blocked=error.errno in _BLOCKED)
     index = used and used.get_attr("RTA_OIF")
     link = index and netlink.get(Request(RTM_GETLINK, {"index": index}))
     if not link or used is None or route is None:
-        return Lookup()
+        return RouteLookup()
     source = used.get_attr("RTA_PREFSRC")
-    return Lookup(
+    return RouteLookup(
         device=Device(link.get_attr("IFLA_IFNAME"), link["index"]),
         mtu=_route_mtu(route) or link.get_attr("IFLA_MTU"),
         source=ip_address(source) if source else None,

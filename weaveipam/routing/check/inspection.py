@@ -15,17 +15,17 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.diagnosis import diagnose, packets
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.findings import findings_of
-from weaveipam.routing.check.losses import Result, judge
+from weaveipam.routing.check.losses import ProbeResult, judge
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.model import Prefix, View
-from weaveipam.system.log import Log
+from weaveipam.system.log import PlainLog
 
 LOOK_S = 60.0
 """Seconds between two looks at the host while nobody runs a check."""
 LOOK_AGAIN_S = 15.0
 """The same while the host has findings."""
-_PROBE_FIELDS = Result._fields[:-2]
+_PROBE_FIELDS = ProbeResult._fields[:-2]
 
 
 class Routed(NamedTuple):
@@ -36,7 +36,7 @@ class Routed(NamedTuple):
     mtu: int
 
 
-class Inspection:
+class HostInspector:
     """
     Looks at the host and sends probes, in the threads of the requests.
 
@@ -50,7 +50,7 @@ class Inspection:
     def __init__(
         self,
         config: RoutesConfig,
-        log: Log,
+        log: PlainLog,
         repair: Callable[[], None],
         others: Callable[[], Sequence[Report]],
     ) -> None:
@@ -64,7 +64,7 @@ class Inspection:
         self._telling = threading.Lock()
         self._look_at = -math.inf
         self._has_tunnel = False
-        self._results: Sequence[Result] = ()
+        self._results: Sequence[ProbeResult] = ()
         self.routed: Routed | None = None
         """Set this after each comparison."""
 

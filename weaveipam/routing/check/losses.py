@@ -12,7 +12,7 @@ COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500,
 """Of VPNs, clouds and DSL. If large packets are lost, these are tried."""
 
 
-class Result(NamedTuple):
+class ProbeResult(NamedTuple):
     """The packets to one node in one family. All but the last two fields are those of `Probe`."""
 
     node: str
@@ -27,7 +27,7 @@ class Result(NamedTuple):
     """The largest size that passes, if the full one does not. 0: none of those that were tried."""
 
 
-def judge(results: Sequence[Result], port: int) -> Iterator[Report]:
+def judge(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
     """The findings. `port` is that of the tunnel."""
     lost = [result for result in results if not result.skipped and result.full_us is None]
     silent = [result for result in lost if result.small_us is None]
@@ -63,7 +63,7 @@ def judge(results: Sequence[Result], port: int) -> Iterator[Report]:
         yield Report.warning("large-packets-lost", why=why)
 
 
-def _nodes(results: Sequence[Result]) -> str:
+def _nodes(results: Sequence[ProbeResult]) -> str:
     families: dict[str, list[str]] = {}
     for result in results:
         families.setdefault(result.node, []).append(f"IPv{result.family}")

@@ -126,7 +126,7 @@ class _Connection(socket.socket):
 
 
 class _Table:
-    """As `nftables_rules.Table`."""
+    """As `nftables_rules.RuleTable`."""
 
     def __init__(self, connection: _Connection, name: _Name) -> None:
         self._connection = connection

@@ -43,7 +43,7 @@ class Expression(NamedTuple):
     """Its attributes, by number."""
 
 
-class Table(Protocol):
+class RuleTable(Protocol):
     """The content of a table."""
 
     def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
@@ -56,7 +56,7 @@ class Table(Protocol):
         """The value of a key in a map, as an attribute; empty in a set. None: the key is not in it."""
 
 
-def steps(table: Table, packet: Packet, chain: str) -> Iterator[Step]:
+def steps(table: RuleTable, packet: Packet, chain: str) -> Iterator[Step]:
     """The verdicts of the rules of a chain that match a packet, or may."""
     for rule in table.rules(chain):
         if (step := _Run(table, packet).step(rule)) is not None:
@@ -76,7 +76,7 @@ def text(value: bytes) -> str:
 class _Run:
     """One packet in one rule. Each method for an expression returns whether the rule goes on, or None."""
 
-    def __init__(self, table: Table, packet: Packet) -> None:
+    def __init__(self, table: RuleTable, packet: Packet) -> None:
         self._table = table
         self._packet = packet
         self._registers: list[int | None] = [None] * _REGISTERS_BYTES

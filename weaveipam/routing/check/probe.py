@@ -21,12 +21,12 @@ from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.facts import look_up
-from weaveipam.routing.check.losses import COMMON_MTUS, Result
+from weaveipam.routing.check.losses import COMMON_MTUS, ProbeResult
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink, Request
 from weaveipam.routing.services.addresses import expiring
 from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel_addresses
-from weaveipam.routing.underlay import Assigned, address_request
+from weaveipam.routing.underlay import DeviceAddress, address_request
 
 LIFETIME_S = 40
 """Of an address on `lo`. It is allocated for twice as long."""
@@ -75,14 +75,16 @@ class Prober:
         body = {"key": key, "family": version, "pool": pool, "ttl": 2 * LIFETIME_S}
         return ip_address(self._client.allocate(body, _ALLOCATE_S))
 
-    def probe(self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]) -> list[Result]:
+    def probe(
+        self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]
+    ) -> list[ProbeResult]:
         """
         Sends small packets, and packets of the size `mtu`.
 
         Each target has `node`, its `addresses`, and `skipped`. Packets only go to addresses of routed pools.
         """
         sources = self.addresses(prefixes)
-        results: list[Result] = []
+        results: list[ProbeResult] = []
         echoes: dict[tuple[str, int], Echo] = {}
         for target in targets:
             name, addresses = str(target["node"]), map(ip_address, target["addresses"])
@@ -91,7 +93,7 @@ class Prober:
             }
             for version in sorted({prefix.version for prefix in prefixes}):
                 skipped = str(target["skipped"]) or self._obstacle(view.name, name, version, sources, routed)
-                results.append(Result(name, version, mtu, skipped=skipped))
+                results.append(ProbeResult(name, version, mtu, skipped=skipped))
                 if not skipped:
                     echoes[name, version] = Echo(sources[version], routed[version], mtu)
         try:
@@ -115,7 +117,7 @@ class Prober:
 
 def _measure(
     echoes: Mapping[tuple[str, int], Echo], nodes: Mapping[str, Address | None]
-) -> dict[tuple[str, int], Result]:
+) -> dict[tuple[str, int], ProbeResult]:
     small = {pair: echo._replace(size_bytes=SMALL_BYTES) for pair, echo in echoes.items()}
     times = measure([*small.values(), *echoes.values()], ANSWER_S)
     with Netlink() as netlink:
@@ -133,7 +135,7 @@ def _measure(
         return round(times[echo] * 1e6) if echo in times else None
 
     return {
-        pair: Result(
+        pair: ProbeResult(
             *pair,
             size_bytes=echo.size_bytes,
             small_us=microseconds(small[pair]),
@@ -152,5 +154,5 @@ def _in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Addres
 
 def _assignment(address: Address) -> Request:
     """Other programs must not send from the address. So it has the scope `host`, or in IPv6 is deprecated."""
-    assigned = Assigned(ip_interface(address), socket.if_nametoindex("lo"))
+    assigned = DeviceAddress(ip_interface(address), socket.if_nametoindex("lo"))
     return address_request(RTM_NEWADDR, assigned, *expiring(LIFETIME_S, has_route=False), scope=_HOST_SCOPE)

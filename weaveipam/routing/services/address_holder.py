@@ -16,11 +16,11 @@ from weaveipam.routing.chains import Port
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_probe import Probes
-from weaveipam.routing.services.addresses import Addresses, drop, hold, keep_dummy, read_all
+from weaveipam.routing.services.addresses import HostAddresses, drop, hold, keep_dummy, read_all
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_report
 from weaveipam.routing.services.interfaces import IPVS_DEVICE, Interfaces
-from weaveipam.routing.underlay import Assigned
-from weaveipam.system.log import Log
+from weaveipam.routing.underlay import DeviceAddress
+from weaveipam.system.log import PlainLog
 
 LOCAL_S = 10
 """Lifetime of a local address. Another node takes over if the daemon is gone, so it is short."""
@@ -66,14 +66,14 @@ class Choice(NamedTuple):
     """Whether Kubernetes or the members know this node by the address."""
 
 
-class Holder:
+class AddressHolder:
     """The addresses of Services on this host. Each method raises an OSError if the kernel refuses."""
 
-    def __init__(self, config: RoutesConfig, netlink: Netlink, log: Log) -> None:
+    def __init__(self, config: RoutesConfig, netlink: Netlink, log: PlainLog) -> None:
         self._config = config
         self._netlink = netlink
         self._log = log
-        self._present = Addresses([], {})
+        self._present = HostAddresses([], {})
         self.interfaces = Interfaces(config, netlink)
         self._probes = Probes(netlink)
         self._reported: frozenset[Address] = frozenset()
@@ -81,8 +81,8 @@ class Holder:
         self.own: frozenset[Address] = frozenset()
         """The host's own addresses at the last `look`."""
         self._dummy = 0
-        self._announced: set[Assigned] = set()
-        self._leaving: dict[Assigned, float] = {}
+        self._announced: set[DeviceAddress] = set()
+        self._leaving: dict[DeviceAddress, float] = {}
         """When addresses that move are removed."""
         self._arp = GratuitousArp(log, last_s=LOCAL_S + 1.0)
         self._failures: dict[Address, tuple[float, str]] = {}
@@ -150,7 +150,7 @@ class Holder:
             return now  # the daemon must hear of it
         return min([self._probes.due_at, self._arp.due_at, *self._leaving.values()])
 
-    def _places(self, choices: Sequence[Choice], now: float) -> dict[Assigned, Choice]:
+    def _places(self, choices: Sequence[Choice], now: float) -> dict[DeviceAddress, Choice]:
         """Where the addresses belong. Notes a failure for each that has no place."""
         why = "another program has put it on this node"
         if any(choice.is_remote for choice in choices):
@@ -170,7 +170,7 @@ class Holder:
                 places[place] = choice
         return places
 
-    def _local_place(self, choice: Choice) -> Assigned | None:
+    def _local_place(self, choice: Choice) -> DeviceAddress | None:
         """None if the daemon has chosen by the profile of its last process, with another interface."""
         device = self.interfaces.indices.get(choice.device or "")
         if device is None or device not in self.interfaces.links:
@@ -178,21 +178,23 @@ class Holder:
         # With the length of the host's own address, Linux makes an IPv4 address a secondary one.
         lengths = self._lengths_around(choice.address, device)
         length = choice.length or max(lengths) if lengths else choice.address.max_prefixlen
-        return Assigned(ip_interface((choice.address, length)), device)
+        return DeviceAddress(ip_interface((choice.address, length)), device)
 
     def _lengths_around(self, address: Address, device: int) -> list[int]:
         """The prefix lengths of the host's networks on a device that contain an address."""
         link = self.interfaces.links.get(device)
         return [network.prefixlen for network in (link.networks if link else ()) if address in network]
 
-    def _remote_place(self, choice: Choice) -> Assigned:
+    def _remote_place(self, choice: Choice) -> DeviceAddress:
         interface = ip_interface((choice.address, choice.length or choice.address.max_prefixlen))
         networks = (network for link in self.interfaces.links.values() for network in link.networks)
         if any(interface.network.overlaps(network) for network in networks):
             interface = ip_interface(choice.address)  # its route would cut off neighbours
-        return Assigned(interface, self._dummy)
+        return DeviceAddress(interface, self._dummy)
 
-    def _without_duplicates(self, places: Mapping[Assigned, Choice], now: float) -> dict[Assigned, Choice]:
+    def _without_duplicates(
+        self, places: Mapping[DeviceAddress, Choice], now: float
+    ) -> dict[DeviceAddress, Choice]:
         """Probes for the new local addresses. Returns the addresses that the host may have now."""
         used = {place.interface.ip for place, held in self._present.held.items() if held.is_usable}
         new = {
@@ -217,7 +219,9 @@ class Holder:
             if choice.here and (choice.address not in new or choice.address in cleared)
         }
 
-    def _withdraw(self, wanted: Collection[Assigned], choices: Mapping[Address, Choice], now: float) -> None:
+    def _withdraw(
+        self, wanted: Collection[DeviceAddress], choices: Mapping[Address, Choice], now: float
+    ) -> None:
         leaving = {}
         unwanted = [
             assigned
@@ -244,7 +248,7 @@ class Holder:
         if len(unwanted) > len(leaving):  # Linux may delete the other addresses of their networks with them
             self._present = read_all(self._netlink)
 
-    def _step_back(self, wanted: Mapping[Assigned, Choice]) -> None:
+    def _step_back(self, wanted: Mapping[DeviceAddress, Choice]) -> None:
         """Removes local addresses that come before the host's own, as after DHCP has set that again."""
         while ahead := [
             assigned
@@ -255,7 +259,7 @@ class Holder:
                 self._netlink.demand(drop(assigned), errno.EADDRNOTAVAIL)
             self._present = read_all(self._netlink)
 
-    def _hold(self, wanted: Mapping[Assigned, Choice], now: float) -> None:
+    def _hold(self, wanted: Mapping[DeviceAddress, Choice], now: float) -> None:
         """Adds and renews addresses."""
         requests = {}
         for assigned, choice in wanted.items():
@@ -284,7 +288,7 @@ class Holder:
         }
         self._log.update_all("address", reports)
 
-    def _note_announced(self, assigned: Assigned, choice: Choice, now: float) -> None:
+    def _note_announced(self, assigned: DeviceAddress, choice: Choice, now: float) -> None:
         if assigned in self._announced:
             return
         self._announced.add(assigned)
@@ -292,6 +296,6 @@ class Holder:
         address, device = str(assigned.interface), socket.if_indextoname(assigned.device)
         self._log(Report.info("address-announced", address=address, device=device, services=choice.services))
 
-    def _start_arp(self, assigned: Assigned, now: float) -> None:
+    def _start_arp(self, assigned: DeviceAddress, now: float) -> None:
         if self._config.gratuitous and assigned.device != self._dummy:
             self._arp.start(assigned, now)

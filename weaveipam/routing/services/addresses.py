@@ -22,7 +22,7 @@ from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.underlay import (
     IFADDR,
     SERVICE_METRIC,
-    Assigned,
+    DeviceAddress,
     address_request,
     assigned_of,
     is_of_service,
@@ -39,7 +39,7 @@ _ALIAS = "addresses of Services, by weaveipam"
 """Marks a device that this program has created."""
 
 
-class Held(NamedTuple):
+class HeldAddress(NamedTuple):
     """The state of a Service's address in the kernel."""
 
     left_s: int
@@ -53,23 +53,23 @@ class Held(NamedTuple):
     """
 
 
-class Addresses(NamedTuple):
+class HostAddresses(NamedTuple):
     """The addresses of this host with global scope."""
 
-    own: list[Assigned]
-    held: dict[Assigned, Held]
+    own: list[DeviceAddress]
+    held: dict[DeviceAddress, HeldAddress]
     """Those of Services."""
 
 
-def read_all(netlink: Netlink) -> Addresses:
+def read_all(netlink: Netlink) -> HostAddresses:
     """
     Reads the addresses.
 
     Raises:
         OSError: the kernel refuses.
     """
-    found = Addresses([], {})
-    states: dict[Assigned, tuple[int, bool, int]] = {}
+    found = HostAddresses([], {})
+    states: dict[DeviceAddress, tuple[int, bool, int]] = {}
     for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
         assigned = assigned_of(entry)
         if is_of_service(entry):
@@ -84,11 +84,13 @@ def read_all(netlink: Netlink) -> Addresses:
     for assigned, (left_s, is_usable, position) in states.items():
         beside = by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
         own_beside = [entry for entry in beside if assigned.interface.ip in entry[1]] or beside
-        found.held[assigned] = Held(left_s, is_usable, bool(own_beside) and own_beside[0][0] >= position)
+        found.held[assigned] = HeldAddress(
+            left_s, is_usable, bool(own_beside) and own_beside[0][0] >= position
+        )
     return found
 
 
-def hold(assigned: Assigned, lifetime_s: int, *, has_route: bool) -> Request:
+def hold(assigned: DeviceAddress, lifetime_s: int, *, has_route: bool) -> Request:
     """The change that adds an address, or renews it. `has_route`: with a route to its network."""
     values = expiring(lifetime_s, has_route=has_route)
     return address_request(RTM_NEWADDR, assigned, *values, ("IFA_RT_PRIORITY", SERVICE_METRIC))
@@ -101,7 +103,7 @@ def expiring(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
     return [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes)]
 
 
-def drop(assigned: Assigned) -> Request:
+def drop(assigned: DeviceAddress) -> Request:
     """The change that removes an address."""
     return address_request(RTM_DELADDR, assigned)
 

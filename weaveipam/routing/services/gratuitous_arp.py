@@ -11,8 +11,8 @@ from ipaddress import IPv4Address, IPv6Address
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
-from weaveipam.routing.underlay import Assigned
-from weaveipam.system.log import Log
+from weaveipam.routing.underlay import DeviceAddress
+from weaveipam.system.log import PlainLog
 
 SEND_AT_S = (0.0, 0.5, 1.5, 3.0)
 """Seconds after the start at which the packets are sent. A single one may be lost."""
@@ -32,21 +32,21 @@ HOPS = 255
 class GratuitousArp:
     """Sends at `SEND_AT_S`, and again after `last_s`, when the previous node no longer has the address."""
 
-    def __init__(self, log: Log, last_s: float) -> None:
+    def __init__(self, log: PlainLog, last_s: float) -> None:
         self._log = log
         self._after_s = (*SEND_AT_S, last_s)
-        self._times: dict[Assigned, list[float]] = {}
+        self._times: dict[DeviceAddress, list[float]] = {}
 
     @property
     def due_at(self) -> float:
         """When `send_due` must be called again."""
         return min((times[0] for times in self._times.values()), default=math.inf)
 
-    def start(self, assigned: Assigned, now: float) -> None:
+    def start(self, assigned: DeviceAddress, now: float) -> None:
         """Begins the repetitions for an address, or begins them again."""
         self._times[assigned] = [now + after_s for after_s in self._after_s]
 
-    def send_due(self, announced: Collection[Assigned], now: float) -> None:
+    def send_due(self, announced: Collection[DeviceAddress], now: float) -> None:
         """Sends the packets that are due, and ends the repetitions of addresses that are not `announced`."""
         due: dict[int, list[Address]] = {}
         for assigned in list(self._times):

@@ -15,7 +15,7 @@ from weaveipam.routing.chains import POD_DEVICES
 from weaveipam.routing.model import TUNNEL_DEVICE, Address
 from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.services.gratuitous_arp import ETHERNET
-from weaveipam.routing.underlay import Assigned, Interface, default_routes, gateway_of
+from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes, gateway_of
 
 RECOVERY_S = 10.0
 """Seconds for which a link that was down comes last, so that a loose cable does not move addresses about."""
@@ -59,7 +59,7 @@ class Interfaces:
         """Makes the next `read` look at the default routes."""
         self._routes_at = -math.inf
 
-    def read(self, own: Iterable[Assigned], now: float) -> None:
+    def read(self, own: Iterable[DeviceAddress], now: float) -> None:
         """
         Reads the devices. `own` are the host's addresses.
 

@@ -26,8 +26,8 @@ from weaveipam.routing.chains import Port, ServicePorts
 from weaveipam.routing.kernel_events import LinkEvents
 from weaveipam.routing.model import Prefix
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.services.address_holder import Choice, Holder
-from weaveipam.system.log import Log
+from weaveipam.routing.services.address_holder import AddressHolder, Choice
+from weaveipam.system.log import PlainLog
 
 WAIT_S = 2.0
 """Most seconds between two looks at the kernel's addresses."""
@@ -46,7 +46,7 @@ class Announcer:
         self,
         config: RoutesConfig,
         client: Client,
-        log: Log,
+        log: PlainLog,
         wake: Callable[[], None],
         rule: Callable[[], None],
     ) -> None:
@@ -76,7 +76,7 @@ class Announcer:
         Raises:
             OSError: the kernel does not let this process read addresses.
         """
-        holder = Holder(self._config, Netlink(), self._log)
+        holder = AddressHolder(self._config, Netlink(), self._log)
         self._look(holder)  # before the first comparison of routes, so that exported ones stay
         arguments = (holder, LinkEvents())
         threading.Thread(target=self._keep_on, args=arguments, name="announcer", daemon=True).start()
@@ -95,7 +95,7 @@ class Announcer:
                 with suppress(BlockingIOError):  # the loop has enough to read
                     self._wires.send(b"!")
 
-    def _keep_on(self, holder: Holder, changes: LinkEvents) -> None:
+    def _keep_on(self, holder: AddressHolder, changes: LinkEvents) -> None:
         while True:
             try:
                 self._wait(holder, changes)
@@ -113,7 +113,7 @@ class Announcer:
                 continue
             self._due_at = 0.0
 
-    def _wait(self, holder: Holder, changes: LinkEvents) -> None:
+    def _wait(self, holder: AddressHolder, changes: LinkEvents) -> None:
         """Waits until the answer or an interface has changed, or for the next deadline."""
         until = min(self._due_at, time.monotonic() + (WAIT_S if self._choices else IDLE_S))
         while ready := select.select([self._bell, changes], [], [], max(0.0, until - time.monotonic()))[0]:
@@ -126,7 +126,7 @@ class Announcer:
             if time.monotonic() >= until:
                 return
 
-    def _turn(self, holder: Holder) -> None:
+    def _turn(self, holder: AddressHolder) -> None:
         """Reports to the daemon, and acts on its answer."""
         report = self._look(holder)
         answer = self._client.report_abilities(document_of(report))
@@ -140,7 +140,7 @@ class Announcer:
         self._answer = answer
         self._due_at = self._keep(holder) if answer["known"] else math.inf
 
-    def _keep(self, holder: Holder) -> float:
+    def _keep(self, holder: AddressHolder) -> float:
         """Returns when it must be called again."""
         ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
         early = self._publish(ports, holder).keys() - self.ruled.keys() - holder.held()
@@ -151,7 +151,7 @@ class Announcer:
         due_at = holder.keep(choices, now)
         return min(due_at, now + _RULES_S) if early else due_at
 
-    def _publish(self, ports: ServicePorts, holder: Holder) -> ServicePorts:
+    def _publish(self, ports: ServicePorts, holder: AddressHolder) -> ServicePorts:
         """Sets `ports` to these, without the host's own addresses, and returns it."""
         ports = {address: some for address, some in ports.items() if address not in holder.own}
         if ports != self.ports:
@@ -159,7 +159,7 @@ class Announcer:
             self._rule()
         return ports
 
-    def _look(self, holder: Holder) -> Abilities:
+    def _look(self, holder: AddressHolder) -> Abilities:
         """Reads the kernel's addresses. Returns the report for the daemon."""
         report = holder.look(time.monotonic())
         if self.ports:  # the host can get such an address while the daemon is down

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from weaveipam.integrations.nephio.documents import is_query, read_claim, read_instance, read_query
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.fill.dry_run import Rehearsal, UnknownError
+from weaveipam.integrations.nephio.fill.dry_run import DryRun, UnknownError
 from weaveipam.integrations.nephio.fill.resources import Checkout, Resource
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import INSTANCE, Claim, Holding, Instance, Query
@@ -21,10 +21,10 @@ UNKNOWN = "not allocated yet"
 """The prefix of a claim for which a dry run has no answer. A real run replaces it."""
 
 
-class Claiming:
+class Filler:
     """Sets the outcome of each resource. All methods raise PlanError only if a daemon is unavailable."""
 
-    def __init__(self, checkout: Checkout, planner: Planner | Rehearsal, *, adopt: bool) -> None:
+    def __init__(self, checkout: Checkout, planner: Planner | DryRun, *, adopt: bool) -> None:
         """With `adopt`, a claim gets what its name has already, even if its status does not show that."""
         self._planner = planner
         self._notes = checkout.notes

@@ -16,7 +16,7 @@ class UnknownError(Exception):
     """Only a real run can find the answer."""
 
 
-class Rehearsal:
+class DryRun:
     """
     Takes the place of the planner.
 

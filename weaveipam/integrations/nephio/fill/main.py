@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.integrations.nephio.errors import PlanError
-from weaveipam.integrations.nephio.fill.claims import Claiming
-from weaveipam.integrations.nephio.fill.dry_run import Rehearsal
+from weaveipam.integrations.nephio.fill.claims import Filler
+from weaveipam.integrations.nephio.fill.dry_run import DryRun
 from weaveipam.integrations.nephio.fill.resources import Checkout
 from weaveipam.integrations.nephio.fill.status import write
 from weaveipam.integrations.nephio.fill.takeover import take_over
@@ -18,7 +18,7 @@ from weaveipam.system.signals import on_stop
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class FillSettings:
     """The options of the command."""
 
     dry_run: bool
@@ -28,7 +28,7 @@ class Settings:
     from_k8s_ipam: bool
 
 
-async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
+async def run(checkout: Checkout, socket: str, settings: FillSettings) -> None:
     """
     Carries out the resources, and writes the files. Outcomes and problems are in the checkout afterwards.
 
@@ -50,14 +50,14 @@ async def run(checkout: Checkout, socket: str, settings: Settings) -> None:
             write(checkout, save=saves)
 
 
-async def _work(checkout: Checkout, socket: str, settings: Settings) -> None:
+async def _work(checkout: Checkout, socket: str, settings: FillSettings) -> None:
     async with AsyncExitStack() as stack:
         planner = Planner(await stack.enter_async_context(aclosing(Daemon(socket))))
         if settings.from_k8s_ipam:
             await take_over(checkout, planner)
             return
-        chosen = Rehearsal(planner, stack) if settings.dry_run else planner
-        claiming = Claiming(checkout, chosen, adopt=settings.adopt)
+        chosen = DryRun(planner, stack) if settings.dry_run else planner
+        claiming = Filler(checkout, chosen, adopt=settings.adopt)
         if settings.release or settings.release_all:
             await claiming.release(everything=settings.release_all)
         else:

@@ -13,7 +13,7 @@ from typing import Any, Literal
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.integrations.nephio.documents import kind_of
 from weaveipam.integrations.nephio.fill.files import KPTFILE, File, files_below
-from weaveipam.integrations.nephio.fill.tree import Node, TextError, parse
+from weaveipam.integrations.nephio.fill.tree import TextError, TextNode, parse
 from weaveipam.integrations.nephio.values import CLAIM, DEFAULT_NAMESPACE, GROUP, RETIRED_GROUPS
 
 PIPE = "-"
@@ -27,7 +27,7 @@ class Resource:
     """A NetworkInstance, an IPPrefix or an IPClaim in a file, and what has happened to it."""
 
     file: File
-    node: Node
+    node: TextNode
     kind: str
     document: dict[str, Any]
     """With a namespace, unless its `metadata` is no mapping."""
@@ -63,7 +63,7 @@ class Checkout:
         """`namespace` is for resources that name none."""
         self.namespace = namespace
         self._seen: set[Path | None] = set()
-        self.documents: dict[File, list[Node]] = {}
+        self.documents: dict[File, list[TextNode]] = {}
         """Of the files with resources, and of Kptfiles."""
         self.resources: list[Resource] = []
         self.piped: File | None = None
@@ -122,7 +122,7 @@ class Checkout:
             elif node.form == "mapping":  # an alias is the resource that it names
                 self.resources.append(Resource(file, node, kind, self._in_namespace(node.value)))
 
-    def _check_other(self, file: File, node: Node) -> None:
+    def _check_other(self, file: File, node: TextNode) -> None:
         """A typing error in the kind or in the key `apiVersion` must not hide a claim."""
         naming = [key for key in node.entries if str(node.value.get(key)).strip().lower().startswith(GROUP)]
         if naming and "apiVersion" not in node.value and (meant := did_you_mean(naming[0], ["apiVersion"])):
@@ -153,7 +153,7 @@ def _decoded(file: File) -> str:
     return file.text
 
 
-def listed(node: Node) -> Iterator[Node]:
+def listed(node: TextNode) -> Iterator[TextNode]:
     """A document, or the items of a list: a `List`, a `ResourceList` of kpt, or a plain one."""
     items = node.get("items")
     if items is not None and str(node.value.get("kind")).endswith("List"):
@@ -165,7 +165,7 @@ def listed(node: Node) -> Iterator[Node]:
         yield node
 
 
-def _is_template(text: str, resource: Node) -> bool:
+def _is_template(text: str, resource: TextNode) -> bool:
     """Annotations can contain templates for other programs."""
     about = resource.get("metadata") or resource
     parts = (about.get("name"), about.get("namespace"), about.get("labels"), resource.get("spec"))

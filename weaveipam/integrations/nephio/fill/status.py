@@ -16,7 +16,7 @@ from weaveipam.integrations.nephio.fill.conditions import (
 from weaveipam.integrations.nephio.fill.files import KPTFILE, File
 from weaveipam.integrations.nephio.fill.resources import Checkout, Resource
 from weaveipam.integrations.nephio.fill.text_edit import with_statuses
-from weaveipam.integrations.nephio.fill.tree import Node, TextError
+from weaveipam.integrations.nephio.fill.tree import TextError, TextNode
 from weaveipam.integrations.nephio.values import RETIRED_CLAIM
 
 _OWN_FIELDS = ("prefix", "allocatedPrefix", "gateway")
@@ -67,7 +67,7 @@ def _conditions(claims: list[Resource]) -> dict[str, Condition]:
     }
 
 
-def _change(checkout: Checkout, file: File, statuses: Mapping[Node, Any], *, save: bool) -> bool:
+def _change(checkout: Checkout, file: File, statuses: Mapping[TextNode, Any], *, save: bool) -> bool:
     """Returns whether the file has these statuses now."""
     needed = {node: status for node, status in statuses.items() if status or node.value.get("status")}
     try:

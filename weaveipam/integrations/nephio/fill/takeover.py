@@ -16,7 +16,7 @@ from typing import Any
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.integrations.nephio.documents import OWNER_LABELS, read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.fields import Fields
+from weaveipam.integrations.nephio.fields import DocumentFields
 from weaveipam.integrations.nephio.fill.resources import Checkout, Resource, listed
 from weaveipam.integrations.nephio.fill.tree import TextError, parse
 from weaveipam.integrations.nephio.names import subnet_name
@@ -41,7 +41,7 @@ def read_config_maps(checkout: Checkout) -> None:
             if not node.entries or node.value.get("kind") != "ConfigMap":
                 continue
             try:
-                claims = list(_claims(Fields(node.value), checkout.namespace))
+                claims = list(_claims(DocumentFields(node.value), checkout.namespace))
             except (PlanError, TextError, ValueError) as error:
                 checkout.problems.append(
                     f"{file.name}:{node.line}: this ConfigMap is not as k8s-ipam writes it: {error}"
@@ -87,7 +87,7 @@ async def take_over(checkout: Checkout, planner: Planner) -> None:
             )
 
 
-def _claims(config_map: Fields, namespace: str) -> Iterator[dict[str, Any]]:
+def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, Any]]:
     about, text = config_map.part("metadata"), config_map.part("data").get("data")
     if not about.text("name").startswith(NAME_START) or not isinstance(text, str) or GROUP not in text:
         return
@@ -95,11 +95,11 @@ def _claims(config_map: Fields, namespace: str) -> Iterator[dict[str, Any]]:
         "namespace": about.text("namespace") or namespace,
         "name": about.text("name").removeprefix(NAME_START),
     }
-    tables = [Fields(document.value, "data.data") for document in parse(text)]
+    tables = [DocumentFields(document.value, "data.data") for document in parse(text)]
     routes = {ip_network(cidr): table.part(cidr).values for table in tables for cidr in table.values}
     owned: dict[tuple[str, ...], list[Block]] = defaultdict(list)
     for block in sorted(routes, key=lambda block: (block.num_addresses == 1, block.prefixlen, order(block))):
-        labels = Fields(routes[block], str(block))
+        labels = DocumentFields(routes[block], str(block))
         owned[tuple(map(labels.text, (_NAMESPACE_LABEL, NAME_LABEL, *OWNER_LABELS)))].append(block)
     for (owner_namespace, name, *_), blocks in owned.items():
         for block, spec in _specs(routes, blocks):

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from weaveipam.integrations.nephio.fill.tree import BREAK, MERGE, Node, TextError, merged, parse
+from weaveipam.integrations.nephio.fill.tree import BREAK, MERGE, TextError, TextNode, merged, parse
 
 _PLAIN = re.compile(r"[A-Za-z0-9][\w ./:-]*(?<![ :])", re.ASCII)
 _SPECIAL = re.compile(r"(?i:y|n|yes|no|on|off|true|false|null|0[xob].*|[\d_:e-]*\.?[\d_e-]*)|.*: .*")
@@ -26,7 +26,7 @@ class _Edit(NamedTuple):
     text: str
 
 
-def with_statuses(text: str, documents: Sequence[Node], statuses: Mapping[Node, Any]) -> str:
+def with_statuses(text: str, documents: Sequence[TextNode], statuses: Mapping[TextNode, Any]) -> str:
     """
     The text in which some mappings have another `status`.
 
@@ -59,8 +59,8 @@ def _with_status(mapping: dict[str, Any], status: Any) -> dict[str, Any]:
     )
 
 
-def _verify(result: str, documents: Sequence[Node], statuses: Mapping[Node, Any]) -> None:
-    def expected(node: Node) -> Any:
+def _verify(result: str, documents: Sequence[TextNode], statuses: Mapping[TextNode, Any]) -> None:
+    def expected(node: TextNode) -> Any:
         if node in statuses:
             return _with_status(node.value, statuses[node])
         if node.form == "mapping":
@@ -85,7 +85,7 @@ def _verify(result: str, documents: Sequence[Node], statuses: Mapping[Node, Any]
 class _Splicer:
     """Finds the edits for one resource, in its style."""
 
-    def __init__(self, text: str, resource: Node) -> None:
+    def __init__(self, text: str, resource: TextNode) -> None:
         self._text = text
         found = BREAK.search(text, resource.start) or BREAK.search(text)
         self._break = found[0] if found and found[0][0] in "\r\n" else "\n"
@@ -98,7 +98,7 @@ class _Splicer:
                 self._step = self._indentation(inner)[key.column :]
                 break
 
-    def entries(self, node: Node, wanted: dict[str, Any], names: Sequence[str]) -> Iterator[_Edit]:
+    def entries(self, node: TextNode, wanted: dict[str, Any], names: Sequence[str]) -> Iterator[_Edit]:
         """Edits that add, change or remove these keys of a mapping."""
         gone = [name for name in names if name in node.entries and name not in wanted]
         for name in gone:
@@ -109,7 +109,7 @@ class _Splicer:
         if added := {name: wanted[name] for name in names if name in wanted and name not in node.entries}:
             yield self._addition(node, added)
 
-    def _change(self, key: Node, node: Node, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
+    def _change(self, key: TextNode, node: TextNode, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
         """Edits that give a value another meaning. For an item of a list, `key` is the item itself."""
         if node.form != "alias" and node.value == wanted and MERGE not in node.entries:
             return
@@ -123,7 +123,7 @@ class _Splicer:
         else:
             yield from self._replacement(key, node, wanted, flow=flow)
 
-    def _replacement(self, key: Node, node: Node, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
+    def _replacement(self, key: TextNode, node: TextNode, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
         anchor = f"&{node.anchor} " if node.anchor else ""
         if flow or key is node or not wanted or not isinstance(wanted, dict | list):
             written = self._flow(wanted, self._indentation(key) if self._begins_line(key) else None)
@@ -143,7 +143,7 @@ class _Splicer:
         end = self._line_end(node.end)
         yield _Edit(end, end, self._lines(wanted, " " * key.column + self._step))
 
-    def _addition(self, node: Node, added: dict[str, Any] | list[Any]) -> _Edit:
+    def _addition(self, node: TextNode, added: dict[str, Any] | list[Any]) -> _Edit:
         """The edit that puts more entries or items behind those of a collection."""
         pairs = list(node.entries.values()) or [(item, item) for item in node.items]
         key, last = pairs[-1]
@@ -164,7 +164,7 @@ class _Splicer:
             return _Edit(key.start, key.start, lines + self._break + " " * column)
         return _Edit(end, end, self._lines(added, " " * column))
 
-    def _removal(self, node: Node, name: str, gone: Sequence[str]) -> _Edit:
+    def _removal(self, node: TextNode, name: str, gone: Sequence[str]) -> _Edit:
         key, value = node.entries[name]
         if not node.style and self._begins_line(key) and key.line > 1:
             start = self._line_start(key.start)
@@ -217,14 +217,14 @@ class _Splicer:
         found = BREAK.search(self._text, offset)
         return found.start() if found else len(self._text)
 
-    def _indentation(self, node: Node) -> str:
+    def _indentation(self, node: TextNode) -> str:
         return re.sub(r"\S", " ", self._text[node.start - node.column : node.start])
 
-    def _begins_line(self, node: Node) -> bool:
+    def _begins_line(self, node: TextNode) -> bool:
         return not self._text[node.start - node.column : node.start].strip()
 
 
-def _ends_in_block(node: Node) -> bool:
+def _ends_in_block(node: TextNode) -> bool:
     children = node.items or [value for _, value in node.entries.values()]
     return _ends_in_block(children[-1]) if children and not node.style else node.style in {"|", ">"}
 

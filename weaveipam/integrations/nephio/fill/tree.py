@@ -11,7 +11,7 @@ import yaml
 
 from weaveipam.config.yaml import MERGE, TextError, events, merged, plain, repeated_key
 
-__all__ = ["BREAK", "MERGE", "Node", "TextError", "merged", "parse"]
+__all__ = ["BREAK", "MERGE", "TextError", "TextNode", "merged", "parse"]
 
 BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
 """What ends a line for the parser."""
@@ -20,7 +20,7 @@ _SURROGATE = re.compile(r"\\u[dD][89a-fA-F][0-9a-fA-F]{2}")
 
 
 @dataclass(eq=False, slots=True)
-class Node:
+class TextNode:
     """A value, which is written at `text[start:end]` together with its anchor and tag."""
 
     form: Literal["scalar", "alias", "mapping", "sequence"]
@@ -33,16 +33,16 @@ class Node:
     style: str = ""
     """Of a scalar: its quote, `|` or `>`. Of a collection: `flow` if it has brackets."""
     anchor: str | None = None
-    entries: dict[str, tuple[Node, Node]] = field(default_factory=dict)
+    entries: dict[str, tuple[TextNode, TextNode]] = field(default_factory=dict)
     """The keys and values that are written in a mapping."""
-    items: list[Node] = field(default_factory=list)
+    items: list[TextNode] = field(default_factory=list)
 
-    def get(self, key: str) -> Node | None:
+    def get(self, key: str) -> TextNode | None:
         """The value that is written under a key of this mapping."""
         return self.entries[key][1] if key in self.entries else None
 
 
-def parse(text: str) -> list[Node]:
+def parse(text: str) -> list[TextNode]:
     """
     The documents of a text without a byte order mark.
 
@@ -58,13 +58,15 @@ class _Builder:
     def __init__(self, text: str, stream: Iterator[Any]) -> None:
         self._text = text
         self._events = stream
-        self._anchors: dict[str, Node] = {}
+        self._anchors: dict[str, TextNode] = {}
         self._lines = [0, *(found.end() for found in BREAK.finditer(text)), len(text)]
 
-    def node(self, event: Any) -> Node:
+    def node(self, event: Any) -> TextNode:
         """The node that begins with this event."""
         mark = event.start_mark
-        node = Node("scalar", self._offset(mark), self._offset(event.end_mark), mark.line + 1, mark.column)
+        node = TextNode(
+            "scalar", self._offset(mark), self._offset(event.end_mark), mark.line + 1, mark.column
+        )
         if isinstance(event, yaml.AliasEvent):
             node.form, node.value = "alias", self._anchors[str(event.anchor)].value
             return node
@@ -81,7 +83,7 @@ class _Builder:
         # The two parsers of PyYAML agree about lines and columns, but not about `index`.
         return int(self._lines[mark.line] + mark.column)
 
-    def _scalar(self, node: Node, event: yaml.ScalarEvent) -> None:
+    def _scalar(self, node: TextNode, event: yaml.ScalarEvent) -> None:
         node.style, node.value = event.style or "", event.value
         if node.style in {"|", ">"}:
             # The parser counts the line breaks behind the text too.
@@ -92,8 +94,8 @@ class _Builder:
         elif not node.style and event.tag is None:
             node.value = plain(event.value)
 
-    def _collection(self, node: Node, start: Any) -> None:
-        children: list[Node] = []
+    def _collection(self, node: TextNode, start: Any) -> None:
+        children: list[TextNode] = []
         while not isinstance(event := next(self._events), yaml.CollectionEndEvent):
             children.append(self.node(event))
         node.style = "flow" if start.flow_style else ""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import gc
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
 import pytest_asyncio
+import uvloop
 
 from simulations.testbeds.apiserver import ApiServer
 from support.broken_server import broken_server
@@ -132,18 +133,22 @@ async def test_a_broken_connection_is_an_unreachable_server() -> None:
                 await client.listing(NODES)
 
 
-def test_a_cancelled_request_leaves_no_connection(api_server: ApiServer) -> None:
+@pytest.mark.parametrize(("run", "turns"), [(asyncio.run, 3), (uvloop.run, 1)], ids=["asyncio", "uvloop"])
+def test_a_cancelled_request_leaves_no_connection(
+    api_server: ApiServer, run: Callable[..., None], turns: int
+) -> None:
     """An open socket would be a warning, and so a failure, when the event loop has ended."""
 
     async def cancel_requests() -> None:
         async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-            await client.listing(NODES)
-            request = asyncio.ensure_future(client.listing(NODES))
             for _ in range(3):
-                await asyncio.sleep(0)
-            assert request.cancel()
-            await asyncio.wait([request])
+                await client.listing(NODES)
+                request = asyncio.ensure_future(client.listing(NODES))
+                for _ in range(turns):  # too few for the answer
+                    await asyncio.sleep(0)
+                assert request.cancel()
+                await asyncio.wait([request])
 
     for _ in range(10):
-        asyncio.run(cancel_requests())
+        run(cancel_requests())
     gc.collect()

@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
-from weakref import WeakSet
 
 import aiohttp
 from aiohttp.connector import Connection
@@ -88,16 +87,19 @@ class _Connector(aiohttp.TCPConnector):
 
     def __init__(self) -> None:
         super().__init__()
-        self._transports: WeakSet[asyncio.Transport] = WeakSet()
+        self._transports: set[asyncio.Transport] = set()  # those of uvloop allow no weak references
 
     async def connect(self, *arguments: Any, **more: Any) -> Connection:
+        for transport in [transport for transport in self._transports if transport.is_closing()]:
+            transport.abort()
+            self._transports.remove(transport)
         connection = await super().connect(*arguments, **more)
         if connection.transport is not None:
             self._transports.add(connection.transport)
         return connection
 
     def abort(self) -> None:
-        for transport in list(self._transports):
+        for transport in self._transports:
             transport.abort()
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import aiohttp
 
 from weaveipam.controller.health import STUCK_S, serving
-from weaveipam.controller.leader_election import Election
+from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
@@ -13,7 +13,9 @@ from weaveipam.kube.client import Client
 
 async def test_a_stuck_controller_says_so() -> None:
     """A controller is healthy while it checks the Lease regularly, whether it leads or not."""
-    election = Election(Client(Access("http://unused")), "default", "lease", "me", Log(lambda _report: None))
+    election = LeaderElection(
+        Client(Access("http://unused")), "default", "lease", "me", Log(lambda _report: None)
+    )
     async with serving(election, "127.0.0.1", 0) as port, aiohttp.ClientSession() as session:
         url = f"http://127.0.0.1:{port}/healthz"
         async with session.get(url) as answer:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from weaveipam.controller.leader_election import LEASE_S, Claim, Election
+from weaveipam.controller.leader_election import LEASE_S, LeaderElection, LeaseRules
 from weaveipam.controller.log import Log
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import LEASES, Client
@@ -25,9 +25,9 @@ class Server:
     def __init__(self) -> None:
         self.lease: dict[str, Any] | None = None
 
-    def let(self, claim: Claim, now: float) -> bool:
+    def let(self, rules: LeaseRules, now: float) -> bool:
         """Whether this candidate leads after its next attempt."""
-        spec = claim.spec(self.lease, now, WALL + timedelta(seconds=now))
+        spec = rules.spec(self.lease, now, WALL + timedelta(seconds=now))
         if spec is not None:
             self.lease = {"spec": spec}
         return spec is not None
@@ -35,7 +35,7 @@ class Server:
 
 def test_one_leads_until_it_is_silent_for_long() -> None:
     """Another candidate takes over when the Lease was not renewed for its whole duration."""
-    server, first, second = Server(), Claim("first"), Claim("second")
+    server, first, second = Server(), LeaseRules("first"), LeaseRules("second")
 
     assert server.let(first, 0)
     assert not server.let(second, 1000)
@@ -49,7 +49,7 @@ def test_one_leads_until_it_is_silent_for_long() -> None:
 
 def test_a_lease_that_was_given_back_is_free() -> None:
     """When a leader stops in good order, another one can start at once."""
-    server, second = Server(), Claim("second")
+    server, second = Server(), LeaseRules("second")
     server.lease = {"spec": {"holderIdentity": "", "leaseDurationSeconds": 1, "leaseTransitions": 4}}
 
     assert server.let(second, 0)
@@ -60,7 +60,7 @@ def test_an_empty_lease_is_free() -> None:
     server = Server()
     server.lease = {"metadata": {"name": "weaveipam-controller"}}
 
-    assert server.let(Claim("first"), 0)
+    assert server.let(LeaseRules("first"), 0)
 
 
 @pytest.mark.slow
@@ -81,7 +81,7 @@ async def test_candidates_take_turns(api_server: ApiServer) -> None:
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(90):
         candidates = {}
         for name in "abc":
-            election = Election(client, "default", "turns", name, Log(lambda _report: None))
+            election = LeaderElection(client, "default", "turns", name, Log(lambda _report: None))
             candidates[name] = asyncio.ensure_future(election.run(lambda name=name: lead(name)))  # type: ignore[misc] # bound now
         for turn in range(3):
             async with changed:
@@ -105,10 +105,10 @@ async def test_a_leader_may_resign(api_server: ApiServer) -> None:
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(60):
         elections = [
-            Election(client, "default", "resigned", name, Log(lambda _report: None)) for name in "ab"
+            LeaderElection(client, "default", "resigned", name, Log(lambda _report: None)) for name in "ab"
         ]
         running = [
-            asyncio.ensure_future(election.run(partial(resign, election.claim.identity)))
+            asyncio.ensure_future(election.run(partial(resign, election.rules.identity)))
             for election in elections
         ]
         assert {"a", "b"} == {await led.get(), await led.get()}
@@ -131,7 +131,7 @@ async def test_a_leader_without_the_api_server_stops(own_api_server: ApiServer) 
 
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, asyncio.timeout(90):
         running = asyncio.ensure_future(
-            Election(client, "default", "cut-off", "a", Log(lambda _report: None)).run(lead)
+            LeaderElection(client, "default", "cut-off", "a", Log(lambda _report: None)).run(lead)
         )
         await leading.wait()
         leading.clear()
@@ -157,7 +157,7 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer) -
         await asyncio.Event().wait()
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        election = Election(client, "default", "terms", "first", Log(lambda _report: None))
+        election = LeaderElection(client, "default", "terms", "first", Log(lambda _report: None))
         running = asyncio.ensure_future(election.run(lead))
         try:
             await began.get()

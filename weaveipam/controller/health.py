@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
-from weaveipam.controller.leader_election import Election
+from weaveipam.controller.leader_election import LeaderElection
 
 STUCK_S = 60.0
 """
@@ -19,12 +19,12 @@ Attempts are frequent, even if the API server does not answer.
 
 
 @asynccontextmanager
-async def serving(election: Election, host: str, port: int) -> AsyncIterator[int]:
+async def serving(election: LeaderElection, host: str, port: int) -> AsyncIterator[int]:
     """Answers `GET /healthz` in this context. Returns the port; 0 chooses a free one."""
 
     async def healthz(_request: web.Request) -> web.Response:
         silent_s = time.monotonic() - election.tried_at
-        document = {"leads": election.leads, "leader": election.claim.holder, "silent_s": round(silent_s, 1)}
+        document = {"leads": election.leads, "leader": election.rules.holder, "silent_s": round(silent_s, 1)}
         return web.json_response(document, status=200 if silent_s < STUCK_S else 503)
 
     application = web.Application()

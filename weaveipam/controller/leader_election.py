@@ -33,7 +33,7 @@ RELEASE_S = 3.0
 """Most seconds for releasing the Lease at the end, so that others can take over at once."""
 
 
-class Claim:
+class LeaseRules:
     """The rules for one candidate, without I/O."""
 
     def __init__(self, identity: str) -> None:
@@ -79,7 +79,7 @@ def term_of(lease: Object | None) -> tuple[Any, ...]:
     return spec.get("holderIdentity"), spec.get("acquireTime"), spec.get("leaseTransitions")
 
 
-class Election:
+class LeaderElection:
     """
     One candidate, and the Lease in the API server.
 
@@ -99,7 +99,7 @@ class Election:
         identity: str,
         log: Log,
     ) -> None:
-        self.claim = Claim(identity)
+        self.rules = LeaseRules(identity)
         self.leads = False
         self.tried_at = time.monotonic()
         """When this candidate last tried to read the Lease, which shows that it is running."""
@@ -125,13 +125,13 @@ class Election:
             # The time before the attempt counts, because the answer may come late.
             tried_at = now()
             if not await self._try():
-                if self.claim.holder != followed:
-                    followed = self.claim.holder
+                if self.rules.holder != followed:
+                    followed = self.rules.holder
                     self._log.leads(leads=False, holder=followed)
                 await asyncio.sleep(RETRY_S * random.uniform(1, 2))
                 continue
             self.leads, followed, self._term = True, "", self._written
-            self._log.leads(leads=True, holder=self.claim.identity)
+            self._log.leads(leads=True, holder=self.rules.identity)
             has_resigned = False
             try:
                 async with asyncio.timeout_at(tried_at + RENEW_S) as limit, asyncio.TaskGroup() as group:
@@ -173,7 +173,7 @@ class Election:
         """Takes or renews the Lease. Returns whether this candidate has it."""
         try:
             lease = await self._read()
-            spec = self.claim.spec(lease, time.monotonic(), datetime.now(UTC))
+            spec = self.rules.spec(lease, time.monotonic(), datetime.now(UTC))
             if spec is None:
                 return False
             if lease is None:
@@ -199,6 +199,6 @@ class Election:
 
     async def _release(self) -> None:
         lease = await self._read()
-        if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.claim.identity:
+        if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.rules.identity:
             spec = {**lease["spec"], "holderIdentity": "", "leaseDurationSeconds": 1}
             await self._client.update(LEASES, {**lease, "spec": spec})

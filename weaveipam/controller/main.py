@@ -39,11 +39,11 @@ from functools import partial
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.blocking import Client as Blocking
-from weaveipam.controller import ipam_claims, network_policies, own_daemon
+from weaveipam.controller import daemon_check, ipam_claims, network_policies
 from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serving
-from weaveipam.controller.leader_election import Election
+from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.controller import MachineClaims
 from weaveipam.controller.machine_claims.reviews import Reviews
@@ -94,7 +94,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
     identity = f"{socket.gethostname()}_{secrets.token_hex(4)}"
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(settings.access))
-        election = Election(client, settings.namespace, LEASE, identity, log)
+        election = LeaderElection(client, settings.namespace, LEASE, identity, log)
         new_manager = partial(
             Manager,
             client=client,
@@ -132,7 +132,7 @@ async def lead(manager: Manager, settings: Settings) -> None:
     manager.add("plans", lambda _: plans(is_private=settings.only_claims))
 
     if settings.only_claims:
-        own_daemon.register(manager)
+        daemon_check.register(manager)
     else:
         manager.add("nodes", keep_nodes)
         network_condition.register(manager)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaveipam.controller.pools.deletion import WHEN_UNUSED, advice, again, is_unwanted
+from weaveipam.controller.pools.deletion import WHEN_UNUSED, advice, is_unwanted, recreated
 
 
 def test_a_deleted_object_is_created_again_with_a_note() -> None:
@@ -18,7 +18,7 @@ def test_a_deleted_object_is_created_again_with_a_note() -> None:
     }
     item: dict[str, Any] = {"metadata": about, "spec": {"ranges": ["10.0.0.0/24"]}, "status": {}}
 
-    new = again(item)
+    new = recreated(item)
 
     assert {"name", "labels", "annotations"} == new["metadata"].keys()
     assert {"c": "d", WHEN_UNUSED: "true"} == new["metadata"]["annotations"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.pools.index import Claims
+from weaveipam.controller.pools.index import PoolIndex
 from weaveipam.kube.client import Object
 
 
@@ -14,12 +14,12 @@ def item(name: str, created: str, pool: str = "") -> Object:
 
 def test_one_object_counts() -> None:
     """The object with the pool's name counts before older ones, and the next one when it is gone."""
-    claims = Claims()
+    index = PoolIndex()
     for one in (item("b", "2", "pods"), item("a", "3", "pods"), item("pods", "4")):
-        assert claims.note(("", one["metadata"]["name"]), one) == ""
+        assert index.note(("", one["metadata"]["name"]), one) == ""
 
-    assert [("", "pods"), ("", "b"), ("", "a")] == claims.of("pods")
-    assert claims.note(("", "pods"), None) == "pods"
-    assert claims.note(("", "b"), item("b", "2", "other")) == "pods"
-    assert [("", "a")] == claims.of("pods")
-    assert [] == claims.of("unknown")
+    assert [("", "pods"), ("", "b"), ("", "a")] == index.of("pods")
+    assert index.note(("", "pods"), None) == "pods"
+    assert index.note(("", "b"), item("b", "2", "other")) == "pods"
+    assert [("", "a")] == index.of("pods")
+    assert [] == index.of("unknown")

@@ -5,26 +5,26 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from weaveipam.controller.pools.reservations import Wish, overlaps
+from weaveipam.controller.pools.reservations import NetworkRanges, overlaps
 from weaveipam.controller.pools.spec import places_of
 
 
-def wish(*ranges: str, network: str = "default") -> Wish:
+def ranges_of(*ranges: str, network: str = "default") -> NetworkRanges:
     """The addresses of a pool or an object."""
-    return Wish(network, places_of(ranges))
+    return NetworkRanges(network, places_of(ranges))
 
 
 def test_each_pool_gets_its_part() -> None:
     """A range across pools is divided, nested pools both get it, and other networks do not."""
     pools = {
-        "a": wish("10.0.0.0/24", "fd00::/64"),
-        "b": wish("10.0.1.0/24"),
-        "inside": wish("10.0.1.0/28"),
-        "lab": wish("10.0.0.0/16", network="lab"),
+        "a": ranges_of("10.0.0.0/24", "fd00::/64"),
+        "b": ranges_of("10.0.1.0/24"),
+        "inside": ranges_of("10.0.1.0/28"),
+        "lab": ranges_of("10.0.0.0/16", network="lab"),
     }
-    wishes = {("", "r"): wish("10.0.0.255-10.0.1.0", "fd00::5", "10.9.0.0")}
+    reservations = {("", "r"): ranges_of("10.0.0.255-10.0.1.0", "fd00::5", "10.9.0.0")}
 
-    found = overlaps(pools, wishes)
+    found = overlaps(pools, reservations)
 
     assert [
         ("a", ("", "r"), "10.0.0.255"),
@@ -38,8 +38,8 @@ def test_the_cost_grows_with_the_number(steps: Callable[[Callable[[], object]], 
     """Ten times as many reservations and pools take about ten times as long."""
     costs = []
     for count in (100, 1000):
-        pools = {str(number): wish(f"10.{number // 256}.{number % 256}.0/24") for number in range(count)}
-        wishes = {("", name): pool for name, pool in pools.items()}
-        costs.append(steps(partial(overlaps, pools, wishes)))
+        pools = {str(number): ranges_of(f"10.{number // 256}.{number % 256}.0/24") for number in range(count)}
+        reservations = {("", name): pool for name, pool in pools.items()}
+        costs.append(steps(partial(overlaps, pools, reservations)))
 
     assert costs[1] < 12 * costs[0]

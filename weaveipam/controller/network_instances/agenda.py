@@ -6,14 +6,14 @@ from collections.abc import Collection, Hashable
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
-from weaveipam.controller.network_instances.objects import age, is_going, is_refused, shown_prefix
+from weaveipam.controller.network_instances.objects import age, is_deleted, is_refused, shown_prefix
 from weaveipam.controller.reconciler import Key
 from weaveipam.core.protocol import nesting
 from weaveipam.integrations.nephio.errors import Reason
 from weaveipam.integrations.nephio.values import Claim, Holding
 from weaveipam.kube.client import Kind, Object
 
-Member: TypeAlias = tuple[Kind, Key]
+ObjectRef: TypeAlias = tuple[Kind, Key]
 """An IPPrefix or an IPClaim."""
 
 NEED_ROOM = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
@@ -24,12 +24,12 @@ NEED_ROOM = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
 class Agenda:
     """The objects of one instance."""
 
-    due: set[Member] = field(default_factory=set)
-    held: dict[Member, Holding] = field(default_factory=dict)
-    waiting: dict[Reason, set[Member]] = field(default_factory=dict)
-    failed: set[Member] = field(default_factory=set)
+    due: set[ObjectRef] = field(default_factory=set)
+    held: dict[ObjectRef, Holding] = field(default_factory=dict)
+    waiting: dict[Reason, set[ObjectRef]] = field(default_factory=dict)
+    failed: set[ObjectRef] = field(default_factory=set)
     """Members whose last try got no answer. They come last, so that they delay no others."""
-    exhausted: set[Member] = field(default_factory=set)
+    exhausted: set[ObjectRef] = field(default_factory=set)
     """Members that found no room, and have not changed since."""
     revision: str = ""
     """Of the instance's prefixes, when `held` was last compared with the daemons."""
@@ -40,11 +40,11 @@ class Agenda:
     is_unsorted: bool = False
     """Whether waiting members may have a chance that they did not have when the due ones were sorted."""
 
-    def enter(self, member: Member, now: float) -> None:
+    def enter(self, ref: ObjectRef, now: float) -> None:
         """Makes a new or changed member due."""
         self.entered_at = now
-        self.due.add(member)
-        self.exhausted.discard(member)
+        self.due.add(ref)
+        self.exhausted.discard(ref)
 
     def wake(self, reasons: Collection[Reason] = tuple(Reason)) -> None:
         """Makes the members due that wait for one of some reasons."""
@@ -53,20 +53,20 @@ class Agenda:
                 self.due |= woken
                 self.is_unsorted = True
 
-    def note(self, member: Member, holding: Holding | None, refusal: Reason | None = None) -> None:
+    def note(self, ref: ObjectRef, holding: Holding | None, refusal: Reason | None = None) -> None:
         """Notes what a member has and why it waits. If it gave something up, others may get that."""
-        for members in self.waiting.values():
-            members.discard(member)
-        before = self.held.pop(member, None)
+        for refs in self.waiting.values():
+            refs.discard(ref)
+        before = self.held.pop(ref, None)
         if before is not None and (holding is None or holding.prefix != before.prefix):
             self.wake(NEED_ROOM)
         if holding is not None:
-            self.held[member] = holding
+            self.held[ref] = holding
         if refusal is not None:
-            self.waiting.setdefault(refusal, set()).add(member)
-        (self.failed.add if refusal is Reason.UNAVAILABLE else self.failed.discard)(member)
-        is_exhausted = refusal is Reason.EXHAUSTED and member not in self.due
-        (self.exhausted.add if is_exhausted else self.exhausted.discard)(member)
+            self.waiting.setdefault(refusal, set()).add(ref)
+        (self.failed.add if refusal is Reason.UNAVAILABLE else self.failed.discard)(ref)
+        is_exhausted = refusal is Reason.EXHAUSTED and ref not in self.due
+        (self.exhausted.add if is_exhausted else self.exhausted.discard)(ref)
 
     @property
     def is_empty(self) -> bool:
@@ -74,7 +74,7 @@ class Agenda:
         return not (self.due or self.held or any(self.waiting.values()))
 
 
-class Turn(NamedTuple):
+class SortKey(NamedTuple):
     """Sorts the objects of an instance."""
 
     stage: tuple[int, int] = (0, 0)
@@ -83,7 +83,7 @@ class Turn(NamedTuple):
     age: tuple[str, int, str] = ("", 0, "")
 
 
-def turn(item: Object | None, claim: Claim | None) -> Turn:
+def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
     """
     Sorts the objects of an instance, so that no new claim takes what an older one had or waits for.
 
@@ -91,21 +91,21 @@ def turn(item: Object | None, claim: Claim | None) -> Turn:
     In each group outer prefixes come before inner ones, static claims before dynamic ones, and then the
     older before the younger.
     """
-    if item is None or claim is None or is_going(item):
-        return Turn()
+    if item is None or claim is None or is_deleted(item):
+        return SortKey()
     waits = is_refused(item)
     group = (3 if waits else 1) if shown_prefix(item) else 2 if claim.hint else 3
     known = claim.static or (claim.hint if group < 3 else None)  # noqa: PLR2004 - the last group
     if claim.is_prefix and known is not None:
-        return Turn((group, 0), known.network.prefixlen, age(item))
+        return SortKey((group, 0), known.network.prefixlen, age(item))
     if claim.is_prefix:
-        return Turn((group, 2), 0 if waits else claim.length or 0, age(item))
-    return Turn((group, 1 if claim.static else 3), int(claim.index is None), age(item))
+        return SortKey((group, 2), 0 if waits else claim.length or 0, age(item))
+    return SortKey((group, 1 if claim.static else 3), int(claim.index is None), age(item))
 
 
 def wants_room(item: Object | None) -> bool:
     """Whether an object may ask for something that it does not have."""
-    return item is not None and not is_going(item) and (not shown_prefix(item) or is_refused(item))
+    return item is not None and not is_deleted(item) and (not shown_prefix(item) or is_refused(item))
 
 
 def takes_free_space(claim: Claim | None) -> bool:

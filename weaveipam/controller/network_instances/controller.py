@@ -22,14 +22,14 @@ from weaveipam.controller.network_instances import objects
 from weaveipam.controller.network_instances.agenda import (
     NEED_ROOM,
     Agenda,
-    Member,
+    ObjectRef,
     shape,
+    sort_key,
     takes_free_space,
-    turn,
     wants_room,
 )
-from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, Place
-from weaveipam.controller.network_instances.reconciler import Writer, claim_of, still_held, valid_claim_of
+from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, ClaimId
+from weaveipam.controller.network_instances.writer import ObjectWriter, claim_of, still_held, valid_claim_of
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
 from weaveipam.integrations.nephio.documents import read_instance
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -47,7 +47,7 @@ QUIET_S, QUIET_MAX_S = 1.0, 5.0
 """Seconds without a new object before a claim takes free space, and how long it waits for that at most."""
 AT_ONCE = 4
 """Instances that are worked on at the same time."""
-NOWHERE = InstanceName("", "")
+NO_INSTANCE_NAME = InstanceName("", "")
 """For objects that name no instance."""
 
 Leads = Callable[[], Awaitable[bool]]
@@ -86,7 +86,7 @@ async def serve_plans(
                 planner = Planner(daemon)
                 if is_private:
                     await _delete_all(planner, log)
-                await Engine(client, planner, recorder, log, leads, quiet_s=quiet_s).run()
+                await InstanceController(client, planner, recorder, log, leads, quiet_s=quiet_s).run()
 
     await Installed(client, log, kinds).run(serve)
 
@@ -111,7 +111,7 @@ async def _until_quiet(agenda: Agenda, quiet_s: float) -> None:
         await asyncio.sleep(left_s)
 
 
-class Engine:
+class InstanceController:
     """Keeps the daemons equal to the objects while this controller leads."""
 
     def __init__(
@@ -128,9 +128,9 @@ class Engine:
         self._planner = planner
         self._log = log
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
-        self._places: dict[Member, Place] = {}
+        self._claim_ids: dict[ObjectRef, ClaimId] = {}
         """Where members may have a claim. It is still known if somebody removes the finalizer."""
-        self._moving: set[Member] = set()
+        self._moving: set[ObjectRef] = set()
         """Members that keep their claim in one instance, because the instance that they name refuses them."""
         self._instances = Reconciler(client, INSTANCES, self._work, log, at_once=AT_ONCE)
         self._followed = {INSTANCES: self._instances}
@@ -138,7 +138,8 @@ class Engine:
             self._followed[kind] = Reconciler(client, kind, partial(self._note_deletion, kind), log)
             self._followed[kind].seen = partial(self._enter, kind)
         self._writers = {
-            kind: Writer(client, kind, followed, recorder, leads) for kind, followed in self._followed.items()
+            kind: ObjectWriter(client, kind, followed, recorder, leads)
+            for kind, followed in self._followed.items()
         }
 
     async def run(self) -> None:
@@ -163,28 +164,28 @@ class Engine:
                     agenda.revision = ""
             for name in self._agendas if revision != seen else ():
                 self._instances.again(name)
-            for member in self._moving if revision != seen else ():
-                self._enter(*member)
+            for ref in self._moving if revision != seen else ():
+                self._enter(*ref)
             seen = revision
 
-    def _item(self, member: Member) -> Object | None:
-        return self._followed[member[0]].objects.get(member[1])
+    def _item(self, ref: ObjectRef) -> Object | None:
+        return self._followed[ref[0]].objects.get(ref[1])
 
-    def _home(self, member: Member) -> InstanceName:
+    def _instance_of(self, ref: ObjectRef) -> InstanceName:
         """The instance where a member has its claim, or else the one that it names."""
-        item = self._item(member)
-        place = self._places.get(member) or (objects.wanted_place(item) if item else None)
-        return place.instance if place else NOWHERE
+        item = self._item(ref)
+        claim_id = self._claim_ids.get(ref) or (objects.wanted_id(item) if item else None)
+        return claim_id.instance if claim_id else NO_INSTANCE_NAME
 
     def _enter(self, kind: Kind, key: Key) -> None:
         """Puts an object on the agenda of its instance."""
-        member = (kind, key)
-        item = self._item(member)
+        ref = (kind, key)
+        item = self._item(ref)
         may_hold = item and FINALIZER in (item["metadata"].get("finalizers") or ())
-        if item and may_hold and (place := objects.noted_place(item) or objects.wanted_place(item)):
-            self._places.setdefault(member, place)
-        self._agendas[self._home(member)].enter(member, time.monotonic())
-        self._instances.again(self._home(member))
+        if item and may_hold and (claim_id := objects.noted_id(item) or objects.wanted_id(item)):
+            self._claim_ids.setdefault(ref, claim_id)
+        self._agendas[self._instance_of(ref)].enter(ref, time.monotonic())
+        self._instances.again(self._instance_of(ref))
 
     async def _note_deletion(self, kind: Kind, key: Key) -> None:
         if self._item((kind, key)) is None:
@@ -225,7 +226,7 @@ class Engine:
         except PlanError as error:  # a daemon that is away must not stop all claims
             self._log.daemon_failed(error)
             stale = set(agenda.held.values()) if agenda.revision else set()
-        agenda.due.update(member for member, holding in agenda.held.items() if holding in stale)
+        agenda.due.update(ref for ref, holding in agenda.held.items() if holding in stale)
         agenda.wake()
         agenda.failed.clear()  # if their daemon was removed, they must come before new claims
         agenda.revision, agenda.settled = revision, None
@@ -236,7 +237,7 @@ class Engine:
         if item is None or agenda.settled == item["metadata"]["resourceVersion"]:
             return False
         try:
-            if not objects.is_going(item):
+            if not objects.is_deleted(item):
                 item = await writer.finalizer(item, is_there=True)
                 await self._planner.create_instance(read_instance(item), prune=True)
                 item = await writer.served(item, {"prefixes": (item.get("spec") or {}).get("prefixes") or []})
@@ -252,88 +253,92 @@ class Engine:
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
         """Serves the members that are due now. Returns early if others must be sorted in."""
-        if any(takes_free_space(valid_claim_of(self._item(member))) for member in agenda.due):
+        if any(takes_free_space(valid_claim_of(self._item(ref))) for ref in agenda.due):
             await _until_quiet(agenda, self._quiet_s)
-        if any(wants_room(self._item(member)) for member in agenda.due):
+        if any(wants_room(self._item(ref)) for ref in agenda.due):
             agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without telling anybody
-        claims = {member: valid_claim_of(self._item(member)) for member in agenda.due}
+        claims = {ref: valid_claim_of(self._item(ref)) for ref in agenda.due}
         full: Full = {}
         stage, agenda.is_unsorted = None, False
-        for member in sorted(
-            claims, key=lambda member: (member in agenda.failed, turn(self._item(member), claims[member]))
+        for ref in sorted(
+            claims, key=lambda ref: (ref in agenda.failed, sort_key(self._item(ref), claims[ref]))
         ):
-            if member in agenda.failed and agenda.due - agenda.failed:
+            if ref in agenda.failed and agenda.due - agenda.failed:
                 return  # others have become due meanwhile
-            before, stage = stage, turn(self._item(member), claims[member]).stage
+            before, stage = stage, sort_key(self._item(ref), claims[ref]).stage
             if agenda.is_unsorted and stage != before:
                 return
-            agenda.due.discard(member)
+            agenda.due.discard(ref)
             had_failed = bool(agenda.failed)
-            await self._try(name, agenda, member, full)
-            if member in agenda.failed and not had_failed:
+            await self._try(name, agenda, ref, full)
+            if ref in agenda.failed and not had_failed:
                 agenda.wake([Reason.UNAVAILABLE])
                 raise RepeatError  # try once more, before later claims can take what this one had
 
-    async def _try(self, name: InstanceName, agenda: Agenda, member: Member, full: Full) -> None:
+    async def _try(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
         """Serves a member. It stays due if this raises an exception."""
         try:
-            await self._serve(name, agenda, member, full)
+            await self._serve(name, agenda, ref, full)
         except NotFoundError:
             pass  # the object is deleted, and is entered again
         except ConflictError:
-            agenda.due.add(member)  # it keeps its turn until its new state arrives
+            agenda.due.add(ref)  # it keeps its turn until its new state arrives
             raise
         except ApiError as error:
             self._log.api_failed(error)
-            agenda.note(member, agenda.held.get(member), Reason.UNAVAILABLE)
+            agenda.note(ref, agenda.held.get(ref), Reason.UNAVAILABLE)
         except BaseException:
-            agenda.due.add(member)
+            agenda.due.add(ref)
             raise
 
-    async def _serve(self, name: InstanceName, agenda: Agenda, member: Member, full: Full) -> None:
+    async def _serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
         """Gives up what a member no longer wants, and claims what it wants."""
-        item, writer = self._item(member), self._writers[member[0]]
-        wanted = None if item is None or objects.is_going(item) else objects.wanted_place(item)
-        is_gone = item is None or objects.is_going(item)
+        item, writer = self._item(ref), self._writers[ref[0]]
+        wanted = None if item is None or objects.is_deleted(item) else objects.wanted_id(item)
+        is_gone = item is None or objects.is_deleted(item)
         try:
-            place = self._places.get(member)
-            self._moving.discard(member)
-            if place is not None and place.instance == name and (is_gone or wanted not in {None, place}):
+            claim_id = self._claim_ids.get(ref)
+            self._moving.discard(ref)
+            if (
+                claim_id is not None
+                and claim_id.instance == name
+                and (is_gone or wanted not in {None, claim_id})
+            ):
                 if item is not None and wanted is not None and wanted.instance != name:
-                    await self._check_move(member, item, place)
-                await self._planner.delete_claim(*place)
-                del self._places[member]
-                agenda.note(member, None)
+                    await self._check_move(ref, item, claim_id)
+                await self._planner.delete_claim(*claim_id)
+                del self._claim_ids[ref]
+                agenda.note(ref, None)
                 agenda.wake(NEED_ROOM)
             if is_gone or item is None:
-                agenda.note(member, None)
-                if item is not None and member not in self._places:
+                agenda.note(ref, None)
+                if item is not None and ref not in self._claim_ids:
                     await writer.finalizer(item, is_there=False)
                 return
-            if wanted is not None and self._places.get(member, wanted) == wanted:
-                item = await writer.metadata(item, objects.placed(item, wanted))
-                self._places[member] = wanted
-            if self._home(member) != name:
-                agenda.note(member, None)
-                self._enter(*member)
+            if wanted is not None and self._claim_ids.get(ref, wanted) == wanted:
+                item = await writer.metadata(item, objects.claiming(item, wanted))
+                self._claim_ids[ref] = wanted
+            if self._instance_of(ref) != name:
+                agenda.note(ref, None)
+                self._enter(*ref)
                 return
-            await self._claim(agenda, member, item, claim_of(item), full)
+            await self._claim(agenda, ref, item, claim_of(item), full)
         except PlanError as error:
-            await self._refuse(name, agenda, member, item, error)
+            await self._refuse(name, agenda, ref, item, error)
 
-    async def _check_move(self, member: Member, item: Object, place: Place) -> None:
+    async def _check_move(self, ref: ObjectRef, item: Object, claim_id: ClaimId) -> None:
         """Raises the refusal of the new instance, if the member has something to lose in the old one."""
-        if await still_held(self._planner, place) is not None:
-            self._moving.add(member)
+        if await still_held(self._planner, claim_id) is not None:
+            self._moving.add(ref)
             await self._planner.check(claim_of(item))
-            self._moving.discard(member)
+            self._moving.discard(ref)
 
-    async def _claim(self, agenda: Agenda, member: Member, item: Object, claim: Claim, full: Full) -> None:
-        before = agenda.held.get(member)
+    async def _claim(self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, full: Full) -> None:
+        before = agenda.held.get(ref)
         # An address that has become free since is for the older claim. Its next try wakes this one too.
         if before is None and shape(claim) in full:
-            if member in agenda.exhausted:  # its status says so already
-                agenda.note(member, None, Reason.EXHAUSTED)
+            if ref in agenda.exhausted:  # its status says so already
+                agenda.note(ref, None, Reason.EXHAUSTED)
                 return
             if claim.hint is None and await self._planner.kept(claim) is None:
                 raise PlanError(Reason.EXHAUSTED, full[shape(claim)])
@@ -343,27 +348,27 @@ class Engine:
             if error.reason is Reason.EXHAUSTED:
                 full[shape(claim)] = str(error)
             raise
-        agenda.note(member, holding)
+        agenda.note(ref, holding)
         if claim.is_prefix and before != holding:
             agenda.is_unsorted = True  # `_compare` wakes the members that wait for a prefix
         if claim.static is not None and not claim.is_prefix:  # other claims may select it, or no longer
             agenda.wake([Reason.NO_PARENT])
             if before is not None:
                 sharing = (other for other, held in agenda.held.items() if held.prefix == before.prefix)
-                agenda.due.update(other for other in sharing if other != member)
-        await self._writers[member[0]].holds(item, holding)
+                agenda.due.update(other for other in sharing if other != ref)
+        await self._writers[ref[0]].holds(item, holding)
 
     async def _refuse(
-        self, name: InstanceName, agenda: Agenda, member: Member, item: Object | None, error: PlanError
+        self, name: InstanceName, agenda: Agenda, ref: ObjectRef, item: Object | None, error: PlanError
     ) -> None:
         if error.reason is Reason.NO_INSTANCE and await self._planner.revision(name) != agenda.revision:
             raise RepeatError  # the store was lost just now, so the instance comes first
-        holding = agenda.held.get(member)
+        holding = agenda.held.get(ref)
         if error.reason is not Reason.UNAVAILABLE:
             try:
-                holding = await still_held(self._planner, self._places.get(member))
+                holding = await still_held(self._planner, self._claim_ids.get(ref))
             except PlanError as failure:
                 error = failure
-        agenda.note(member, holding, error.reason)
+        agenda.note(ref, holding, error.reason)
         if item is not None:
-            await self._writers[member[0]].waits(item, holding, error)
+            await self._writers[ref[0]].waits(item, holding, error)

@@ -21,7 +21,7 @@ CLAIMS = Kind("ipclaims", values.GROUP, values.VERSION, values.CLAIM)
 
 FINALIZER = "ipam.nephio.org/finalizer"
 CLAIMED_AS = "weaveipam.io/claimed-as"
-"""An annotation with the `Place` of an object. It is written before the claim, so that none is forgotten."""
+"""An annotation with the `ClaimId` of an object. It is written before the claim, so that none is forgotten."""
 LAST_PREFIX = "weaveipam.io/last-prefix"
 """An annotation with what an object had before it lost it. It gets this back if it can."""
 FIRST_VERSION = "weaveipam.io/first-version"
@@ -30,7 +30,7 @@ FIRST_VERSION = "weaveipam.io/first-version"
 _SYNCED = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="The daemons have answered.")
 
 
-class Place(NamedTuple):
+class ClaimId(NamedTuple):
     """Where the planner has the claim of an object."""
 
     instance: InstanceName
@@ -42,7 +42,7 @@ def annotation(item: Object, name: str) -> str:
     return str((item["metadata"].get("annotations") or {}).get(name, ""))
 
 
-def is_going(item: Object) -> bool:
+def is_deleted(item: Object) -> bool:
     """Whether an object is deleted, and only waits for its finalizers."""
     return "deletionTimestamp" in item["metadata"]
 
@@ -65,7 +65,7 @@ def is_refused(item: Object) -> bool:
 def age(item: Object) -> tuple[str, int, str]:
     """Sorts older objects first. All controllers get the same order."""
     about = item["metadata"]
-    version = annotation(item, FIRST_VERSION) if noted_place(item) else about["resourceVersion"]
+    version = annotation(item, FIRST_VERSION) if noted_id(item) else about["resourceVersion"]
     return (
         about["creationTimestamp"],
         int(version) if re.fullmatch("[0-9]{1,30}", version) else 0,
@@ -73,23 +73,23 @@ def age(item: Object) -> tuple[str, int, str]:
     )
 
 
-def wanted_place(item: Object) -> Place | None:
+def wanted_id(item: Object) -> ClaimId | None:
     """The place that an object names. None: it names no instance."""
     with suppress(PlanError):
-        return Place(*read_names(item))
+        return ClaimId(*read_names(item))
     return None
 
 
-def noted_place(item: Object) -> Place | None:
+def noted_id(item: Object) -> ClaimId | None:
     """The place where an object may have a claim. A note that was copied from another object is ignored."""
     with suppress(ValueError, TypeError):
         instance, owner = (map(str, part) for part in json.loads(annotation(item, CLAIMED_AS)))
-        place = Place(InstanceName(*instance), Owner(*owner))
-        if (place.owner.namespace, place.owner.name) == (
+        claim_id = ClaimId(InstanceName(*instance), Owner(*owner))
+        if (claim_id.owner.namespace, claim_id.owner.name) == (
             item["metadata"]["namespace"],
             item["metadata"]["name"],
         ):
-            return place
+            return claim_id
     return None
 
 
@@ -99,11 +99,11 @@ def annotated(item: Object, name: str, value: str) -> dict[str, Any]:
     return {"annotations": others | ({name: value} if value else {})}
 
 
-def placed(item: Object, place: Place) -> dict[str, Any]:
+def claiming(item: Object, claim_id: ClaimId) -> dict[str, Any]:
     """The metadata that an object needs before it claims."""
     finalizers = list(dict.fromkeys([*(item["metadata"].get("finalizers") or ()), FINALIZER]))
-    annotations = annotated(item, CLAIMED_AS, json.dumps(place))["annotations"]
-    if noted_place(item) is None:
+    annotations = annotated(item, CLAIMED_AS, json.dumps(claim_id))["annotations"]
+    if noted_id(item) is None:
         annotations[FIRST_VERSION] = item["metadata"]["resourceVersion"]
     return {"annotations": annotations, "finalizers": finalizers}
 

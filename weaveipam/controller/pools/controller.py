@@ -13,11 +13,11 @@ from weaveipam.config.pools import KEYS
 from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
-from weaveipam.controller.pools.deletion import POOLS, PoolDeletions, again, is_unwanted
-from weaveipam.controller.pools.index import Claims
+from weaveipam.controller.pools.deletion import POOLS, PoolDeletions, is_unwanted, recreated
+from weaveipam.controller.pools.index import PoolIndex
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import camel, object_name, places_of, pool_name, spec_of
-from weaveipam.controller.pools.sync import Equality, deleting, in_force, was_in_force
+from weaveipam.controller.pools.sync import PoolSync, deleting, in_force, was_in_force
 from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.core.protocol.name_pools import are_names
 from weaveipam.core.protocol.wording import listed
@@ -66,14 +66,14 @@ class WeavePools:
         self._deletions = PoolDeletions(client, cluster)
         self._objects = Reconciler(client, POOLS, self._handle, log, at_once=4, deleted=self._deletions.note)
         self._reservations = Reservations(client, cluster, log, self._again)
-        self._claims = Claims()
+        self._index = PoolIndex()
         self._cluster_seen = ""
         """The id of the cluster at the last look."""
         self._missing: dict[Key, str] = {}
         """Pools without an object, by the name that the object will have."""
         self._vanished: set[Key] = set()
         """Objects whose pool was missing when it was last looked for."""
-        self._equality = Equality(client, cluster, recorder, self._objects, self._reservations)
+        self._sync = PoolSync(client, cluster, recorder, self._objects, self._reservations)
 
     async def run(self) -> None:
         """Works until cancelled."""
@@ -91,7 +91,7 @@ class WeavePools:
             self._log.api_failed(ConfigError(detail))
             await asyncio.sleep(OUTDATED_S)
         for key, item in self._objects.objects.items():
-            self._claims.note(key, item)
+            self._index.note(key, item)
         look_at = count_at = recount_at = -math.inf
         is_news = False
         while True:
@@ -147,7 +147,7 @@ class WeavePools:
             part if isinstance(part, str) else part["range"] for part in table["ranges"]
         ):
             return
-        if not self._claims.of(pool):
+        if not self._index.of(pool):
             is_taken = ("", object_name(pool)) in self._objects.objects
             key = ("", object_name(pool, is_taken=is_taken))
             self._missing[key] = pool
@@ -155,12 +155,12 @@ class WeavePools:
 
     def _again(self, pools: Collection[str]) -> None:
         for pool in pools:
-            for key in self._claims.of(pool):
+            for key in self._index.of(pool):
                 self._objects.again(key)
 
     async def _handle(self, key: Key) -> float | None:
         item = self._objects.objects.get(key)
-        if left := self._claims.note(key, item):
+        if left := self._index.note(key, item):
             self._again([left])  # another object may count now
             if item is not None:
                 self._miss(left)
@@ -171,10 +171,10 @@ class WeavePools:
             return None
         self._deletions.deleted.pop(key, None)  # somebody has created it again
         pool = pool_name(item)
-        first = self._claims.of(pool)[0]
+        first = self._index.of(pool)[0]
         if first != key:
             detail = f"{first[1]} is the object of pool {pool} already. Delete one of them"
-            await self._equality.write(
+            await self._sync.write(
                 item, pool, Condition("Ready", is_true=False, reason="NameTaken", message=detail)
             )
             return None
@@ -189,12 +189,12 @@ class WeavePools:
 
     async def _keep(self, key: Key, item: Object, pool: str) -> float | None:
         """Handles the only object of a pool."""
-        item = await self._equality.settle(key, item, pool)
+        item = await self._sync.sync(key, item, pool)
         if not is_unwanted(item):
-            await self._equality.write(item, pool, in_force(self._equality.table(pool)))
+            await self._sync.write(item, pool, in_force(self._sync.table(pool)))
             return None
         if obstacle := await self._deletions.delete_pool(pool):
-            await self._equality.write(item, pool, deleting(item, obstacle))
+            await self._sync.write(item, pool, deleting(item, obstacle))
             return 2 * self._look_s
         await self._deletions.delete_object(item)
         return None
@@ -203,14 +203,14 @@ class WeavePools:
         """Deletes the pool of a deleted object, or creates the object of a pool that has none."""
         if last := self._deletions.deleted.get(key):
             pool = pool_name(last)
-            if pool in self._cluster.tables and not self._claims.of(pool):
+            if pool in self._cluster.tables and not self._index.of(pool):
                 if await is_uninstall(self._client, POOLS, last):
                     self._missing[key] = pool  # it gets an object again if weaveipam is installed again
                 elif obstacle := await self._deletions.delete_pool(pool):
-                    await self._create(key, pool, again(last), obstacle)
+                    await self._create(key, pool, recreated(last), obstacle)
             self._deletions.deleted.pop(key, None)
         pool = self._missing.get(key, "")
-        if pool in self._cluster.tables and not self._claims.of(pool):
+        if pool in self._cluster.tables and not self._index.of(pool):
             shared = places_of(self._reservations.shares.get(pool, ()))
             spec = spec_of(self._cluster.tables[pool], shared) | ({} if pool == key[1] else {"name": pool})
             await self._create(key, pool, {"metadata": {"name": key[1]}, "spec": spec})
@@ -220,18 +220,18 @@ class WeavePools:
         """Creates the object of an existing pool."""
         new = {"apiVersion": POOLS.api_version, "kind": POOLS.name, **new}
         item = self._objects.wrote(await self._client.create(POOLS, new))
-        self._claims.note(key, item)
-        item = await self._equality.note_reserved(item, self._reservations.shares.get(pool, ()))
+        self._index.note(key, item)
+        item = await self._sync.note_reserved(item, self._reservations.shares.get(pool, ()))
         # At once, because this is no edit of a user.
-        condition = deleting(item, obstacle) if obstacle else in_force(self._equality.table(pool))
-        item = await self._equality.write(item, pool, condition)
+        condition = deleting(item, obstacle) if obstacle else in_force(self._sync.table(pool))
+        item = await self._sync.write(item, pool, condition)
         if obstacle:
             await self._recorder.record(POOLS, item, Event("DeletionWaits", condition.message))
         self._objects.again(key)
 
     def _is_gone(self, item: Object, pool: str) -> bool:
         """Whether the pool was deleted by a command."""
-        return pool not in self._cluster.tables and was_in_force(item) and not self._equality.is_edited(item)
+        return pool not in self._cluster.tables and was_in_force(item) and not self._sync.is_edited(item)
 
 
 def _pause(began: float) -> float:

@@ -81,7 +81,7 @@ def is_unwanted(item: Object) -> bool:
     return bool((item["metadata"].get("annotations") or {}).get(WHEN_UNUSED) == "true")
 
 
-def again(item: Object) -> Object:
+def recreated(item: Object) -> Object:
     """A new object in place of a deleted one whose pool is in use."""
     about = item["metadata"]
     annotations = {**(about.get("annotations") or {}), WHEN_UNUSED: "true"}

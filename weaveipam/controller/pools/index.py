@@ -7,7 +7,7 @@ from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Object
 
 
-class Claims:
+class PoolIndex:
     """All objects, by the pools that they describe."""
 
     def __init__(self) -> None:

@@ -24,7 +24,7 @@ USED_S = 60.0
 """Seconds until the controller looks again whether reserved addresses are still in use."""
 
 
-class Wish(NamedTuple):
+class NetworkRanges(NamedTuple):
     """The addresses of some object."""
 
     network: str
@@ -56,12 +56,12 @@ class Reservations:
         self._client = client
         self._cluster = cluster
         self._changed = changed
-        self._wishes: dict[Key, Wish] = {}
+        self._wanted: dict[Key, NetworkRanges] = {}
         self._generations: dict[Key, tuple[str, int] | None] = {}
-        """UID and generation of the objects in `_wishes`, and of invalid ones."""
-        self._homes: dict[Key, list[tuple[str, str]]] = {}
+        """UID and generation of the objects in `_wanted`, and of invalid ones."""
+        self._parts: dict[Key, list[tuple[str, str]]] = {}
         """The pools that have addresses of each object, and these addresses, sorted."""
-        self._pools: dict[str, tuple[Table, Wish]] = {}
+        self._pools: dict[str, tuple[Table, NetworkRanges]] = {}
         """The addresses of each pool, with the table that they are from."""
 
     async def run(self) -> None:
@@ -84,16 +84,16 @@ class Reservations:
             name: known if (known := self._pools.get(name)) and known[0] is table else (table, _places(table))
             for name, table in tables.items()
         }
-        pairs = overlaps({name: wish for name, (_, wish) in self._pools.items()}, self._wishes)
+        pairs = overlaps({name: wanted for name, (_, wanted) in self._pools.items()}, self._wanted)
         shares: dict[str, list[str]] = {}
-        homes: dict[Key, list[tuple[str, str]]] = {}
+        parts: dict[Key, list[tuple[str, str]]] = {}
         for pool, key, text in pairs:
             shares.setdefault(pool, []).append(text)
-            homes.setdefault(key, []).append((pool, text))
+            parts.setdefault(key, []).append((pool, text))
         before, self.shares = self.shares, {pool: tuple(sorted(set(texts))) for pool, texts in shares.items()}
-        moved, self._homes = self._homes, {key: sorted(parts) for key, parts in homes.items()}
-        for key in {**moved, **self._homes}:
-            if moved.get(key) != self._homes.get(key):
+        moved, self._parts = self._parts, {key: sorted(found) for key, found in parts.items()}
+        for key in {**moved, **self._parts}:
+            if moved.get(key) != self._parts.get(key):
                 self._objects.again(key)
         self._changed([pool for pool in {**before, **shares} if before.get(pool) != self.shares.get(pool)])
 
@@ -117,7 +117,7 @@ class Reservations:
             "conditions": with_conditions(item, condition),
             "addresses": short_ranges(item["spec"]["addresses"]),
         }
-        if pools := dict.fromkeys(pool for pool, _ in self._homes.get(key, ())):
+        if pools := dict.fromkeys(pool for pool, _ in self._parts.get(key, ())):
             status["pools"] = ",".join(pools)  # some API servers refuse an empty text
         self._objects.wrote(await write_status(self._client, RESERVATIONS, item, status))
         return again_s
@@ -129,29 +129,29 @@ class Reservations:
         gone = self._generations.keys() - present.keys()
         self._generations = present
         for key in (*changed, *gone):
-            self._wishes.pop(key, None)
+            self._wanted.pop(key, None)
         for key in changed:
             spec = self._objects.objects[key]["spec"]
             try:
                 places = places_of(spec["addresses"])
             except ValueError:
                 continue  # the condition of the object says it
-            self._wishes[key] = Wish(spec.get("network") or DEFAULT_NETWORK, places)
+            self._wanted[key] = NetworkRanges(spec.get("network") or DEFAULT_NETWORK, places)
 
     async def _condition(self, key: Key, item: Object) -> tuple[Condition, float | None]:
         """The condition of an object, and after how many seconds it may be another one."""
-        wish = self._wishes.get(key)
-        if wish is None:
+        wanted = self._wanted.get(key)
+        if wanted is None:
             return _invalid(item["spec"]["addresses"]), None
-        homes = self._homes.get(key, ())
-        if left := without(wish.places, places_of(text for _, text in homes)):
+        parts = self._parts.get(key, ())
+        if left := without(wanted.places, places_of(text for _, text in parts)):
             message = f"{listed(texts_of(left))} is in no pool of network {wish.network}"
             return Condition("Ready", is_true=False, reason="NoPool", message=message), None
-        for pool, _ in homes:
+        for pool, _ in parts:
             if self.applied.get(pool) != self.shares.get(pool):
                 message = f"pool {pool} does not reserve them yet. See kubectl describe weavepools"
                 return Condition("Ready", is_true=False, reason="Waiting", message=message), SOON_S
-        if users := await self._cluster.users(wish.network, wish.places):
+        if users := await self._cluster.users(wanted.network, wanted.places):
             message = f"no other pod gets these addresses, but some are in use: {listed(users)}"
             return Condition("Ready", is_true=True, reason="InUse", message=message), USED_S
         message = "only a pod that asks for exactly one of these addresses gets it"
@@ -163,9 +163,9 @@ def _generation(item: Object | None) -> tuple[str, int] | None:
     return None if item is None else (item["metadata"]["uid"], item["metadata"]["generation"])
 
 
-def _places(table: Table) -> Wish:
+def _places(table: Table) -> NetworkRanges:
     ranges = [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]
-    return Wish(table.get("network") or DEFAULT_NETWORK, places_of(ranges))
+    return NetworkRanges(table.get("network") or DEFAULT_NETWORK, places_of(ranges))
 
 
 def _invalid(texts: Collection[str]) -> Condition:
@@ -179,13 +179,15 @@ def _invalid(texts: Collection[str]) -> Condition:
     return Condition("Ready", is_true=False, reason="Invalid", message=message)
 
 
-def overlaps(pools: Mapping[str, Wish], wishes: Mapping[Key, Wish]) -> list[tuple[str, Key, str]]:
+def overlaps(
+    pools: Mapping[str, NetworkRanges], reservations: Mapping[Key, NetworkRanges]
+) -> list[tuple[str, Key, str]]:
     """All addresses that a pool and an object share: the pool, the object, and a range as text."""
     spots = [
-        (wish.network, family, addresses, owner)
-        for owners in (pools, wishes)
-        for owner, wish in owners.items()
-        for family, ranges in wish.places.items()
+        (wanted.network, family, addresses, owner)
+        for owners in (pools, reservations)
+        for owner, wanted in owners.items()
+        for family, ranges in wanted.places.items()
         for addresses in ranges
     ]
     spots.sort(key=lambda spot: (spot[0], spot[1], spot[2].start))

@@ -40,7 +40,7 @@ _IN_FORCE = ("Ready", "Disabled", _DELETING)
 """Reasons of the condition with which the cluster has the settings of the object."""
 
 
-class _Settled(NamedTuple):
+class _Synced(NamedTuple):
     """With what an object and its pool were last equal."""
 
     generation: int
@@ -48,7 +48,7 @@ class _Settled(NamedTuple):
     reserved: tuple[str, ...]
 
 
-class Equality:
+class PoolSync:
     """
     Compares objects with pools, and changes one of the two.
 
@@ -73,7 +73,7 @@ class Equality:
         self._recorder = recorder
         self._objects = objects
         self._reservations = reservations
-        self._settled: dict[Key, _Settled] = {}
+        self._synced: dict[Key, _Synced] = {}
         self._refused: dict[Key, Table | None] = {}
         """The pool as it was when a change was refused. If it changes after that, the object follows."""
 
@@ -89,11 +89,11 @@ class Equality:
         seen = (status.get("observedGeneration"), status.get("cluster"))
         return seen != (item["metadata"]["generation"], self._cluster.cluster)
 
-    async def settle(self, key: Key, item: Object, pool: str) -> Object:
+    async def sync(self, key: Key, item: Object, pool: str) -> Object:
         """Makes an object and its pool equal, and returns the object."""
         reserved = self._reservations.shares.get(pool, ())
         table = self._cluster.tables.get(pool)
-        if table is not None and self._settled.get(key) == (item["metadata"]["generation"], table, reserved):
+        if table is not None and self._synced.get(key) == (item["metadata"]["generation"], table, reserved):
             return item
         # If the pool has changed since a refusal, that change is the last one.
         is_latest = was_in_force(item) or self._refused.get(key, table) is not table
@@ -103,7 +103,7 @@ class Equality:
         if table is None or not is_same(wanted, parse_pool(table), exactly=self.is_edited(item)):
             item = await self._apply(key, item, pool, wanted)
         self._refused.pop(key, None)
-        self._settled[key] = _Settled(item["metadata"]["generation"], self.table(pool), reserved)
+        self._synced[key] = _Synced(item["metadata"]["generation"], self.table(pool), reserved)
         self._reservations.applied[pool] = reserved
         return await self.note_reserved(item, reserved)
 

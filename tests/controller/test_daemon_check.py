@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from support.manager import managing, until
-from weaveipam.controller.own_daemon import RESIGN_S, register
+from weaveipam.controller.daemon_check import RESIGN_S, register
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
 

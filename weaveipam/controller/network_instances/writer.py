@@ -9,7 +9,7 @@ from typing import Any
 
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.network_instances import objects
-from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, LAST_PREFIX, Place
+from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, LAST_PREFIX, ClaimId
 from weaveipam.controller.reconciler import Reconciler, RepeatError
 from weaveipam.integrations.nephio.documents import read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -34,7 +34,7 @@ def valid_claim_of(item: Object | None) -> Claim | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Writer:
+class ObjectWriter:
     """Changes the objects of one kind. Methods raise the errors of `Client`."""
 
     client: Client
@@ -89,10 +89,10 @@ class Writer:
         return holding.status if self.kind == CLAIMS else {"prefix": holding.prefix}
 
 
-async def still_held(planner: Planner, place: Place | None) -> Holding | None:
+async def still_held(planner: Planner, claim_id: ClaimId | None) -> Holding | None:
     """What an object has after a refusal. Raises PlanError if that is not known."""
     try:
-        return await planner.lookup(*place) if place else None
+        return await planner.lookup(*claim_id) if claim_id else None
     except PlanError as error:
         if error.reason is not Reason.NO_INSTANCE:
             raise

@@ -15,9 +15,9 @@ from typing import Any
 from simulations.simulator.machine import Machine
 from simulations.simulator.nodepool import members_of
 from simulations.simulator.timeline import Timeline
-from weaveipam.controller.nodes.bindings import Stored
-from weaveipam.controller.nodes.cluster_end import Ending, unbound
-from weaveipam.controller.nodes.removal import Deletions, Node
+from weaveipam.controller.nodes.bindings import NodesConfigMap
+from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, unbound
+from weaveipam.controller.nodes.removal import NodeInfo, RemovalPlanner
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.kube.discovery import Agent, Entry
@@ -37,16 +37,16 @@ class ApiServer:
     def __init__(self, timeline: Timeline, rng: Random) -> None:
         self.is_up = True
         self.entry = Entry("1")
-        self.noted = Stored()
+        self.noted = NodesConfigMap()
         """What the controller has stored."""
-        self.nodes: tuple[Node, ...] = ()
-        self.hosts: tuple[Node, ...] = ()
+        self.nodes: tuple[NodeInfo, ...] = ()
+        self.hosts: tuple[NodeInfo, ...] = ()
         """The hosts that `nodes` should list."""
         self.agents: tuple[Agent, ...] = ()
         self.wanted = 0
         self._timeline = timeline
         self._rng = rng
-        self._history: list[tuple[Entry, Stored, tuple[Node, ...]]] = []
+        self._history: list[tuple[Entry, NodesConfigMap, tuple[NodeInfo, ...]]] = []
         self._remember()
         self._versions = count(2)
         self._starts = 0
@@ -68,7 +68,7 @@ class ApiServer:
         self._remember()
         return self.entry
 
-    def note(self, noted: Stored) -> None:
+    def note(self, noted: NodesConfigMap) -> None:
         """Store the controller's record."""
         self.noted = noted
         self._remember()
@@ -123,8 +123,8 @@ class Controller:
         self._rng = rng
         self._numbers = count(rng.getrandbits(60))
         self._leader = ""
-        self._deletions = Deletions()
-        self._ending = Ending()
+        self._deletions = RemovalPlanner()
+        self._ending = ClusterEndDetector()
         self._look()
 
     def _look(self) -> None:
@@ -134,7 +134,7 @@ class Controller:
             return
         if self._leader not in running or not self._rng.randrange(20):
             self._leader = self._rng.choice(running)
-            self._deletions, self._ending = Deletions(grace_s=GRACE_S), Ending(GRACE_S)
+            self._deletions, self._ending = RemovalPlanner(grace_s=GRACE_S), ClusterEndDetector(GRACE_S)
         machine = self._machines[self._leader]
         node = machine.show(GetForming())
         if isinstance(node, Forming):
@@ -150,10 +150,12 @@ class Controller:
         if noted.cluster not in {"", node.cluster_id}:
             if entry.cluster != node.cluster_id:
                 return
-            noted = Stored()
+            noted = NodesConfigMap()
         members, now = members_of(machine), self._timeline.now
         plan = self._deletions.plan(members, self._server.nodes, noted.bindings, now, now)
-        after = Stored(node.cluster_id, plan.bindings, unbound=unbound(members, plan.bindings, noted.unbound))
+        after = NodesConfigMap(
+            node.cluster_id, plan.bindings, unbound=unbound(members, plan.bindings, noted.unbound)
+        )
         if after != noted:
             self._server.ask(lambda: self._server.note(after), lambda _result: None)
         if plan.remove:

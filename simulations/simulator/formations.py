@@ -18,7 +18,7 @@ from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.nodes.removal import Node
+from weaveipam.controller.nodes.removal import NodeInfo
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Request
@@ -218,7 +218,7 @@ class KubernetesFormation:
         self._add()
 
     def _register(self) -> None:
-        self.server.hosts = tuple(Node(name, f"uid-{name}", 0.0) for name in self.machines)
+        self.server.hosts = tuple(NodeInfo(name, f"uid-{name}", 0.0) for name in self.machines)
         self.server.register()
 
     def _go_wrong(self, fault: str) -> None:

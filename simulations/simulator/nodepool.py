@@ -13,7 +13,7 @@ from simulations.simulator.clock import WALL_EPOCH_S
 from simulations.simulator.facts import Condemned, Removed
 from simulations.simulator.machine import Answered, Machine
 from simulations.simulator.trouble import Trouble
-from weaveipam.controller.nodes.removal import Bindings, Deletions, Member, Node, Plan
+from weaveipam.controller.nodes.removal import Bindings, MemberInfo, NodeInfo, RemovalPlan, RemovalPlanner
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.membership import DecisionProgress, RemovePeers, ReplaceElectors
@@ -33,12 +33,12 @@ class NodePool:
     def __init__(self, trouble: Trouble) -> None:
         self._trouble = trouble
         self._world = trouble.world
-        self._nodes: dict[str, Node] = {}
+        self._nodes: dict[str, NodeInfo] = {}
         """By name."""
         self._deleted: set[str] = set()
         self._bindings: Bindings = {}
         self._leader = ""
-        self._deletions = Deletions()
+        self._deletions = RemovalPlanner()
         self._look()
 
     def drain(self, names: Collection[str]) -> None:
@@ -69,7 +69,7 @@ class NodePool:
         for name, machine in self._world.machines.items():
             if name not in self._nodes and name not in self._deleted:
                 born_s = (machine.life.incarnation >> INCARNATION_RANDOM_BITS) / 1000
-                self._nodes[name] = Node(name, f"uid-{name}", born_s - LOOK_S)
+                self._nodes[name] = NodeInfo(name, f"uid-{name}", born_s - LOOK_S)
 
     def _look(self) -> None:
         """Do what the leading controller does every few seconds."""
@@ -79,7 +79,7 @@ class NodePool:
         if leader is None:
             return
         if leader.name != self._leader:  # another replica, which knows only what is stored
-            self._leader, self._deletions = leader.name, Deletions(grace_s=GRACE_S)
+            self._leader, self._deletions = leader.name, RemovalPlanner(grace_s=GRACE_S)
         members = members_of(leader)
         self._note_removed({member.name for member in members if member.is_removed})
         plan = self._deletions.plan(
@@ -104,7 +104,7 @@ class NodePool:
             return ready[self._leader]
         return staying[-1] if staying else next(iter(ready.values()), None)
 
-    def _act(self, leader: Machine, plan: Plan) -> None:
+    def _act(self, leader: Machine, plan: RemovalPlan) -> None:
         if plan.leaving:
             self._ask(leader, ReplaceElectors(plan.leaving))
         if plan.remove:
@@ -128,11 +128,13 @@ class NodePool:
             self._trouble.removed.update(fresh)
 
 
-def members_of(machine: Machine) -> list[Member]:
+def members_of(machine: Machine) -> list[MemberInfo]:
     """The members that the daemon beside a controller reports; the daemon must be `idle`."""
     shown = machine.show(GetMembers())
     assert isinstance(shown, MemberList)
     return [
-        Member(member.peer.name, f"{member.peer.incarnation:016x}", member.state.name.lower(), member.removed)
+        MemberInfo(
+            member.peer.name, f"{member.peer.incarnation:016x}", member.state.name.lower(), member.removed
+        )
         for member in shown.members
     ]

@@ -51,8 +51,8 @@ from weaveipam.controller.machine_claims.spaces import Separation
 from weaveipam.controller.manager import Controller, Manager, in_background
 from weaveipam.controller.network_instances.controller import serve_plans
 from weaveipam.controller.nodes import network_condition
-from weaveipam.controller.nodes.controller import Keeper
-from weaveipam.controller.nodes.removal import GRACE_S, Deletions
+from weaveipam.controller.nodes.controller import NodeController
+from weaveipam.controller.nodes.removal import GRACE_S, RemovalPlanner
 from weaveipam.controller.pools.controller import WeavePools
 from weaveipam.controller.services.access import Access as ServicesAccess
 from weaveipam.controller.services.controller import serve_services
@@ -121,8 +121,8 @@ async def lead(manager: Manager, settings: Settings) -> None:
     client, recorder, log, blocking = manager.client, manager.recorder, manager.log, Blocking(settings.socket)
 
     async def keep_nodes(_: Controller) -> None:
-        deletions = Deletions(grace_s=settings.grace_s, outside=settings.outside)
-        await Keeper(client, blocking, settings.namespace, deletions, recorder, log).run()
+        deletions = RemovalPlanner(grace_s=settings.grace_s, outside=settings.outside)
+        await NodeController(client, blocking, settings.namespace, deletions, recorder, log).run()
         manager.resign()
 
     machines = MachineClaims(client, blocking, recorder, log, manager.still_leads, settings.address_spaces)

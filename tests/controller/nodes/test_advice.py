@@ -8,25 +8,25 @@ from typing import Any
 import pytest
 
 from weaveipam.controller.nodes.advice import Advice
-from weaveipam.controller.nodes.removal import Member, Plan
+from weaveipam.controller.nodes.removal import MemberInfo, RemovalPlan
 from weaveipam.kube.events import MESSAGE_MAX
 
 EXEC = "kubectl -n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam peer remove"
 TAINT = "kubectl taint node b node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 
 
-def advice(plan: Plan, *, electors: str = "a#1 b#1 c#1", removed: str = "", **view: Any) -> Advice:
+def advice(plan: RemovalPlan, *, electors: str = "a#1 b#1 c#1", removed: str = "", **view: Any) -> Advice:
     """The advice of a controller whose daemon hears from a and c."""
 
     def rows(identities: Iterable[str]) -> list[dict[str, str]]:
         return [dict(zip(("name", "incarnation"), each.split("#"), strict=True)) for each in identities]
 
     lists = {"electors": rows(electors.split()), "removed": rows(removed.split()), "fenced": []}
-    members = [Member(name, "1", "alive") for name in "ac"]
+    members = [MemberInfo(name, "1", "alive") for name in "ac"]
     return Advice(plan, members, {"detail": "", "awaited": [], **lists, **view}, "kube-system")
 
 
-B_AWAY = Plan(bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), silent=("b#1", "d#1"), away=("b#1",))
+B_AWAY = RemovalPlan(bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), silent=("b#1", "d#1"), away=("b#1",))
 
 
 def test_a_node_that_is_away_has_each_way_out() -> None:
@@ -50,7 +50,7 @@ def test_what_ends_by_itself_is_not_told(awaited: list[str]) -> None:
 
 def test_a_daemon_without_a_binding_needs_the_command() -> None:
     """The controller would not remove it after the deletion of its Node."""
-    told = advice(Plan(bindings={}, silent=("b#1",), away=("b#1",)))
+    told = advice(RemovalPlan(bindings={}, silent=("b#1",), away=("b#1",)))
 
     assert f"`{EXEC} b#1`" in told.away()["b"].message
     assert "delete node" not in told.away()["b"].message
@@ -75,7 +75,7 @@ def test_the_survivors_include_those_that_are_away() -> None:
 def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, rest: str) -> None:
     """It names the survivors if the electors that are left do not suffice."""
     lost = ("x#1", "y#1")
-    (finding,) = advice(Plan(bindings={}, silent=lost, unknown=lost), electors=electors).unknown()
+    (finding,) = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost), electors=electors).unknown()
 
     assert f"`{EXEC} x#1 y#1{rest}`" in finding.message
     assert bool(rest) == ("No new node can join" in finding.message)
@@ -84,7 +84,7 @@ def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, r
 def test_no_event_has_half_a_command() -> None:
     """If it is too long, the event says where to find it."""
     lost = tuple(f"node-{number}#18a9f0c2d3e40000" for number in range(100))
-    told = advice(Plan(bindings={}, silent=lost, unknown=lost))
+    told = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost))
     message = told.shortened(told.unknown()[0]).message
 
     assert len(message) <= MESSAGE_MAX

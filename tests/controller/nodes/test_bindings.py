@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.nodes.bindings import Stored, status_of
+from weaveipam.controller.nodes.bindings import NodesConfigMap, status_of
 from weaveipam.kube.events import Event
 
 
 def test_what_is_stored_is_read_again() -> None:
     """The cluster, bindings, other members and status are the same after writing and reading."""
     status = status_of([Event("NodesMissing", "a and b run")])
-    stored = Stored("c0ffee", {"n1#0001": "uid-1", "n2#0002": "uid-2"}, status, ("db#0003",))
+    stored = NodesConfigMap("c0ffee", {"n1#0001": "uid-1", "n2#0002": "uid-2"}, status, ("db#0003",))
 
-    assert stored.data() == Stored.of({"data": stored.data()}).data()
+    assert stored.data() == NodesConfigMap.of({"data": stored.data()}).data()
     assert "NodesMissing: a and b run\n" == stored.data()["status"]
 
 
 def test_an_empty_object_says_nothing() -> None:
     """This holds for an object without data, as in the manifest, and for a missing one."""
-    assert Stored().data() == Stored.of({"metadata": {"name": "weaveipam-nodes"}}).data()
+    assert NodesConfigMap().data() == NodesConfigMap.of({"metadata": {"name": "weaveipam-nodes"}}).data()
 
 
 def test_lines_that_are_no_bindings_are_passed_over() -> None:
     """An operator may have edited the object."""
-    assert {"n1#0001": "uid-1"} == Stored.of({"data": {"bindings": "# mine\n\nn1#0001 uid-1\nn2"}}).bindings
+    assert {"n1#0001": "uid-1"} == NodesConfigMap.of(
+        {"data": {"bindings": "# mine\n\nn1#0001 uid-1\nn2"}}
+    ).bindings

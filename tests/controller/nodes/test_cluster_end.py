@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from weaveipam.controller.nodes.bindings import Stored
-from weaveipam.controller.nodes.cluster_end import Ending, unbound
-from weaveipam.controller.nodes.removal import GRACE_S, Member, Node
+from weaveipam.controller.nodes.bindings import NodesConfigMap
+from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, unbound
+from weaveipam.controller.nodes.removal import GRACE_S, MemberInfo, NodeInfo
 
 BINDINGS = {"a#1": "uid-a", "b#2": "uid-b"}
-STORED = Stored("c0ffee", BINDINGS)
-NEW = (Node("a", "uid-a2", 0.0), Node("c", "uid-c", 0.0))
+STORED = NodesConfigMap("c0ffee", BINDINGS)
+NEW = (NodeInfo("a", "uid-a2", 0.0), NodeInfo("c", "uid-c", 0.0))
 
 
 def test_a_cluster_whose_nodes_were_all_deleted_is_over() -> None:
     """This happens after the grace period, even if new nodes have the names of old ones."""
-    ending = Ending()
+    ending = ClusterEndDetector()
 
     assert ending.seems_over("c0ffee", STORED, NEW, 0.0)
     assert not ending.is_due(GRACE_S - 1)
@@ -25,19 +25,19 @@ def test_a_cluster_whose_nodes_were_all_deleted_is_over() -> None:
 @pytest.mark.parametrize(
     ("cluster", "stored", "nodes"),
     [
-        ("c0ffee", STORED, (*NEW, Node("b", "uid-b", 0.0))),
-        ("c0ffee", Stored("c0ffee", BINDINGS, unbound=("db-1#3",)), NEW),
-        ("c0ffee", Stored("c0ffee"), NEW),
-        ("c0ffee", Stored("decade", BINDINGS), NEW),
-        ("", Stored("", BINDINGS), NEW),
+        ("c0ffee", STORED, (*NEW, NodeInfo("b", "uid-b", 0.0))),
+        ("c0ffee", NodesConfigMap("c0ffee", BINDINGS, unbound=("db-1#3",)), NEW),
+        ("c0ffee", NodesConfigMap("c0ffee"), NEW),
+        ("c0ffee", NodesConfigMap("decade", BINDINGS), NEW),
+        ("", NodesConfigMap("", BINDINGS), NEW),
     ],
     ids=["a node is there", "a host is no node", "no node is known", "another cluster's nodes", "no cluster"],
 )
 def test_a_cluster_that_may_have_members_is_not_over(
-    cluster: str, stored: Stored, nodes: tuple[Node, ...]
+    cluster: str, stored: NodesConfigMap, nodes: tuple[NodeInfo, ...]
 ) -> None:
     """A single doubt is enough. After it the grace period starts again."""
-    ending = Ending()
+    ending = ClusterEndDetector()
     ending.seems_over("c0ffee", STORED, NEW, 0.0)
 
     assert not ending.seems_over(cluster, stored, nodes, GRACE_S)
@@ -49,11 +49,11 @@ def test_a_cluster_that_may_have_members_is_not_over(
 def test_members_on_hosts_that_are_no_nodes_are_known() -> None:
     """This includes members from the last check, but no removed, former or earlier identities."""
     members = (
-        Member("a", "0", "dead"),
-        Member("a", "1", "alive"),
-        Member("db-1", "3", "dead"),
-        Member("db-2", "4", "left"),
-        Member("db-3", "5", "dead", is_removed=True),
+        MemberInfo("a", "0", "dead"),
+        MemberInfo("a", "1", "alive"),
+        MemberInfo("db-1", "3", "dead"),
+        MemberInfo("db-2", "4", "left"),
+        MemberInfo("db-3", "5", "dead", is_removed=True),
     )
 
     assert ("db-1#3",) == unbound(members, BINDINGS)

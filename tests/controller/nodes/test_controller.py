@@ -8,7 +8,7 @@ import pytest
 
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.nodes.controller import members_of, node_of
-from weaveipam.controller.nodes.removal import Member
+from weaveipam.controller.nodes.removal import MemberInfo
 
 
 @pytest.mark.parametrize(
@@ -49,4 +49,4 @@ def test_a_released_daemon_is_of_no_use() -> None:
     with pytest.raises(RefusedError, match="older than this controller"):
         members_of([row])
 
-    assert [Member("n1", "0123456789abcdef", "alive")] == members_of([{**row, "removed": False}])
+    assert [MemberInfo("n1", "0123456789abcdef", "alive")] == members_of([{**row, "removed": False}])

@@ -8,10 +8,10 @@ from weaveipam.controller.nodes.removal import (
     CLOCKS_DIFFER_S,
     GRACE_S,
     SETTLED_S,
-    Deletions,
-    Member,
-    Node,
-    Plan,
+    MemberInfo,
+    NodeInfo,
+    RemovalPlan,
+    RemovalPlanner,
 )
 
 BORN_S = 1_700_000_000.0
@@ -19,14 +19,14 @@ BORN_S = 1_700_000_000.0
 LONG_AFTER_S = BORN_S + 10 * SETTLED_S
 
 
-def member(name: str, state: str = "alive", later_s: float = 0.0) -> Member:
+def member(name: str, state: str = "alive", later_s: float = 0.0) -> MemberInfo:
     """A daemon whose identity is from that time."""
-    return Member(name, f"{int((BORN_S + later_s) * 1000) << 20:016x}", state)
+    return MemberInfo(name, f"{int((BORN_S + later_s) * 1000) << 20:016x}", state)
 
 
-def node(name: str, uid: str = "", **more: bool) -> Node:
+def node(name: str, uid: str = "", **more: bool) -> NodeInfo:
     """A node that was registered a minute before its daemon started."""
-    return Node(name, uid or f"uid-{name}", BORN_S - 60, **more)
+    return NodeInfo(name, uid or f"uid-{name}", BORN_S - 60, **more)
 
 
 class Cluster:
@@ -37,10 +37,10 @@ class Cluster:
         self.members = {name: member(name) for name in names}
         self.bindings: dict[str, str] = {}
         self.now = 0.0
-        self.deletions = Deletions(outside=outside)
+        self.deletions = RemovalPlanner(outside=outside)
         self.look()
 
-    def look(self, after_s: float = 0.0) -> Plan:
+    def look(self, after_s: float = 0.0) -> RemovalPlan:
         """Lets time pass, and returns the next plan."""
         self.now += after_s
         plan = self.deletions.plan(
@@ -112,11 +112,11 @@ def test_a_node_that_registers_again_is_the_same_host() -> None:
     """If the daemon continues after the node was registered again, it belongs to the new object."""
     cluster = Cluster()
     old, identity = cluster.bindings, cluster.members["d"].identity
-    cluster.nodes["d"] = Node("d", "uid-new", LONG_AFTER_S - SETTLED_S + 1)
+    cluster.nodes["d"] = NodeInfo("d", "uid-new", LONG_AFTER_S - SETTLED_S + 1)
 
     assert old == cluster.look().bindings  # the node may be a new host, and this daemon may have just died
 
-    cluster.nodes["d"] = Node("d", "uid-new", LONG_AFTER_S - SETTLED_S)
+    cluster.nodes["d"] = NodeInfo("d", "uid-new", LONG_AFTER_S - SETTLED_S)
 
     assert "uid-new" == cluster.look().bindings[identity]
 
@@ -128,7 +128,7 @@ def test_a_dying_daemon_is_not_bound_to_the_next_host() -> None:
     """A daemon that is older than the Node object belongs to it only when that is certain."""
     cluster = Cluster("abc")
     cluster.members["d"] = member("d")
-    cluster.nodes["d"] = Node("d", "uid-new", BORN_S + CLOCKS_DIFFER_S + 1)
+    cluster.nodes["d"] = NodeInfo("d", "uid-new", BORN_S + CLOCKS_DIFFER_S + 1)
     plan = cluster.deletions.plan(
         tuple(cluster.members.values()), tuple(cluster.nodes.values()), {}, 0.0, BORN_S + CLOCKS_DIFFER_S + 2
     )

@@ -12,7 +12,7 @@ from typing import Any
 
 from ring.ring import Peer
 from weaveipam.controller.nodes import bindings
-from weaveipam.controller.nodes.removal import Member, Plan, name_of, removed_finding
+from weaveipam.controller.nodes.removal import MemberInfo, RemovalPlan, name_of, removed_events
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
 from weaveipam.kube.events import MESSAGE_MAX, Event
@@ -33,8 +33,8 @@ def identities(rows: Collection[Mapping[str, Any]]) -> list[str]:
 class Advice:
     """The messages for one plan."""
 
-    plan: Plan
-    members: Collection[Member]
+    plan: RemovalPlan
+    members: Collection[MemberInfo]
     view: Mapping[str, Any]
     """The daemon's last answer, a *roll call* of the HTTP API."""
     namespace: str
@@ -79,7 +79,7 @@ class Advice:
     def progress(self, asked: Collection[str]) -> list[Event]:
         """The progress of the removal of some identities: what it waits for, and what an operator can do."""
         removed = set(identities(self.view["removed"]))
-        done = removed_finding(sorted(removed.intersection(asked)))
+        done = removed_events(sorted(removed.intersection(asked)))
         left = sorted(set(asked) - removed)
         if not left:
             return [*done]

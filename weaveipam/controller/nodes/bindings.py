@@ -18,7 +18,7 @@ NAME = "weaveipam-nodes"
 
 
 @dataclass(slots=True)
-class Stored:
+class NodesConfigMap:
     """The content of the ConfigMap."""
 
     cluster: str = ""
@@ -32,7 +32,7 @@ class Stored:
     """The object itself; None if it does not exist."""
 
     @classmethod
-    def of(cls, source: Object) -> Stored:
+    def of(cls, source: Object) -> NodesConfigMap:
         """Reads an object. Lines that are not bindings are ignored."""
         data = source.get("data") or {}
         pairs = (line.split() for line in data.get("bindings", "").splitlines())
@@ -47,12 +47,12 @@ class Stored:
         return {"cluster": self.cluster, "bindings": lines, "unbound": unbound, "status": self.status}
 
 
-async def read(client: Client, namespace: str) -> Stored:
+async def read(client: Client, namespace: str) -> NodesConfigMap:
     """Reads the ConfigMap. Without one, the result is empty."""
     try:
-        return Stored.of(await client.get(CONFIG_MAPS, NAME, namespace))
+        return NodesConfigMap.of(await client.get(CONFIG_MAPS, NAME, namespace))
     except NotFoundError:
-        return Stored()
+        return NodesConfigMap()
 
 
 def status_of(events: Iterable[Event]) -> str:
@@ -60,7 +60,9 @@ def status_of(events: Iterable[Event]) -> str:
     return "".join(f"{event.reason}: {event.message}\n" for event in events)
 
 
-async def write(client: Client, namespace: str, before: Stored, after: Stored) -> Stored:
+async def write(
+    client: Client, namespace: str, before: NodesConfigMap, after: NodesConfigMap
+) -> NodesConfigMap:
     """
     Writes the ConfigMap if it has changed, and returns its content.
 
@@ -70,5 +72,5 @@ async def write(client: Client, namespace: str, before: Stored, after: Stored) -
         return before
     if before.source is None:
         new = {"metadata": {"name": NAME}, "data": after.data()}
-        return Stored.of(await client.create(CONFIG_MAPS, new, namespace))
-    return Stored.of(await client.update(CONFIG_MAPS, {**before.source, "data": after.data()}))
+        return NodesConfigMap.of(await client.create(CONFIG_MAPS, new, namespace))
+    return NodesConfigMap.of(await client.update(CONFIG_MAPS, {**before.source, "data": after.data()}))

@@ -22,12 +22,14 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from weaveipam.controller.nodes.bindings import Stored
-from weaveipam.controller.nodes.removal import GRACE_S, Bindings, Member, Node
+from weaveipam.controller.nodes.bindings import NodesConfigMap
+from weaveipam.controller.nodes.removal import GRACE_S, Bindings, MemberInfo, NodeInfo
 from weaveipam.kube.events import Event
 
 
-def unbound(members: Collection[Member], bindings: Bindings, before: Collection[str] = ()) -> tuple[str, ...]:
+def unbound(
+    members: Collection[MemberInfo], bindings: Bindings, before: Collection[str] = ()
+) -> tuple[str, ...]:
     """
     Members without a binding of any daemon of their name, sorted. They may run on hosts outside Kubernetes.
 
@@ -42,7 +44,7 @@ def unbound(members: Collection[Member], bindings: Bindings, before: Collection[
     return tuple(sorted(identity for identity in known if identity.partition("#")[0] not in names))
 
 
-class Ending:
+class ClusterEndDetector:
     """Checks whether the previous cluster has ended, and since when all conditions hold."""
 
     def __init__(self, grace_s: float = GRACE_S) -> None:
@@ -53,8 +55,8 @@ class Ending:
     def seems_over(
         self,
         cluster: str,
-        stored: Stored,
-        nodes: Collection[Node],
+        stored: NodesConfigMap,
+        nodes: Collection[NodeInfo],
         now: float,
     ) -> bool:
         """
@@ -80,8 +82,8 @@ class Ending:
         return now >= self._since + self._grace_s
 
 
-def over(cluster: str) -> Event:
-    """The message for operators."""
+def ended_event(cluster: str) -> Event:
+    """The message for operators that a cluster has ended."""
     return Event(
         "ClusterOver",
         f"all nodes of the cluster {cluster} were deleted, so the daemons of new nodes begin a new one",

@@ -25,9 +25,9 @@ from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.nodes import bindings
 from weaveipam.controller.nodes.advice import NAMED_MAX, OFF, Advice, identities
-from weaveipam.controller.nodes.cluster_end import Ending, over, unbound
+from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, ended_event, unbound
 from weaveipam.controller.nodes.old_pods import pods_of
-from weaveipam.controller.nodes.removal import Deletions, Member, Node, Plan, name_of
+from weaveipam.controller.nodes.removal import MemberInfo, NodeInfo, RemovalPlan, RemovalPlanner, name_of
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, PODS, ApiError, Client, ConflictError, Object
 from weaveipam.kube.discovery import Discovery, Entry
@@ -45,7 +45,7 @@ RESIGN_S = 30.0
 """Seconds without an answer of its daemon after which a leader lets another controller lead."""
 
 
-class Keeper:
+class NodeController:
     """
     Watches the nodes of one cluster while its controller leads.
 
@@ -64,7 +64,7 @@ class Keeper:
         client: Client,
         daemon: Daemon,
         namespace: str,
-        deletions: Deletions,
+        deletions: RemovalPlanner,
         recorder: EventRecorder,
         log: Log,
     ) -> None:
@@ -72,11 +72,11 @@ class Keeper:
         self._daemon = daemon
         self._namespace = namespace
         self._deletions = deletions
-        self._ending = Ending(deletions.grace_s)
+        self._ending = ClusterEndDetector(deletions.grace_s)
         self._discovery = Discovery(client, namespace)
         self._recorder = recorder
         self._log = log
-        self._nodes: tuple[Node, ...] | None = None
+        self._nodes: tuple[NodeInfo, ...] | None = None
         self._cordoned = asyncio.Event()
         self._heard_at = time.monotonic()
         """When the daemon last answered as a member, or its cluster seemed to have ended."""
@@ -130,11 +130,15 @@ class Keeper:
                 if entry.cluster or not entry.founder:  # otherwise the founder is about to write the id
                     await self._tell([_foreign(stored.cluster, cluster)])
                 return
-            stored = bindings.Stored(source=stored.source)  # they belong to the previous cluster
+            stored = bindings.NodesConfigMap(source=stored.source)  # they belong to the previous cluster
         await self._keep(cluster, members, self._nodes, stored)
 
     async def _keep(
-        self, cluster: str, members: Collection[Member], nodes: Collection[Node], stored: bindings.Stored
+        self,
+        cluster: str,
+        members: Collection[MemberInfo],
+        nodes: Collection[NodeInfo],
+        stored: bindings.NodesConfigMap,
     ) -> None:
         """Plans, stores the bindings, removes daemons, and tells operators."""
         view = await self._ask("GET", "/v1/decisions")
@@ -143,7 +147,7 @@ class Keeper:
             # The watch may be late, and a node may have registered again.
             plan = self._plan(members, await self._list_nodes(), stored, view)
         others = unbound(members, plan.bindings, stored.unbound)
-        noted = bindings.Stored(cluster, plan.bindings, stored.status, others)
+        noted = bindings.NodesConfigMap(cluster, plan.bindings, stored.status, others)
         stored = await bindings.write(self._client, self._namespace, stored, noted)
         if plan.leaving:
             await self._ask("POST", "/v1/electors/replace", {"names": list(plan.leaving)})
@@ -162,7 +166,7 @@ class Keeper:
             if event := of_nodes.get(node.name):
                 subject = {"metadata": {"name": node.name, "uid": node.uid}}
                 await self._recorder.record(NODES, subject, advice.shortened(event))
-        noted = bindings.Stored(cluster, left, bindings.status_of(events), others)
+        noted = bindings.NodesConfigMap(cluster, left, bindings.status_of(events), others)
         await bindings.write(self._client, self._namespace, stored, noted)
 
     async def _look_for_end(self) -> None:
@@ -178,17 +182,21 @@ class Keeper:
         if self._ending.is_due(self._heard_at) and seems_over(await self._list_nodes(), time.monotonic()):
             written = await self._discovery.write_entry(Entry(entry.version, ended=entry.cluster))
             if written is not None:
-                await self._tell([over(entry.cluster)])
+                await self._tell([ended_event(entry.cluster)])
 
-    async def _list_nodes(self) -> tuple[Node, ...]:
+    async def _list_nodes(self) -> tuple[NodeInfo, ...]:
         """Lists the nodes now, because the watch may be late."""
         listing = await self._client.listing(NODES, keep=_trimmed)
         self._nodes = tuple(map(node_of, listing.items))
         return self._nodes
 
     def _plan(
-        self, members: Collection[Member], nodes: Collection[Node], stored: bindings.Stored, view: Object
-    ) -> Plan:
+        self,
+        members: Collection[MemberInfo],
+        nodes: Collection[NodeInfo],
+        stored: bindings.NodesConfigMap,
+        view: Object,
+    ) -> RemovalPlan:
         absent = identities(view.get("absent", ()))  # earlier releases do not list them
         now, wall_s = time.monotonic(), time.time()
         return self._deletions.plan(members, nodes, stored.bindings, now, wall_s, absent=absent)
@@ -232,7 +240,7 @@ def _foreign(stored: str, cluster: str) -> Event:
     )
 
 
-def members_of(rows: Collection[Mapping[str, Any]]) -> list[Member]:
+def members_of(rows: Collection[Mapping[str, Any]]) -> list[MemberInfo]:
     """
     Converts the members from the HTTP API.
 
@@ -242,13 +250,13 @@ def members_of(rows: Collection[Mapping[str, Any]]) -> list[Member]:
     if any("removed" not in row for row in rows):
         detail = "the daemon on this host is older than this controller. Upgrade it, or wait for its upgrade"
         raise RefusedError("unsupported", detail)
-    return [Member(row["name"], row["incarnation"], row["state"], row["removed"]) for row in rows]
+    return [MemberInfo(row["name"], row["incarnation"], row["state"], row["removed"]) for row in rows]
 
 
-def node_of(item: Object) -> Node:
+def node_of(item: Object) -> NodeInfo:
     """Converts a Node object."""
     about = item["metadata"]
-    return Node(
+    return NodeInfo(
         about["name"],
         about["uid"],
         datetime.fromisoformat(about["creationTimestamp"]).timestamp(),

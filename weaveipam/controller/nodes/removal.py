@@ -45,7 +45,7 @@ STRAYS_MAX = 1
 _INCARNATION_RANDOM_BITS = 20
 
 
-class Node(NamedTuple):
+class NodeInfo(NamedTuple):
     """A Node object."""
 
     name: str
@@ -60,7 +60,7 @@ class Node(NamedTuple):
     """Whether its kubelet is heard, so that the API server has the addresses of its pods."""
 
 
-class Member(NamedTuple):
+class MemberInfo(NamedTuple):
     """A member, as another one sees it."""
 
     name: str
@@ -91,7 +91,7 @@ Bindings = Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class RemovalPlan:
     """What to do now, in the order of the fields."""
 
     bindings: Bindings
@@ -114,7 +114,7 @@ class Plan:
 
 
 @dataclass(slots=True)
-class Deletions:
+class RemovalPlanner:
     """Plans the removals. Between two plans it only keeps since when nodes are missing."""
 
     grace_s: float = GRACE_S
@@ -130,14 +130,14 @@ class Deletions:
 
     def plan(
         self,
-        members: Collection[Member],
-        nodes: Collection[Node],
+        members: Collection[MemberInfo],
+        nodes: Collection[NodeInfo],
         bindings: Bindings,
         now: float,
         wall_s: float,
         *,
         absent: Collection[str] = (),
-    ) -> Plan:
+    ) -> RemovalPlan:
         """
         Plans the next steps.
 
@@ -169,20 +169,20 @@ class Deletions:
                 member for member in strays if now >= self._stray_since[member.identity] + self.grace_s
             ]
             if not _are_too_many(lasting, there):
-                return Plan(bindings=bound)
+                return RemovalPlan(bindings=bound)
             self._gone_since.clear()
-            return Plan(bindings=bound, events=(_doubt(sorted(member.name for member in lasting)),))
+            return RemovalPlan(bindings=bound, events=(_doubt(sorted(member.name for member in lasting)),))
         going = [identity for identity in gone if not _may_be_back(identity, by_uid, bound)]
         done = [member.identity for member in members if member.is_removed and member.identity in bindings]
         staying = [name for name in self._lasting(self._silent_since, now) if name not in {*going, *earlier}]
         idle = {node.name for node in nodes}.difference(map(name_of, there))
         left = [identity for identity in staying if not self._is_outside(identity)]
-        return Plan(
+        return RemovalPlan(
             bindings=bound,
             remove=self._due(going, now, is_blocked=len(silent) > len(going)),
             earlier=self._lasting(self._earlier_since, now),
             leaving=tuple(sorted(node.name for node in nodes if node.is_leaving)),
-            events=removed_finding(done),
+            events=removed_events(done),
             silent=tuple(silent),
             away=tuple(identity for identity in left if name_of(identity) in idle),
             unknown=tuple(name for name in left if name_of(name) not in idle and name not in bound),
@@ -214,11 +214,11 @@ def name_of(identity: str) -> str:
     return identity.partition("#")[0]
 
 
-def _is_gone(uid: str, by_uid: Mapping[str, Node]) -> bool:
+def _is_gone(uid: str, by_uid: Mapping[str, NodeInfo]) -> bool:
     return uid not in by_uid or by_uid[uid].is_off
 
 
-def _silent(members: Collection[Member], others: Collection[str]) -> list[str]:
+def _silent(members: Collection[MemberInfo], others: Collection[str]) -> list[str]:
     """The identities that do not answer, and have neither left nor were removed; sorted."""
     dead = {member.identity for member in members if member.state == "dead"}
     fine = (member.identity for member in members if member.state != "dead" or member.is_removed)
@@ -226,7 +226,7 @@ def _silent(members: Collection[Member], others: Collection[str]) -> list[str]:
 
 
 def _earlier(
-    unheard: Sequence[str], there: Collection[str], by_uid: Mapping[str, Node], bound: Bindings
+    unheard: Sequence[str], there: Collection[str], by_uid: Mapping[str, NodeInfo], bound: Bindings
 ) -> list[str]:
     """The silent identities on whose Node another one runs, while its kubelet reports the pods."""
     used = {bound[identity] for identity in there if identity in bound}
@@ -242,17 +242,17 @@ def _since(before: Mapping[str, float], identities: Collection[str], now: float)
     return {identity: before.get(identity, now) for identity in identities}
 
 
-def _are_too_many(strays: Collection[Member], there: Collection[str]) -> bool:
+def _are_too_many(strays: Collection[MemberInfo], there: Collection[str]) -> bool:
     """Whether so many running daemons have no Node object that the API server cannot be trusted."""
     return len(strays) > STRAYS_MAX or (bool(strays) and len(strays) == len(there))
 
 
-def _has_node(member: Member, by_uid: Mapping[str, Node], bound: Bindings) -> bool:
+def _has_node(member: MemberInfo, by_uid: Mapping[str, NodeInfo], bound: Bindings) -> bool:
     uid = bound.get(member.identity)
     return uid in by_uid if uid else any(node.name == member.name for node in by_uid.values())
 
 
-def _may_be_back(identity: str, by_uid: Mapping[str, Node], bound: Bindings) -> bool:
+def _may_be_back(identity: str, by_uid: Mapping[str, NodeInfo], bound: Bindings) -> bool:
     """
     Whether the host may have registered again and run pods, while its daemon does not run.
 
@@ -263,7 +263,7 @@ def _may_be_back(identity: str, by_uid: Mapping[str, Node], bound: Bindings) -> 
 
 
 def _bind(
-    members: Collection[Member], by_uid: Mapping[str, Node], bindings: Bindings, wall_s: float
+    members: Collection[MemberInfo], by_uid: Mapping[str, NodeInfo], bindings: Bindings, wall_s: float
 ) -> dict[str, str]:
     """The bindings of running daemons, and of others that are neither removed nor have left."""
     over = {member.identity for member in members if member.state == "left" or member.is_removed}
@@ -288,7 +288,7 @@ def _doubt(strays: Sequence[str]) -> Event:
     )
 
 
-def removed_finding(identities: Sequence[str]) -> tuple[Event, ...]:
+def removed_events(identities: Sequence[str]) -> tuple[Event, ...]:
     """That some daemons were removed; nothing if there are none."""
     if not identities:
         return ()

@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,9 +20,18 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.installation import install_controller
+from support.clock import AdvancingClock
 from support.loopback import own_place
+from support.manager import managing
+from support.manager import until as until_true
+from support.patience import PATIENCE_S
+from weaveipam.controller import main
+from weaveipam.controller.leader_election import LEASE_S, RETRY_S
 from weaveipam.controller.main import LEASE
+from weaveipam.controller.manager import in_background
+from weaveipam.controller.nodes.controller import CHECK_S, register
 from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
     CONFIG_MAPS,
@@ -33,6 +43,7 @@ from weaveipam.kube.client import (
     Client,
     ExistsError,
     Kind,
+    Object,
 )
 
 MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
@@ -42,7 +53,6 @@ pytestmark = pytest.mark.slow
 HOSTS = ("n1", "n2", "n3", "n4")
 SEEDS = ("n1", "n2", "n3")
 SPACE = "kube-system"
-LATE_S = 90.0
 
 
 @pytest_asyncio.fixture
@@ -90,20 +100,41 @@ async def install(client: Client, api_server: ApiServer) -> Path:
     return own
 
 
-def start(kubeconfig: Path, daemon: Daemon) -> subprocess.Popen[bytes]:
-    """Starts a controller on the host of a daemon."""
-    environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
-    command = [sys.executable, "-m", "weaveipam", "controller", "--socket", str(daemon.socket)]
-    command += ["--namespace", SPACE, "--grace", "2s", "--log-format", "json"]
-    with (daemon.plan.directory / "controller.log").open("ab") as log:
-        return subprocess.Popen(command, env={**environ, "KUBECONFIG": str(kubeconfig)}, stderr=log)
+class Candidate:
+    """The whole controller on the host of a daemon, in this process."""
+
+    def __init__(self, admin: Client, kubeconfig: Path, daemon: Daemon) -> None:
+        self.clock = AdvancingClock()
+        self.reports: list[Report] = []
+        self._admin = admin
+        access = from_kubeconfig([kubeconfig])
+        settings = main.Settings(access=access, socket=str(daemon.socket), namespace=SPACE, grace_s=2)
+        self.running = in_background(main.run(settings, self.reports.append, self.clock))
+
+    async def hasten(self, holds: Callable[[], Awaitable[bool]]) -> None:
+        """Waits for a condition. Time passes as quickly as the controller renews its Lease."""
+
+        async def is_renewed(before: Object) -> bool:
+            return before != await lease(self._admin)
+
+        async with asyncio.timeout(PATIENCE_S):
+            while not await holds():
+                before = await lease(self._admin)
+                self.clock.advance(RETRY_S)
+                await until(partial(is_renewed, before))
+                await asyncio.sleep(0.05)  # it gets the answer, and begins its next wait
+
+
+async def lease(client: Client) -> Object:
+    """The `spec` of the controllers' Lease."""
+    return (await client.get(LEASES, LEASE, SPACE)).get("spec") or {}
 
 
 async def until(holds: Callable[[], Awaitable[bool]]) -> None:
     """Waits until a coroutine returns a true value."""
-    async with asyncio.timeout(LATE_S):
+    async with asyncio.timeout(PATIENCE_S):
         while not await holds():  # noqa: ASYNC110 - other processes set no events here
-            await asyncio.sleep(0.5)
+            await asyncio.sleep(0.02)
 
 
 async def start_nodes(client: Client, daemons: dict[str, Daemon]) -> None:
@@ -138,27 +169,21 @@ async def test_the_daemon_of_a_deleted_node_is_removed(
         events = (await client.listing(EVENTS, SPACE)).items
         return "NodeRemoved" in {event["reason"] for event in events}
 
-    controllers = [start(kubeconfig, daemons["n1"])]
-    try:
-        await until(lambda: are_bound(client))
-        controllers[0].kill()
-        controllers.append(start(kubeconfig, daemons["n2"]))
-        daemons["n4"].kill()
-        await client.delete(NODES, "n4")
-        await until(removed)
-        await until(told)
-        controllers[1].terminate()
-        assert 0 == await asyncio.to_thread(controllers[1].wait, 10)
-    finally:
-        for controller in controllers:
-            controller.kill()
-            controller.wait()
+    first, second = (Candidate(client, kubeconfig, daemons[name]) for name in ("n1", "n2"))
+    async with first.running:
+        await first.hasten(partial(are_bound, client))
+    killed = {"holderIdentity": "killed", "leaseDurationSeconds": LEASE_S}  # it has not released the Lease
+    await client.patch(LEASES, LEASE, {"spec": killed}, SPACE)
+    daemons["n4"].kill()
+    await client.delete(NODES, "n4")
+    async with second.running:
+        await until_true(lambda: second.reports)
+        second.clock.advance(LEASE_S)
+        await second.hasten(removed)
+        await second.hasten(told)
 
-    lease = await client.get(LEASES, LEASE, SPACE)
-    lines = (daemons["n2"].plan.directory / "controller.log").read_text().splitlines()
-    events = [json.loads(line)["event"] for line in lines]
-
-    assert "" == lease["spec"].get("holderIdentity", "")
+    events = [report.event for report in second.reports]
+    assert "" == (await lease(client)).get("holderIdentity", "")
     assert ["not-leading", "leading", "nodes"] == list(dict.fromkeys(events))
     assert 0 == max(pool["unreachable"] for pool in daemons["n1"].ask("GET", "/v1/pools"))
 
@@ -188,16 +213,41 @@ async def test_a_daemon_that_lost_its_disk_is_removed_after_its_pods(
     async def removed() -> bool:
         return not await owns()
 
-    controller = start(kubeconfig, daemons["n1"])
-    try:
-        await until(lambda: are_bound(client))
+    async with (
+        Client(from_kubeconfig([kubeconfig])) as own,
+        managing(own, partial(register, grace_s=2), daemons["n1"].socket) as run,
+    ):
+        await run.hasten(partial(are_bound, client))
         daemons["n4"].kill()
         shutil.rmtree(daemons["n4"].plan.directory / "data")
         daemons["n4"].start()
-        await until(told)
+        await run.hasten(told, most_s=1000)
+        await run.advance(CHECK_S)
         assert await owns()
         await client.delete(PODS, "web", "default")
-        await until(removed)
+        await run.hasten(removed, most_s=1000)
+
+
+async def test_the_command_releases_its_lease_at_a_signal(
+    client: Client, api_server: ApiServer, tmp_path: Path
+) -> None:
+    """It ends with the code 0, and its log is JSON."""
+    environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
+    environ["KUBECONFIG"] = str(await install(client, api_server))
+    command = [sys.executable, "-m", "weaveipam", "controller", "--socket", str(tmp_path / "api.sock")]
+    command += ["--namespace", SPACE, "--grace", "2s", "--log-format", "json"]
+    controller = await asyncio.create_subprocess_exec(*command, env=environ, stderr=subprocess.PIPE)
+    try:
+        async with asyncio.timeout(PATIENCE_S):
+            assert controller.stderr is not None
+            assert "leading" == json.loads(await controller.stderr.readline())["event"]
+            assert (await lease(client))["holderIdentity"]
+            controller.terminate()
+            await controller.communicate()
     finally:
-        controller.kill()
-        controller.wait()
+        if controller.returncode is None:
+            controller.kill()
+            await controller.wait()
+
+    assert 0 == controller.returncode
+    assert "" == (await lease(client)).get("holderIdentity", "")

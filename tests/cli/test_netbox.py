@@ -11,6 +11,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
@@ -54,7 +55,7 @@ def block(language: str) -> str:
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """The daemon reads the same file."""
     home = tmp_path_factory.mktemp("nb")
-    certificate = certificates.create(["127.0.0.1"], certificates.utc_now())
+    certificate = certificates.create(["127.0.0.1"], datetime.now(UTC))
     for name, text in (("ca", certificate.public), ("key", certificate.key), ("netbox.token", TOKEN)):
         (home / name).write_text(text)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
@@ -86,7 +87,7 @@ def test_the_manual_works(site: Site) -> None:
 
 def test_the_exit_status_names_the_cause(site: Site, tmp_path: Path) -> None:
     """Differences, a refusal of NetBox, wrong settings and a missing daemon each have their own."""
-    (tmp_path / "ca").write_text(certificates.create(["other"], certificates.utc_now()).public)
+    (tmp_path / "ca").write_text(certificates.create(["other"], datetime.now(UTC)).public)
     for flags, status, text in (
         (["--mirror", "typo"], 4, "no pool typo"),
         (["--ca-file", f"{tmp_path}/ca"], 1, "is not trusted"),

@@ -11,12 +11,20 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from weaveipam.controller.leader_election import LEASE_S, LeaderElection, LeaseRules
+from support.clock import AdvancingClock
+from support.manager import until
+from weaveipam.controller.leader_election import LEASE_S, RENEW_S, RETRY_S, LeaderElection, LeaseRules
 from weaveipam.controller.log import Log
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import LEASES, Client
 
 WALL = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+@pytest.fixture
+def clock() -> AdvancingClock:
+    """Of all candidates. A leader has two timers, and each other candidate one."""
+    return AdvancingClock()
 
 
 class Server:
@@ -64,7 +72,7 @@ def test_an_empty_lease_is_free() -> None:
 
 
 @pytest.mark.slow
-async def test_candidates_take_turns(api_server: ApiServer) -> None:
+async def test_candidates_take_turns(api_server: ApiServer, clock: AdvancingClock) -> None:
     """Of three candidates, one leads at a time. When it stops, another one follows soon."""
     spells: list[tuple[str, str]] = []
     changed = asyncio.Condition()
@@ -81,22 +89,24 @@ async def test_candidates_take_turns(api_server: ApiServer) -> None:
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(90):
         candidates = {}
         for name in "abc":
-            election = LeaderElection(client, "default", "turns", name, Log(lambda _report: None))
+            election = LeaderElection(client, "default", "turns", name, Log(lambda _report: None), clock)
             candidates[name] = asyncio.ensure_future(election.run(lambda name=name: lead(name)))  # type: ignore[misc] # bound now
         for turn in range(3):
             async with changed:
                 await changed.wait_for(lambda turn=turn: len(spells) == 2 * turn + 1)  # type: ignore[misc] # as above
+            await until(lambda: clock.timers == len(candidates) + 1)
             leader = candidates.pop(spells[-1][0])
             leader.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await leader
+            clock.advance(2 * RETRY_S)
 
     assert {"a", "b", "c"} == {name for name, _ in spells}
     assert all(first[0] == second[0] for first, second in list(pairwise(spells))[::2])
 
 
 @pytest.mark.slow
-async def test_a_leader_may_resign(api_server: ApiServer) -> None:
+async def test_a_leader_may_resign(api_server: ApiServer, clock: AdvancingClock) -> None:
     """A leader that cannot do its work lets another candidate lead."""
     led: asyncio.Queue[str] = asyncio.Queue()
 
@@ -105,12 +115,15 @@ async def test_a_leader_may_resign(api_server: ApiServer) -> None:
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(60):
         elections = [
-            LeaderElection(client, "default", "resigned", name, Log(lambda _report: None)) for name in "ab"
+            LeaderElection(client, "default", "resigned", name, Log(lambda _report: None), clock)
+            for name in "ab"
         ]
         running = [
             asyncio.ensure_future(election.run(partial(resign, election.rules.identity)))
             for election in elections
         ]
+        await until(lambda: clock.timers == len(elections) and led.qsize())
+        clock.advance(2 * RETRY_S)
         assert {"a", "b"} == {await led.get(), await led.get()}
         for task in running:
             task.cancel()
@@ -118,7 +131,9 @@ async def test_a_leader_may_resign(api_server: ApiServer) -> None:
 
 
 @pytest.mark.nightly
-async def test_a_leader_without_the_api_server_stops(own_api_server: ApiServer) -> None:
+async def test_a_leader_without_the_api_server_stops(
+    own_api_server: ApiServer, clock: AdvancingClock
+) -> None:
     """It stops before the Lease expires, and leads again when the server is back."""
     leading, stopped = asyncio.Event(), asyncio.Event()
 
@@ -131,23 +146,25 @@ async def test_a_leader_without_the_api_server_stops(own_api_server: ApiServer) 
 
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, asyncio.timeout(90):
         running = asyncio.ensure_future(
-            LeaderElection(client, "default", "cut-off", "a", Log(lambda _report: None)).run(lead)
+            LeaderElection(client, "default", "cut-off", "a", Log(lambda _report: None), clock).run(lead)
         )
         await leading.wait()
         leading.clear()
         own_api_server.stop()
         try:
-            async with asyncio.timeout(LEASE_S):
+            clock.advance(RENEW_S)
+            async with asyncio.timeout(LEASE_S - RENEW_S):
                 await stopped.wait()
         finally:
             await asyncio.to_thread(own_api_server.start)
+        clock.advance(2 * RETRY_S)
         await leading.wait()
         running.cancel()
         await asyncio.wait([running])
 
 
 @pytest.mark.slow
-async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer) -> None:
+async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, clock: AdvancingClock) -> None:
     """Also if it has the Lease again by now. Then its time ends, and the next one begins."""
     answers: list[bool] = []
     began = asyncio.Queue[None]()
@@ -157,7 +174,7 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer) -
         await asyncio.Event().wait()
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
-        election = LeaderElection(client, "default", "terms", "first", Log(lambda _report: None))
+        election = LeaderElection(client, "default", "terms", "first", Log(lambda _report: None), clock)
         running = asyncio.ensure_future(election.run(lead))
         try:
             await began.get()
@@ -166,6 +183,10 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer) -
                 change = {"spec": {"holderIdentity": holder, "leaseTransitions": 7}}
                 await client.patch(LEASES, "terms", change, "default")
                 answers.append(await election.still_leads())
+            clock.advance(RETRY_S)  # it takes the free Lease, which does not prolong its term
+            while (await client.get(LEASES, "terms", "default"))["spec"]["holderIdentity"] != "first":  # noqa: ASYNC110 - asks
+                await asyncio.sleep(0.01)
+            clock.advance(RENEW_S - RETRY_S)
             await began.get()
             answers.append(await election.still_leads())
         finally:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 
 import pytest
@@ -112,6 +112,29 @@ async def test_a_manager_that_resigns_ends_all_controllers() -> None:
 
     assert cancelled.is_set()
     assert [("controller-failed", "pools")] == failures(run)
+
+
+async def test_periodic_work_pauses_between_calls() -> None:
+    """Several requests for it during the pause are one call at its end."""
+    calls: list[float] = []
+    triggers: list[Callable[[], None]] = []
+
+    async def setup(controller: Controller) -> None:
+        async def work() -> None:
+            calls.append(controller.manager.clock.now())
+
+        triggers.append(controller.every(10_000, work, at_start=True, pause_s=1000))
+
+    async with managing(Client(Access("")), lambda manager: manager.add("work", setup)) as run:
+        await until(lambda: calls)
+        for _ in range(3):
+            triggers[0]()
+            await run.settle()
+        assert len(calls) == 1
+        await run.advance(1000)
+        await run.advance(1000)
+
+    assert len(calls) == 2
 
 
 def definition(kind: Kind, **served: bool) -> Object:

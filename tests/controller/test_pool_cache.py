@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
@@ -10,13 +12,15 @@ import pytest
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from support.manager import managing, until
-from weaveipam.client.blocking import Client
+from weaveipam.client import asynchronous
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.cluster_pools import ClusterPools
+from weaveipam.controller.log import Log
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pool_cache import refusal_of, user_of
+from weaveipam.controller.pool_cache import RESYNC_S, PoolCache, refusal_of, user_of
+from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client as KubernetesClient
+from weaveipam.system.clock import Clock
 
 
 def test_a_refusal_speaks_the_language_of_objects() -> None:
@@ -41,41 +45,55 @@ def test_users_have_the_names_that_operators_know() -> None:
 
 
 @pytest.mark.slow
-async def test_each_change_is_seen_once(tmp_path: Path) -> None:
-    """A look returns all changes since the last one, but not those that the controller has made itself."""
-    place = own_place()
-    plan = DaemonPlan(
-        name="n1", directory=tmp_path, place=place, join=(), pools=("a=10.1.0.0/24", "b=10.2.0.0/24")
-    )
+async def test_a_reading_names_only_the_changes_of_others(tmp_path: Path) -> None:
+    """The controller's own changes are known at once. Counts name the pools whose numbers are new."""
+    ranges = ("a=10.1.0.0/24", "b=10.2.0.0/24")
+    plan = DaemonPlan(name="n1", directory=tmp_path, place=own_place(), join=(), pools=ranges)
+    heard: list[Collection[str]] = []
     with Daemon(plan) as daemon:
         daemon.start()
         daemon.wait_ready()
-        pools = ClusterPools(Client(str(daemon.socket)))
-        assert ("a", "b") == await pools.look()
-        assert () == await pools.look()
-        assert [True, False] == [await pools.has_news() for _ in range(2)]
+        async with aclosing(asynchronous.Daemon(str(daemon.socket))) as client:
+            pools = PoolCache(client, Clock(), Log(lambda _: None))
+            with pools.subscribed(heard.append):
+                await pools.refresh()
+                await pools.refresh()
+                event = await client.last_event()
+                assert event == await client.last_event(event)
 
-        daemon.ask("PATCH", "/v1/pools/a", {"cooldown": 5})
-        assert await pools.has_news()
-        await pools.put("b", {"name": "b", "ranges": ["10.2.0.0/24"], "cooldown": 6, "network": "default"})
-        await pools.put("c", {"name": "c", "ranges": ["10.3.0.0/24"], "network": "lab"})
-        await pools.reserve("c", ["10.3.0.5"])
-        assert ("a",) == await pools.look()
-        assert (5, 6, "lab") == (
-            pools.tables["a"]["cooldown"],
-            pools.tables["b"]["cooldown"],
-            pools.tables["c"]["network"],
-        )
+                daemon.ask("PATCH", "/v1/pools/a", {"cooldown": 5})
+                assert event != await client.last_event(event)
+                await pools.put(
+                    "b", {"name": "b", "ranges": ["10.2.0.0/24"], "cooldown": 6, "network": "default"}
+                )
+                await pools.refresh()
+            assert [["a", "b"], [], ["b"], ["a"]] == heard
+            assert [5, 6] == [table["cooldown"] for table in pools.tables.values()]
 
-        assert "10.3.0.5" in str(pools.tables["c"])
+            counts = PoolCounts(client, heard.append)
+            await counts.refresh()
+            await counts.refresh()
+            assert [["a", "b"], []] == heard[-2:]
 
-        await pools.reserve("c", [])
-        assert "10.3.0.5" not in str(pools.tables["c"])
-        await pools.delete("c")
-        assert ("a", "b") == tuple(pools.tables)
-        assert not pools.is_counted()
-        assert {"a", "b"} == set(await pools.count())
-        assert pools.is_counted()
+
+@pytest.mark.slow
+async def test_subscribers_hear_of_resyncs_and_of_a_lost_daemon(daemon: Daemon) -> None:
+    """Neither is an event of the daemon."""
+    heard: list[Collection[str]] = []
+
+    async def setup(controller: Controller) -> None:
+        controller.watch_pools(heard.append)
+
+    kubernetes = KubernetesClient(Access(""))
+    async with managing(kubernetes, lambda manager: manager.add("pools", setup), daemon.socket) as run:
+        await until(lambda: heard)
+        heard.clear()
+        run.clock.advance(RESYNC_S)
+        await until(lambda: heard)
+
+        heard.clear()
+        daemon.kill()
+        await until(lambda: heard and run.reports)
 
 
 @pytest.mark.slow

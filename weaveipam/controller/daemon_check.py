@@ -1,4 +1,4 @@
-"""Lets another process lead if the daemon of this one is of no use."""
+"""With `--only-claims`, lets another controller lead if the daemon of this one is not ready for long."""
 
 from __future__ import annotations
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -23,7 +22,7 @@ async def serving(election: LeaderElection, host: str, port: int) -> AsyncIterat
     """Answers `GET /healthz` in this context. Returns the port; 0 chooses a free one."""
 
     async def healthz(_request: web.Request) -> web.Response:
-        silent_s = time.monotonic() - election.tried_at
+        silent_s = election.silent_s
         document = {"leads": election.leads, "leader": election.rules.holder, "silent_s": round(silent_s, 1)}
         return web.json_response(document, status=200 if silent_s < STUCK_S else 503)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -18,6 +17,7 @@ from typing import Any
 from weaveipam.controller.log import Log
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import LEASES, ApiError, Client, ConflictError, ExistsError, NotFoundError, Object
+from weaveipam.system.clock import Clock
 
 LEASE_S = 15
 """Seconds after the last renewal until another candidate may take over."""
@@ -74,9 +74,13 @@ class LeaseRules:
 
 
 def term_of(lease: Object | None) -> tuple[Any, ...]:
-    """What changes in a Lease when a candidate takes it, and not when it is renewed."""
+    """The fields of a Lease that change when a candidate takes it, and not when it is renewed."""
     spec = (lease or {}).get("spec") or {}
     return spec.get("holderIdentity"), spec.get("acquireTime"), spec.get("leaseTransitions")
+
+
+class _ExpiredError(Exception):
+    """The leader has not renewed the Lease in time."""
 
 
 class LeaderElection:
@@ -89,20 +93,17 @@ class LeaderElection:
         name: Of the Lease.
         identity: Unique among the candidates.
         log: Gets each change of the leader, and failures.
+        clock: For all waits.
     """
 
     def __init__(
-        self,
-        client: Client,
-        namespace: str,
-        name: str,
-        identity: str,
-        log: Log,
+        self, client: Client, namespace: str, name: str, identity: str, log: Log, clock: Clock
     ) -> None:
         self.rules = LeaseRules(identity)
         self.leads = False
-        self.tried_at = time.monotonic()
-        """When this candidate last tried to read the Lease, which shows that it is running."""
+        self._tried_at = clock.now()
+        self._expires_at = 0.0
+        """When this candidate must stop leading."""
         self._term: tuple[Any, ...] = ()
         """The term for which this candidate leads, or has led last."""
         self._written: tuple[Any, ...] = ()
@@ -111,6 +112,12 @@ class LeaderElection:
         self._namespace = namespace
         self._name = name
         self._log = log
+        self._clock = clock
+
+    @property
+    def silent_s(self) -> float:
+        """Seconds since this candidate last tried to read the Lease."""
+        return self._clock.now() - self._tried_at
 
     async def run(self, lead: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """
@@ -120,33 +127,35 @@ class LeaderElection:
             lead: Runs while this candidate leads, and is cancelled when that ends.  If it returns, another
                 candidate gets its turn.
         """
-        followed, now = "", asyncio.get_running_loop().time
+        followed = ""
         while True:
             # The time before the attempt counts, because the answer may come late.
-            tried_at = now()
+            self._expires_at = self._clock.now() + RENEW_S
             if not await self._try():
                 if self.rules.holder != followed:
                     followed = self.rules.holder
                     self._log.leads(leads=False, holder=followed)
-                await asyncio.sleep(RETRY_S * random.uniform(1, 2))
+                await self._clock.sleep(RETRY_S * random.uniform(1, 2))
                 continue
             self.leads, followed, self._term = True, "", self._written
             self._log.leads(leads=True, holder=self.rules.identity)
             has_resigned = False
             try:
-                async with asyncio.timeout_at(tried_at + RENEW_S) as limit, asyncio.TaskGroup() as group:
-                    renewing = group.create_task(self._renew(limit))
+                async with asyncio.TaskGroup() as group:
+                    tasks = group.create_task(self._expire()), group.create_task(self._renew())
                     await lead()
-                    has_resigned = renewing.cancel()
-            except TimeoutError:
-                pass  # the Lease was not renewed in time
+                    has_resigned = True
+                    for task in tasks:
+                        task.cancel()
+            except* _ExpiredError:
+                pass
             finally:
                 self.leads = False
                 with suppress(TimeoutError, ApiError, ConfigError):
                     async with asyncio.timeout(RELEASE_S):
                         await self._release()
             if has_resigned:
-                await asyncio.sleep(LEASE_S)  # gives another candidate the chance to lead
+                await self._clock.sleep(LEASE_S)  # gives another candidate the chance to lead
 
     async def still_leads(self) -> bool:
         """
@@ -157,23 +166,25 @@ class LeaderElection:
         """
         return term_of(await self._read()) == self._term
 
-    async def _renew(self, limit: asyncio.Timeout) -> None:
-        """
-        Renews the Lease again and again, and each time puts off the end of the leader's time.
-
-        If another candidate has led meanwhile, the time ends, and the next one begins anew.
-        """
+    async def _renew(self) -> None:
+        """Renews the Lease at an interval. If another candidate has led meanwhile, this term expires."""
         while True:
-            await asyncio.sleep(RETRY_S)
-            tried_at = asyncio.get_running_loop().time()
-            if await self._try() and self._written == self._term and not limit.expired():
-                limit.reschedule(tried_at + RENEW_S)
+            await self._clock.sleep(RETRY_S)
+            tried_at = self._clock.now()
+            if await self._try() and self._written == self._term and self._clock.now() < self._expires_at:
+                self._expires_at = tried_at + RENEW_S
+
+    async def _expire(self) -> None:
+        """Raises when the term has expired."""
+        while (left_s := self._expires_at - self._clock.now()) > 0:
+            await self._clock.sleep(left_s)
+        raise _ExpiredError
 
     async def _try(self) -> bool:
         """Takes or renews the Lease. Returns whether this candidate has it."""
         try:
             lease = await self._read()
-            spec = self.rules.spec(lease, time.monotonic(), datetime.now(UTC))
+            spec = self.rules.spec(lease, self._clock.now(), self._clock.wall())
             if spec is None:
                 return False
             if lease is None:
@@ -188,7 +199,7 @@ class LeaderElection:
             self._log.api_failed(error)
             return False
         finally:
-            self.tried_at = time.monotonic()
+            self._tried_at = self._clock.now()
         return True
 
     async def _read(self) -> Object | None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Hashable
 from weaveipam.client.errors import DaemonError
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.errors import ConfigError
+from weaveipam.integrations.nephio.errors import PlanError
 from weaveipam.kube.client import ApiError
 from weaveipam.kube.events import Event
 
@@ -18,7 +19,7 @@ REPEAT_S = 600.0
 
 
 class Log:
-    """Writes log lines with a reporter."""
+    """Writes the controller's log lines."""
 
     def __init__(self, report: Callable[[Report], None], clock: Callable[[], float] = time.monotonic) -> None:
         self._report = report
@@ -46,52 +47,52 @@ class Log:
 
     def api_failed(self, error: Exception) -> None:
         """Writes that the API server refused or did not answer."""
-        if self._is_news(str(error)):
+        if self._is_new(str(error)):
             self._report(Report.warning("api-server-failed", detail=str(error)))
 
     def daemon_failed(self, error: Exception) -> None:
         """Writes that the daemon on this host refused or did not answer."""
-        if self._is_news(str(error)):
+        if self._is_new(str(error)):
             self._report(Report.warning("daemon-failed", detail=str(error)))
 
     def manager_failed(self, group: str, error: Exception) -> None:
         """Writes that the address manager of a service group refused or did not answer."""
-        if self._is_news(f"{group} {error}"):
+        if self._is_new(f"{group} {error}"):
             self._report(Report.warning("manager-failed", group=group, detail=str(error)))
 
-    def failed(self, what: str, error: Exception) -> None:
+    def failed(self, name: str, error: Exception) -> None:
         """Writes that a controller has failed: because of the API server, the daemon, or a mistake in it."""
         while isinstance(error, ExceptionGroup):
             error = error.exceptions[0]
         if isinstance(error, ApiError | ConfigError):
             self.api_failed(error)
             return
-        if isinstance(error, DaemonError):
+        if isinstance(error, DaemonError | PlanError):
             self.daemon_failed(error)
             return
         places = traceback.extract_tb(error.__traceback__)
         place = f"{places[-1].filename}:{places[-1].lineno}" if places else ""
         detail = f"{type(error).__name__}: {error}"
-        if self._is_news(f"{what} {detail}"):
-            self._report(Report.error("controller-failed", part=what, detail=detail, place=place))
+        if self._is_new(f"{name} {detail}"):
+            self._report(Report.error("controller-failed", part=name, detail=detail, place=place))
 
-    def _is_news(self, message: str) -> bool:
+    def _is_new(self, message: str) -> bool:
         return self._written_at.add(message, self._clock())
 
 
 class Recent:
-    """Things that were written lately, so that they are not repeated."""
+    """Messages that were written lately, so that they are not repeated."""
 
     def __init__(self, lasts_s: float) -> None:
-        """`lasts_s` is how many seconds a thing counts as recent."""
+        """`lasts_s` is how many seconds a message counts as recent."""
         self._lasts_s = lasts_s
         self._added_at: OrderedDict[Hashable, float] = OrderedDict()
 
-    def add(self, thing: Hashable, now: float) -> bool:
-        """Adds a thing, and returns whether it is new. The time never goes back."""
+    def add(self, message: Hashable, now: float) -> bool:
+        """Adds a message, and returns whether it is new. The time never goes back."""
         while self._added_at and now >= next(iter(self._added_at.values())) + self._lasts_s:
             self._added_at.popitem(last=False)
-        if thing in self._added_at:
+        if message in self._added_at:
             return False
-        self._added_at[thing] = now
+        self._added_at[message] = now
         return True

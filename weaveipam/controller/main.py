@@ -40,7 +40,6 @@ from functools import partial
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.blocking import Client as Blocking
 from weaveipam.controller import daemon_check, ipam_claims, network_policies
-from weaveipam.controller.cluster_pools import ClusterPools
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serving
 from weaveipam.controller.leader_election import LeaderElection
@@ -48,16 +47,15 @@ from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.controller import MachineClaims
 from weaveipam.controller.machine_claims.reviews import Reviews
 from weaveipam.controller.machine_claims.spaces import Separation
-from weaveipam.controller.manager import Controller, Manager, in_background
-from weaveipam.controller.network_instances.controller import serve_plans
+from weaveipam.controller.manager import Manager, in_background
+from weaveipam.controller.network_instances import controller as network_instances
+from weaveipam.controller.nodes import controller as nodes
 from weaveipam.controller.nodes import network_condition
-from weaveipam.controller.nodes.controller import NodeController
-from weaveipam.controller.nodes.removal import GRACE_S, RemovalPlanner
-from weaveipam.controller.pools.controller import WeavePools
+from weaveipam.controller.nodes.removal import GRACE_S
+from weaveipam.controller.pools import controller as pools
 from weaveipam.controller.services.access import Access as ServicesAccess
 from weaveipam.controller.services.controller import serve_services
-from weaveipam.controller.webhook.rotation import SharedCertificate
-from weaveipam.controller.webhook.server import PORT, Webhook
+from weaveipam.controller.webhook import server as webhook
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
@@ -84,7 +82,7 @@ class Settings:
     """For the pools of machines that have no annotation."""
     http: tuple[str, int] | None = None
     """Host and port for health checks; None for no port."""
-    webhook_port: int = PORT
+    webhook_port: int = webhook.PORT
     """For the admission webhook, which is served if the cluster has its objects."""
 
 
@@ -94,7 +92,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
     identity = f"{socket.gethostname()}_{secrets.token_hex(4)}"
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(settings.access))
-        election = LeaderElection(client, settings.namespace, LEASE, identity, log)
+        election = LeaderElection(client, settings.namespace, LEASE, identity, log, clock)
         new_manager = partial(
             Manager,
             client=client,
@@ -108,37 +106,32 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
         if settings.http is not None:
             await stack.enter_async_context(serving(election, *settings.http))
         always = new_manager()
-        webhook = Webhook(
-            SharedCertificate(client, settings.namespace), Reviews(client).decide, log, settings.webhook_port
-        )
-        always.add("webhook", lambda _: webhook.run())
+        webhook.register(always, Reviews(client).decide, settings.webhook_port)
         await stack.enter_async_context(in_background(always.run()))
-        await election.run(lambda: lead(new_manager(), settings))
+        await election.run(lambda: _lead(new_manager(), settings))
 
 
-async def lead(manager: Manager, settings: Settings) -> None:
-    """Runs the controllers of a leader, until cancelled or until its daemon is of no use."""
+async def _lead(manager: Manager, settings: Settings) -> None:
+    register(manager, settings)
+    await manager.run()
+
+
+def register(manager: Manager, settings: Settings) -> None:
+    """Adds the controllers of a leader. They resign if their daemon does not serve for long."""
     client, recorder, log, blocking = manager.client, manager.recorder, manager.log, Blocking(settings.socket)
-
-    async def keep_nodes(_: Controller) -> None:
-        deletions = RemovalPlanner(grace_s=settings.grace_s, outside=settings.outside)
-        await NodeController(client, blocking, settings.namespace, deletions, recorder, log).run()
-        manager.resign()
 
     machines = MachineClaims(client, blocking, recorder, log, manager.still_leads, settings.address_spaces)
     manager.add("machines", lambda _: machines.run())
 
-    plans = partial(serve_plans, client, settings.socket, recorder, log, manager.still_leads)
-    manager.add("plans", lambda _: plans(is_private=settings.only_claims))
+    network_instances.register(manager, is_private=settings.only_claims)
 
     if settings.only_claims:
         daemon_check.register(manager)
     else:
-        manager.add("nodes", keep_nodes)
+        nodes.register(manager, settings.grace_s, settings.outside)
         network_condition.register(manager)
-        manager.add("pools", lambda _: WeavePools(client, ClusterPools(blocking), recorder, log).run())
+        pools.register(manager)
         ipam_claims.register(manager)
         access = ServicesAccess(client, blocking, settings.namespace, recorder, log, manager.still_leads)
         manager.add("services", lambda _: serve_services(access))
         network_policies.register(manager)
-    await manager.run()

@@ -243,16 +243,30 @@ class Controller:
         return queue
 
     def every(
-        self, interval_s: float, work: Callable[[], Awaitable[Result | None]], *, at_start: bool = False
+        self,
+        interval_s: float,
+        work: Callable[[], Awaitable[Result | None]],
+        *,
+        at_start: bool = False,
+        pause_s: float = 0.0,
+        pause_factor: float = 0.0,
     ) -> Callable[[], None]:
         """
-        Does some work at an interval, and sooner after a failure. Returns a function that has it done now.
+        Does some work at an interval, and sooner after a failure. Returns a function that has it done soon.
 
-        The work can return a `Result` with another time for the next call.
+        The work can return a `Result` with another time for the next call. After a success it pauses at
+        least for `pause_s`, and for `pause_factor` times as long as it took.
         """
+        now = self.manager.clock.now
+        paused_until = now()
 
         async def reconcile(_key: None) -> Result:
-            return await work() or Result(interval_s)
+            nonlocal paused_until
+            if (began := now()) < paused_until:
+                return Result(paused_until - began)
+            result = await work()
+            paused_until = now() + max(pause_s, pause_factor * (now() - began))
+            return result or Result(interval_s)
 
         queue = self.queue(reconcile, longest_retry_s=min(interval_s, LONGEST_RETRY_S))
         queue.add_after(None, 0 if at_start else interval_s)

@@ -1,8 +1,8 @@
 """
 The pools of the cluster, read and changed through the daemon on this host.
 
-One request waits for the daemon's next event. Each change of a pool or a member is an event, so the pools are
-read again only then.
+One request waits for the daemon's next event, and then the pools are read again. Changes of pools, and
+members that join, fail, leave or are removed, are events. New electors and automatic pools are not.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Literal
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.documents import Document, Pool
-from weaveipam.client.errors import RefusedError
+from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.spec import Table, camel, usable_in, without
 from weaveipam.core.protocol.keys import KEPT
@@ -23,7 +23,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
 from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
-from weaveipam.kube.workqueue import DONE, Result, WorkQueue
+from weaveipam.kube.workqueue import Result, WorkQueue
 from weaveipam.system.clock import Clock
 
 AGREE_S = 8.0
@@ -34,6 +34,8 @@ EVENT_S = 60.0
 """Seconds for which one request waits for an event."""
 GATHER_S = 0.2
 """Least seconds between two such requests, and between two readings of the pools."""
+RESYNC_S = 60.0
+"""Most seconds between two readings, for changes that are no events."""
 RETRY_S = 2.0
 """Most seconds until a daemon that has failed is asked again."""
 IDLE_SHARE = 5
@@ -75,7 +77,7 @@ class PoolCache:
         Calls a function while the context is open: after each reading, and after each change made here.
 
         It gets the names of the pools that are new, different or gone; at first those of all known pools.
-        Without names, something else may have happened in the cluster.
+        Without names, something else may have happened in the cluster, or the daemon has stopped answering.
         """
         self._subscribers.append(changed)
         try:
@@ -95,7 +97,12 @@ class PoolCache:
     async def _do(self, job: _Job) -> Result:
         if job == "events":
             before, self._event = self._event, None  # after a failure, another daemon may answer
-            self._event = await self._daemon.last_event(before, EVENT_S)
+            try:
+                self._event = await self._daemon.last_event(before, EVENT_S)
+            except DaemonError:
+                if before is not None:
+                    self._notify(())
+                raise
             if self._event != before:
                 self._refresh_soon()
             return Result(GATHER_S)
@@ -104,7 +111,7 @@ class PoolCache:
             return Result(self._refresh_at - began)
         await self.refresh()
         self._refresh_at = self._clock.now() + max(GATHER_S, IDLE_SHARE * min(self._clock.now() - began, 1))
-        return DONE
+        return Result(RESYNC_S)
 
     def _refresh_soon(self) -> None:
         if self._jobs is not None:

@@ -1,12 +1,12 @@
-"""The objects of a plan on a real API server, with the rights of the manifest and a real daemon."""
+"""Network instances on a real API server, with the rights of the manifest and a real daemon."""
 
 from __future__ import annotations
 
-import asyncio
 import shutil
-from collections.abc import AsyncIterator
-from contextlib import aclosing, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, aclosing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,52 +16,90 @@ from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.installation import apply, install_controller
-from support.machine_claims import DEPLOY, ClaimCluster
+from support.manager import ManagerRun, managing, until
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.client import asynchronous
-from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.cluster_pools import ClusterPools
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
-from weaveipam.controller.network_instances.controller import serve_plans
+from weaveipam.controller.network_instances.controller import register
 from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
-from weaveipam.core.protocol.effects import Level
+from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import Client, NotFoundError, Object
+from weaveipam.kube.client import Client, Kind, NotFoundError, Object
 from weaveipam.kube.objects import condition_of
-from weaveipam.system.clock import Clock
 
 pytestmark = pytest.mark.slow
 
+DEPLOY = Path(__file__).parents[3] / "deploy"
+SPACE = "default"
 KINDS = {kind.name: kind for kind in (INSTANCES, PREFIXES, CLAIMS)}
 NET = {"net": "one"}
 
 
-async def leads() -> bool:
-    """There is no other controller."""
-    return True
-
-
-class Plans(ClaimCluster):
-    """Runs the part of the controller for network instances."""
+class Plans:
+    """The controller of network instances, its daemons and its objects, as an operator sees them."""
 
     other: Daemon
     """It joins the first daemon when it is started."""
+    run: ManagerRun
 
-    def start(self, *, beside: Daemon | None = None, **options: Any) -> None:
+    def __init__(self, client: Client, own: Client, daemon: Daemon) -> None:
+        self.client = client
+        self.daemon = daemon
+        self.reports: list[Report] = []
+        self._own = own
+        self._running = AsyncExitStack()
+
+    async def start(self, *, beside: Daemon | None = None, is_private: bool = False) -> None:
         """Starts a controller that leads."""
-        socket = str((beside or self.daemon).socket)
-        log = Log(self.reports.append)
-        recorder = EventRecorder(self._own, "kube-system", "test", log, Clock())
-        part = serve_plans(self._own, socket, recorder, log, leads, **options)
-        self._running = asyncio.ensure_future(part)
+        socket, add = (beside or self.daemon).socket, partial(register, is_private=is_private)
+        self.run = await self._running.enter_async_context(managing(self._own, add, socket, self.reports))
+        await until(lambda: self.run.manager.controllers)
+
+    async def stop(self) -> None:
+        """Stops the controller, wherever it is."""
+        await self._running.aclose()
 
     async def add(self, *documents: dict[str, Any]) -> None:
         """Creates objects."""
         for document in documents:
-            await self.make(KINDS[document["kind"]], document["metadata"]["name"], document["spec"])
+            await self.client.create(KINDS[document["kind"]], document, SPACE)
+
+    async def item(self, kind: Kind, name: str) -> Object:
+        """An object; empty if it does not exist."""
+        with suppress(NotFoundError):
+            return await self.client.get(kind, name, SPACE)
+        return {}
+
+    async def items(self, kind: Kind) -> list[Object]:
+        """All objects of a kind."""
+        return (await self.client.listing(kind, SPACE)).items
+
+    async def change(self, kind: Kind, name: str, **change: Any) -> None:
+        """Applies a merge patch."""
+        await self.client.patch(kind, name, change, SPACE)
+
+    async def delete(self, kind: Kind, *names: str) -> None:
+        """Deletes objects, and waits until they are gone."""
+        for name in names:
+            await self.client.delete(kind, name, SPACE)
+        for name in names:
+            await self.until(kind, name, lambda item: not item)
+
+    async def until(self, kind: Kind, name: str, holds: Callable[[Object], Any]) -> Object:
+        """Waits for a state of an object, and returns it."""
+        item: Object = {}
+
+        async def probe() -> Any:
+            nonlocal item
+            return holds(item := await self.item(kind, name))
+
+        await self.run.settle()  # a pause must not end before the controller has seen all changes
+        try:
+            await self.run.hasten(probe)
+        except TimeoutError:
+            pytest.fail(f"{item} {self.reports}")
+        return item
 
     async def has(self, name: str, wanted: str) -> None:
         """Waits until a claim is ready with a prefix."""
@@ -79,14 +117,13 @@ class Plans(ClaimCluster):
 
     async def clear(self) -> None:
         """Stops the controller and deletes all objects, because the next test has the same API server."""
-        if self._running is not None:
-            await self.stop()
+        await self.stop()
         for kind in KINDS.values():
             for item in await self.items(kind):
                 name = item["metadata"]["name"]
                 with suppress(NotFoundError):  # without its finalizer, a deleted object is gone
                     await self.change(kind, name, metadata={"finalizers": None})
-                    await self.client.delete(kind, name, self.namespace)
+                    await self.client.delete(kind, name, SPACE)
 
     def addresses(self) -> dict[str, str]:
         """The addresses at the daemon, by the names of their claims."""
@@ -104,23 +141,17 @@ async def plans(any_kubeconfig: Path, tmp_path: Path) -> AsyncIterator[Plans]:
     async with Client(from_kubeconfig([any_kubeconfig])) as admin:
         own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))
         await apply(admin, DEPLOY / "nephio" / "network-instances.yaml")
-        for kind in KINDS.values():
-            while True:  # until the API server offers the new kind
-                with suppress(NotFoundError):
-                    await admin.listing(kind, "default")
-                    break
-                await asyncio.sleep(0.1)
         with Relay(["a", "b"]) as relay:
             (plan,) = plan_cluster(("a",), relay, tmp_path, ("pods=10.0.1.0/24",))
             daemon = Daemon(plan)
             async with Client(from_kubeconfig([own])) as client:
-                cluster = Plans(admin, client, daemon, "default")
+                cluster = Plans(admin, client, daemon)
                 joining = replace(plan, name="b", directory=tmp_path / "b", seeds=(), pools=())
                 cluster.other = Daemon(replace(joining, place=relay.place("b"), join=(plan.place.advertise,)))
                 try:
                     daemon.start()
                     daemon.wait_ready()
-                    cluster.start()
+                    await cluster.start()
                     yield cluster
                 finally:
                     try:
@@ -145,8 +176,8 @@ async def test_waiting_and_changes(plans: Plans) -> None:
     await plans.waits("yet-another", "no free address")
     await plans.delete(CLAIMS, "first")
     await plans.has("second", "10.0.1.2/30")
-    pools = ClusterPools(HttpClient(str(plans.daemon.socket)))
-    assert await pools.look() == ("pods",), "only this pool gets a WeavePool"
+    await plans.run.manager.pools.refresh()
+    assert list(plans.run.manager.pools.tables) == ["pods"], "only this pool gets a WeavePool"
 
     await plans.change(PREFIXES, "net", spec={"prefix": "10.0.2.1/24"})
     await plans.has("second", "10.0.2.2/24")
@@ -189,7 +220,7 @@ async def test_waiting_claims_are_served_by_age(plans: Plans) -> None:
     await plans.stop()
     await plans.client.delete(CLAIMS, "y", "default")
     await plans.add(claim("line", "b", NET))
-    plans.start()
+    await plans.start()
     await plans.has("x", "10.0.1.2/30")
     await plans.waits("b", "no free address")
 
@@ -247,7 +278,7 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
     async with aclosing(asynchronous.Daemon(str(plans.daemon.socket))) as daemon:
         planner, foreign = Planner(daemon), read_claim(claim("kept", "foreign", NET))
         await planner.claim(foreign)
-        plans.start()
+        await plans.start()
         await plans.until(CLAIMS, "host-2", lambda item: not item)
         kept = {"host-3": "10.0.1.3", "host-4": "10.0.1.4"}
         assert plans.addresses() == kept | {"foreign": "10.0.1.5"}
@@ -262,7 +293,7 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
         "POST", "/v1/allocations", {"key": "outdated", "network": "default.kept", "selector": "net"}
     )
     await plans.add(claim("kept", "a-new-one", NET), claim("kept", "another", NET))
-    plans.start(is_private=True)
+    await plans.start(is_private=True)
     await plans.until(CLAIMS, "another", lambda _: len(plans.addresses()) == len(kept) + 2)
     assert plans.addresses().items() >= kept.items()
     assert set(plans.addresses().values()) == {f"10.0.1.{number}" for number in (2, 3, 4, 5)}
@@ -273,21 +304,21 @@ async def test_node_of_the_leader_is_lost(plans: Plans) -> None:
     await plans.stop()
     plans.other.start()
     plans.other.wait_ready()
-    plans.start(beside=plans.other)
+    await plans.start(beside=plans.other)
     await plans.add(instance("far", "10.0.0.0/8"), prefix("far", "wan", "10.0.1.1/24", labels=NET))
     await plans.add(claim("far", "old", NET))
     await plans.has("old", "10.0.1.2/24")
     await plans.add(*(claim("far", f"old-{number}", NET, index=number) for number in range(3, 15)))
     await plans.has("old-14", "10.0.1.14/24")
     await plans.stop()
-    plans.start()
+    await plans.start()
     await plans.add(claim("far", "near", NET))
     await plans.until(CLAIMS, "near", shown_prefix)
     shown = {item["metadata"]["name"]: shown_prefix(item)[:-3] for item in await plans.items(CLAIMS)}
 
     await plans.stop()
     plans.other.kill()
-    plans.start()
+    await plans.start()
     await plans.add(claim("far", "new", NET))
     shown["new"] = shown_prefix(await plans.until(CLAIMS, "new", shown_prefix))[:-3]
     away = await plans.item(CLAIMS, "old")
@@ -310,24 +341,22 @@ async def test_only_claims_in_a_cluster(plans: Plans) -> None:
         planner = Planner(daemon)
         await planner.create_instance(read_instance(instance("shared", "10.0.0.0/8")))
         await planner.claim(read_claim(claim("shared", "foreign", kind="loopback")))
-    plans.start(is_private=True)
+    await plans.start(is_private=True)
     await plans.add(claim("shared", "own", kind="loopback"))
     await plans.until(CLAIMS, "own", lambda item: condition_of(item, "Ready"))
     assert plans.addresses() == {"foreign": "10.0.0.0", "own": "10.0.0.1"}
 
 
-@pytest.mark.nightly
 async def test_files_in_any_order(plans: Plans) -> None:
     """Dynamic claims leave the place free for a prefix that is applied just after them."""
-    await plans.stop()
-    plans.start(quiet_s=4.0)  # for a busy machine
     await plans.add(instance("mixed", "10.0.0.0/8"))
     await plans.until(INSTANCES, "mixed", lambda item: condition_of(item, "Ready"))
-    await plans.add(
-        claim("mixed", "block", kind="pool", createPrefix=True, prefixLength=16),
-        claim("mixed", "host"),
-        prefix("mixed", "late", "10.0.0.1/24"),
-    )
+    with plans.run.clock.stopped():
+        await plans.add(claim("mixed", "block", kind="pool", createPrefix=True, prefixLength=16))
+        await plans.add(claim("mixed", "host"))
+        await plans.run.settle()
+        await plans.add(prefix("mixed", "late", "10.0.0.1/24"))
+        await plans.run.settle()
     await plans.has("block", "10.1.0.0/16")
     await plans.has("host", "10.0.0.2/24")
     await plans.delete(PREFIXES, "late")

@@ -23,7 +23,7 @@ def advice(plan: RemovalPlan, *, electors: str = "a#1 b#1 c#1", removed: str = "
 
     lists = {"electors": rows(electors.split()), "removed": rows(removed.split()), "fenced": []}
     members = [MemberInfo(name, "1", "alive") for name in "ac"]
-    return Advice(plan, members, {"detail": "", "awaited": [], **lists, **view}, "kube-system")
+    return Advice(plan, members, {"needs_survivors": False, "awaited": [], **lists, **view}, "kube-system")
 
 
 B_AWAY = RemovalPlan(bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), silent=("b#1", "d#1"), away=("b#1",))
@@ -36,10 +36,10 @@ def test_a_node_that_is_away_has_each_way_out() -> None:
 
     assert ("RemovalWaits", ["b"]) == (waits.reason, list(told.away()))
     assert "the addresses of d#1 are freed when" in waits.message
-    for finding in (waits, told.away()["b"]):
-        assert "Start the host" in finding.message
-        assert "`kubectl delete node b`" in finding.message
-        assert TAINT in finding.message
+    for event in (waits, told.away()["b"]):
+        assert "Start the host" in event.message
+        assert "`kubectl delete node b`" in event.message
+        assert TAINT in event.message
 
 
 @pytest.mark.parametrize("awaited", [[], ["a"], ["e"]])
@@ -57,28 +57,28 @@ def test_a_daemon_without_a_binding_needs_the_command() -> None:
 
 
 def test_a_removal_that_is_done_is_told() -> None:
-    """The finding is not a warning."""
-    (finding,) = advice(B_AWAY, removed="d#1").progress(["d#1"])
+    """The event is not a warning."""
+    (event,) = advice(B_AWAY, removed="d#1").progress(["d#1"])
 
-    assert ("NodeRemoved", False) == (finding.reason, finding.is_warning)
+    assert ("NodeRemoved", False) == (event.reason, event.is_warning)
 
 
 def test_the_survivors_include_those_that_are_away() -> None:
     """The daemons refuse a list that leaves one out."""
-    (finding,) = advice(B_AWAY, detail="name all remaining daemons with --survivors").progress(["d#1"])
+    (event,) = advice(B_AWAY, needs_survivors=True).progress(["d#1"])
 
-    assert "RemovalNeedsOperator" == finding.reason
-    assert f"`{EXEC} d#1 --survivors a,b,c`" in finding.message
+    assert "RemovalNeedsOperator" == event.reason
+    assert f"`{EXEC} d#1 --survivors a,b,c`" in event.message
 
 
 @pytest.mark.parametrize(("electors", "rest"), [("a#1 c#1 x#1", ""), ("a#1 x#1 y#1", " --survivors a,c")])
 def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, rest: str) -> None:
     """It names the survivors if the electors that are left do not suffice."""
     lost = ("x#1", "y#1")
-    (finding,) = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost), electors=electors).unknown()
+    (event,) = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost), electors=electors).unknown()
 
-    assert f"`{EXEC} x#1 y#1{rest}`" in finding.message
-    assert bool(rest) == ("No new node can join" in finding.message)
+    assert f"`{EXEC} x#1 y#1{rest}`" in event.message
+    assert bool(rest) == ("No new node can join" in event.message)
 
 
 def test_no_event_has_half_a_command() -> None:
@@ -94,7 +94,7 @@ def test_no_event_has_half_a_command() -> None:
 
 def test_pods_in_the_way_are_named() -> None:
     """The command is for one namespace."""
-    finding = advice(B_AWAY).pods_in_the_way("b#1", ["shop/a", "shop/b", "web/c"])
+    event = advice(B_AWAY).pods_in_the_way("b#1", ["shop/a", "shop/b", "web/c"])
 
-    assert "shop/a, shop/b, web/c" in finding.message
-    assert "`kubectl -n shop delete pod a b`" in finding.message
+    assert "shop/a, shop/b, web/c" in event.message
+    assert "`kubectl -n shop delete pod a b`" in event.message

@@ -37,13 +37,13 @@ class Cluster:
         self.members = {name: member(name) for name in names}
         self.bindings: dict[str, str] = {}
         self.now = 0.0
-        self.deletions = RemovalPlanner(outside=outside)
-        self.look()
+        self.planner = RemovalPlanner(outside=outside)
+        self.check()
 
-    def look(self, after_s: float = 0.0) -> RemovalPlan:
+    def check(self, after_s: float = 0.0) -> RemovalPlan:
         """Lets time pass, and returns the next plan."""
         self.now += after_s
-        plan = self.deletions.plan(
+        plan = self.planner.plan(
             tuple(self.members.values()), tuple(self.nodes.values()), self.bindings, self.now, LONG_AFTER_S
         )
         self.bindings = dict(plan.bindings)
@@ -56,8 +56,8 @@ class Cluster:
 
     def removed(self, after_s: float = GRACE_S) -> list[str]:
         """The names of removed daemons, after two checks with this time between them."""
-        self.look()
-        return [identity.partition("#")[0] for identity in self.look(after_s).remove]
+        self.check()
+        return [identity.partition("#")[0] for identity in self.check(after_s).remove]
 
 
 def test_a_deleted_node_gives_its_space_back() -> None:
@@ -68,6 +68,18 @@ def test_a_deleted_node_gives_its_space_back() -> None:
 
     assert [] == cluster.removed(GRACE_S - 1)
     assert ["d"] == cluster.removed(1)
+
+
+def test_a_plan_is_steady_only_if_time_changes_nothing() -> None:
+    """Checks go on while a daemon is silent or lacks its Node, a Node is cordoned, or a binding must wait."""
+    silent, stray, cordoned, unbound = (Cluster() for _ in range(4))
+    assert silent.check().is_steady
+    silent.dies("d")
+    del stray.nodes["d"]
+    cordoned.nodes["d"] = node("d", is_leaving=True)
+    unbound.members["e"], unbound.nodes["e"] = member("e"), NodeInfo("e", "uid-e", LONG_AFTER_S)
+
+    assert not any(cluster.check().is_steady for cluster in (silent, stray, cordoned, unbound))
 
 
 def test_a_node_that_is_there_keeps_its_space() -> None:
@@ -88,7 +100,7 @@ def test_a_daemon_that_was_heard_is_never_removed() -> None:
     cluster.dies("d")
     assert [] == cluster.removed(GRACE_S - 1)
     cluster.members["d"] = member("d", "suspect")
-    cluster.look()
+    cluster.check()
     cluster.dies("d")
     assert [] == cluster.removed(GRACE_S - 1)
 
@@ -104,7 +116,7 @@ def test_a_node_of_the_same_name_is_another_one() -> None:
     old = cluster.members["d"].identity
     cluster.members["d"] = member("d", later_s=100)
 
-    assert (old,) == cluster.look().remove
+    assert (old,) == cluster.check().remove
     assert "uid-new" == cluster.bindings[cluster.members["d"].identity]
 
 
@@ -114,11 +126,11 @@ def test_a_node_that_registers_again_is_the_same_host() -> None:
     old, identity = cluster.bindings, cluster.members["d"].identity
     cluster.nodes["d"] = NodeInfo("d", "uid-new", LONG_AFTER_S - SETTLED_S + 1)
 
-    assert old == cluster.look().bindings  # the node may be a new host, and this daemon may have just died
+    assert old == cluster.check().bindings  # the node may be a new host, and this daemon may have just died
 
     cluster.nodes["d"] = NodeInfo("d", "uid-new", LONG_AFTER_S - SETTLED_S)
 
-    assert "uid-new" == cluster.look().bindings[identity]
+    assert "uid-new" == cluster.check().bindings[identity]
 
     cluster.dies("d")
     assert [] == cluster.removed()
@@ -129,7 +141,7 @@ def test_a_dying_daemon_is_not_bound_to_the_next_host() -> None:
     cluster = Cluster("abc")
     cluster.members["d"] = member("d")
     cluster.nodes["d"] = NodeInfo("d", "uid-new", BORN_S + CLOCKS_DIFFER_S + 1)
-    plan = cluster.deletions.plan(
+    plan = cluster.planner.plan(
         tuple(cluster.members.values()), tuple(cluster.nodes.values()), {}, 0.0, BORN_S + CLOCKS_DIFFER_S + 2
     )
 
@@ -162,11 +174,11 @@ def test_a_stream_of_deletions_keeps_no_removal_waiting() -> None:
     for name in "def":
         del cluster.nodes[name]
         cluster.dies(name)
-        removed.append(len(cluster.look(0.8 * GRACE_S).remove))
-        cluster.look()
+        removed.append(len(cluster.check(0.8 * GRACE_S).remove))
+        cluster.check()
 
     assert [0, 0, 1] == removed  # e is not due yet, but d cannot be removed without it
-    assert 3 == len(cluster.look(0.8 * GRACE_S).remove)
+    assert 3 == len(cluster.check(0.8 * GRACE_S).remove)
 
 
 def test_nodes_deleted_in_pairs_again_and_again_are_removed() -> None:
@@ -181,10 +193,10 @@ def test_nodes_deleted_in_pairs_again_and_again_are_removed() -> None:
         for name in pair:
             del cluster.nodes[name]
         for _ in range(2):
-            assert () == cluster.look(5).remove
+            assert () == cluster.check(5).remove
         cluster.dies(*pair)
         for _ in range(8):
-            removed.update(identity.partition("#")[0] for identity in cluster.look(5).remove)
+            removed.update(identity.partition("#")[0] for identity in cluster.check(5).remove)
 
     assert {*"cdefgh"} <= removed
 
@@ -196,8 +208,8 @@ def test_a_server_that_lacks_live_nodes_is_not_believed(missing: str) -> None:
     cluster.dies("d")
     for name in (*missing, "d"):
         del cluster.nodes[name]
-    assert () == cluster.look().events  # the daemons may have been switched off just now
-    plan = cluster.look(10 * GRACE_S)
+    assert () == cluster.check().events  # the daemons may have been switched off just now
+    plan = cluster.check(10 * GRACE_S)
 
     assert () == plan.remove
     assert ["NodesMissing"] == [finding.reason for finding in plan.events]
@@ -227,7 +239,7 @@ def test_daemons_outside_of_kubernetes_are_let_be() -> None:
     del cluster.nodes["d"]
 
     assert ["d"] == cluster.removed()
-    assert () == cluster.look().events
+    assert () == cluster.check().events
 
 
 def test_without_bindings_nobody_is_removed() -> None:
@@ -240,8 +252,8 @@ def test_without_bindings_nobody_is_removed() -> None:
     cluster.bindings.clear()
     cluster.dies("d")
     del cluster.nodes["d"]
-    cluster.look()
-    plan = cluster.look(10 * GRACE_S)
+    cluster.check()
+    plan = cluster.check(10 * GRACE_S)
 
     assert () == plan.remove
     assert (cluster.members["d"].identity,) == plan.unknown
@@ -257,7 +269,7 @@ def test_who_is_removed_or_has_left_is_forgotten(change: dict[str, object]) -> N
 
     assert [] == cluster.removed()
     assert cluster.members["d"].identity not in cluster.bindings
-    assert () == cluster.look().events
+    assert () == cluster.check().events
 
 
 def test_cordoned_nodes_are_named() -> None:
@@ -265,7 +277,7 @@ def test_cordoned_nodes_are_named() -> None:
     cluster = Cluster()
     cluster.nodes["b"] = node("b", is_leaving=True)
 
-    assert ("b",) == cluster.look().leaving
+    assert ("b",) == cluster.check().leaving
 
 
 def test_a_daemon_that_lost_its_disk_is_over() -> None:
@@ -273,19 +285,19 @@ def test_a_daemon_that_lost_its_disk_is_over() -> None:
     cluster = Cluster()
     old = cluster.members["d"].identity
     cluster.members["d"] = member("d", later_s=100)
-    cluster.look()
+    cluster.check()
 
-    assert () == cluster.look(GRACE_S - 1).earlier
-    plan = cluster.look(1)
+    assert () == cluster.check(GRACE_S - 1).earlier
+    plan = cluster.check(1)
     assert ((old,), (), (), ()) == (plan.earlier, plan.remove, plan.away, plan.unknown)
 
     cluster.nodes["d"] = node("d", is_reporting=False)
-    assert () == cluster.look().earlier
+    assert () == cluster.check().earlier
 
     cluster.nodes["d"] = node("d")
     cluster.dies("d")
-    cluster.look()
-    assert () == cluster.look(GRACE_S).earlier
+    cluster.check()
+    assert () == cluster.check(GRACE_S).earlier
 
 
 def test_a_removal_that_waits_shortens_no_grace_time() -> None:
@@ -294,7 +306,7 @@ def test_a_removal_that_waits_shortens_no_grace_time() -> None:
     del cluster.nodes["e"]
     cluster.dies("d", "e")
     assert ["e"] == cluster.removed(100 * GRACE_S)
-    assert (cluster.members["d"].identity,) == cluster.look().away
+    assert (cluster.members["d"].identity,) == cluster.check().away
 
     del cluster.nodes["f"]
     cluster.dies("f")
@@ -316,6 +328,6 @@ def test_daemons_from_before_a_restart_are_unknown_too() -> None:
     """A daemon that has restarted lists no member that it has not heard of since."""
     cluster = Cluster()
     facts = (tuple(cluster.members.values()), tuple(cluster.nodes.values()), cluster.bindings)
-    plans = [cluster.deletions.plan(*facts, now, LONG_AFTER_S, absent=["x#01"]) for now in (0, GRACE_S)]
+    plans = [cluster.planner.plan(*facts, now, LONG_AFTER_S, absent=["x#01"]) for now in (0, GRACE_S)]
 
     assert [(), ("x#01",)] == [plan.unknown for plan in plans]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import gc
-import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -16,19 +16,16 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.installation import install_controller
 from support.loopback import own_place
+from support.manager import ManagerRun, managing, until
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.cluster_pools import ClusterPools
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
-from weaveipam.controller.pools.controller import WeavePools
+from weaveipam.controller.manager import RETRY_S
+from weaveipam.controller.pools.controller import register
 from weaveipam.controller.pools.deletion import POOLS, WHEN_UNUSED
 from weaveipam.controller.pools.reservations import RESERVATIONS
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import EVENTS, Client, Kind, NotFoundError, Object
 from weaveipam.kube.objects import DEFINITIONS, condition_of
-from weaveipam.system.clock import Clock
 
 MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"
 
@@ -61,10 +58,10 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
 class Cluster:
     """The daemon and the API server, as an operator sees them."""
 
-    def __init__(self, client: Client, daemon: Daemon, reports: list[Report]) -> None:
+    def __init__(self, client: Client, daemon: Daemon, run: ManagerRun) -> None:
         self.client = client
         self.ask = daemon.ask
-        self.reports = reports
+        self.run = run
 
     async def item(self, name: str, kind: Kind = POOLS) -> Object:
         """An object; empty if it does not exist."""
@@ -73,14 +70,18 @@ class Cluster:
         except NotFoundError:
             return {}
 
-    async def until(
-        self, name: str, holds: Callable[[Object], Any], kind: Kind = POOLS, within_s: float = PATIENCE_S
-    ) -> Object:
+    async def until(self, name: str, holds: Callable[[Object], Any], kind: Kind = POOLS) -> Object:
         """Waits for a state of an object, and returns it."""
-        ends = time.monotonic() + within_s
-        while not holds(item := await self.item(name, kind)):
-            assert time.monotonic() < ends, f"{item.get('status')}"
-            await asyncio.sleep(0.05)
+        item: Object = {}
+
+        async def probe() -> Any:
+            nonlocal item
+            return holds(item := await self.item(name, kind))
+
+        try:
+            await self.run.hasten(probe)
+        except TimeoutError:
+            pytest.fail(f"{item.get('status')} {self.run.reports}")
         return item
 
     async def until_reason(self, name: str, reason: str, kind: Kind = POOLS) -> str:
@@ -115,23 +116,20 @@ class Cluster:
 async def controlled(kubeconfig: Path, daemon: Daemon, own: Path) -> AsyncIterator[Cluster]:
     """Runs the controller with the rights of its own account."""
     reports: list[Report] = []
-    log = Log(reports.append)
     # A kubeconfig in another directory needs the whole path.
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, MANIFESTS, text))  # noqa: ASYNC240 - short
-        async with Client(from_kubeconfig([own])) as client:
-            pools = ClusterPools(HttpClient(str(daemon.socket)))
-            recorder = EventRecorder(client, "kube-system", "test", log, Clock())
-            running = asyncio.ensure_future(WeavePools(client, pools, recorder, log, look_s=0.2).run())
-            try:
-                yield Cluster(admin, daemon, reports)
-            finally:
-                running.cancel()
-                await asyncio.wait([running])
-                for kind in (POOLS, RESERVATIONS):
-                    for item in (await admin.listing(kind)).items:
-                        await admin.delete(kind, item["metadata"]["name"])
+        try:
+            async with (
+                Client(from_kubeconfig([own])) as client,
+                managing(client, register, daemon.socket, reports) as run,
+            ):
+                yield Cluster(admin, daemon, run)
+        finally:
+            for kind in (POOLS, RESERVATIONS):
+                for item in (await admin.listing(kind)).items:
+                    await admin.delete(kind, item["metadata"]["name"])
     failures = [report for report in reports if report.level is Level.ERROR]
     assert not failures
 
@@ -267,17 +265,19 @@ async def uninstall(cluster: Cluster) -> None:
 
 
 async def test_a_pool_works_while_its_change_waits(
-    own_api_server: ApiServer, pair: list[Daemon], tmp_path: Path
+    api_server: ApiServer, pair: list[Daemon], tmp_path: Path
 ) -> None:
     """Its object stays ready and names the node that is away. The change is made when that one is back."""
     here, away = pair
-    async with controlled(own_api_server.kubeconfig, here, tmp_path / "kubeconfig") as cluster:
+    async with controlled(api_server.kubeconfig, here, tmp_path / "kubeconfig") as cluster:
         await cluster.client.create(POOLS, {**new("lan", ranges=["10.1.0.0/24"]), "kind": POOLS.name})
         await cluster.until_reason("lan", "Ready")
         away.wait(lambda: "lan" in str(away.ask("GET", "/v1/pools")), "knows the pool")
         away.ask("POST", "/v1/allocations", {"key": "k", "address": "10.1.0.200"})  # so it owns the address
         away.ask("DELETE", "/v1/allocations/k")
         away.kill()
+        here.wait(lambda: here.ask("GET", "/v1/status")["members_alive"] == 1, "misses the other one")
+        await cluster.run.manager.pools.refresh()  # so the change waits only briefly
         await cluster.client.patch(POOLS, "lan", {"spec": {"ranges": ["10.1.0.0/26"]}})
 
         assert "earlier settings" in await cluster.until_reason("lan", "ChangeWaits")
@@ -286,3 +286,23 @@ async def test_a_pool_works_while_its_change_waits(
         away.start()
         await cluster.until_reason("lan", "Ready")
         assert "10.1.0.0/26" in str(cluster.definition("lan")["ranges"])
+
+
+async def test_an_outdated_definition_changes_no_pool(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """Its objects would lack settings. The log says so, and the controller begins after the upgrade."""
+    name, path = f"{POOLS.plural}.{POOLS.group}", api_server.kubeconfig
+    async with Client(from_kubeconfig([path])) as admin:
+        await install_controller(admin, MANIFESTS, path.read_text())
+        spec = (await admin.get(DEFINITIONS, name))["spec"]
+        older = copy.deepcopy(spec)
+        del older["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["cooldown"]
+        await admin.patch(DEFINITIONS, name, {"spec": older})
+    async with controlled(path, daemon, tmp_path / "kubeconfig") as cluster:
+        await until(lambda: "lacks cooldown" in str(cluster.run.reports))
+        assert not await cluster.item("pods")
+
+        await cluster.client.patch(DEFINITIONS, name, {"spec": spec})
+        cluster.run.clock.advance(RETRY_S[1])
+        await cluster.until_reason("pods", "Ready")

@@ -1,4 +1,4 @@
-"""Objects of pools that wait for their deletion. `test_pools` checks the deletion on API servers."""
+"""Objects of pools that wait for their deletion. `test_controller` checks the deletion on API servers."""
 
 from __future__ import annotations
 

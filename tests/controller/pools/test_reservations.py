@@ -1,4 +1,4 @@
-"""Which pools have the addresses of reservations. `test_pools` checks the objects on API servers."""
+"""Which pools have the addresses of reservations. `test_controller` checks the objects on API servers."""
 
 from __future__ import annotations
 

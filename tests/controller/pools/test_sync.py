@@ -1,4 +1,4 @@
-"""Conditions of WeavePools. `test_pools` checks on API servers that objects and pools are made equal."""
+"""Conditions of WeavePools. `test_controller` checks on API servers that objects and pools are made equal."""
 
 from __future__ import annotations
 

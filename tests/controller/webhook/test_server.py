@@ -8,6 +8,7 @@ import ssl
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,15 +16,15 @@ import pytest
 
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.installation import NAMESPACE, apply, define, install_controller
+from support.manager import ManagerRun, managing
 from support.patience import PATIENCE_S
-from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, GROUP
 from weaveipam.controller.machine_claims.metal3 import ADDRESSES as METAL3_ADDRESSES
 from weaveipam.controller.machine_claims.metal3 import CLAIMS as METAL3_CLAIMS
 from weaveipam.controller.machine_claims.metal3 import POOLS as METAL3_POOLS
 from weaveipam.controller.machine_claims.reviews import Reviews
-from weaveipam.controller.webhook.rotation import CONFIGURATIONS, NAME, SECRETS, SharedCertificate
-from weaveipam.controller.webhook.server import Webhook
+from weaveipam.controller.webhook.rotation import CONFIGURATIONS, NAME, SECRETS
+from weaveipam.controller.webhook.server import REFRESH_S, register
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import ApiError, Client, Kind, Object
@@ -33,7 +34,6 @@ POOLS, GLOBAL_POOLS, PREFIX_POOLS = (
     Kind(f"{name.lower()}s", GROUP, "v1alpha2", name)
     for name in ("InClusterIPPool", "GlobalInClusterIPPool", "InClusterPrefixPool")
 )
-LOOK_S = 0.5
 
 
 class Cluster:
@@ -43,6 +43,15 @@ class Cluster:
         self.client = client
         self.port = port
         self.reports: list[Report] = []
+        self.runs: list[ManagerRun] = []
+
+    async def start(self, stack: AsyncExitStack, kubeconfig: Path) -> ManagerRun:
+        """Runs one more controller on this host, until the stack is closed."""
+        client = await stack.enter_async_context(Client(from_kubeconfig([kubeconfig])))
+        add = partial(register, decide=Reviews(client).decide, port=self.port, host="127.0.0.1")
+        self.runs.append(await stack.enter_async_context(managing(client, add, reports=self.reports)))
+        await self.runs[-1].settle()
+        return self.runs[-1]
 
     async def make(self, kind: Kind, name: str, spec: Object, namespace: str | None = "default") -> None:
         """Creates an object."""
@@ -112,20 +121,10 @@ async def controlled(kubeconfig: Path, own: Path, count: int = 2) -> AsyncIterat
             webhook["clientConfig"] = {"url": f"https://127.0.0.1:{port}/validate"}
         await admin.update(CONFIGURATIONS, configuration)
         cluster = Cluster(admin, port)
-        log = Log(cluster.reports.append)
-        running = []
         for _ in range(count):
-            client = await stack.enter_async_context(Client(from_kubeconfig([own])))
-            certificate = SharedCertificate(client, NAMESPACE)
-            webhook = Webhook(certificate, Reviews(client).decide, log, port, "127.0.0.1", LOOK_S)
-            running.append(asyncio.ensure_future(webhook.run()))
-        try:
-            yield cluster
-        finally:
-            for task in running:
-                task.cancel()
-            await asyncio.gather(*running, return_exceptions=True)
-            await asyncio.sleep(0.5)  # until the API server has closed its connections
+            await cluster.start(stack, own)
+        yield cluster
+    await asyncio.sleep(0.5)  # until the API server has closed its connections
     assert not cluster.reports
 
 
@@ -225,8 +224,11 @@ async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
         await cluster.client.patch(SECRETS, NAME, {"data": {"tls.crt": None}}, NAMESPACE)
         seen, ends = {before}, time.monotonic() + PATIENCE_S
         new_in_a_row = 0
+        turns = [*cluster.runs, *cluster.runs]  # the first one renews it, and uses it at its next turn
         while new_in_a_row < 20:  # the kernel chooses one of the controllers for each connection
             assert time.monotonic() < ends, "a controller keeps the old certificate"
+            if turns:
+                await turns.pop().advance(REFRESH_S)
             assert await cluster.is_refused()
             seen.add(now := await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port)))
             new_in_a_row = 0 if now == before else new_in_a_row + 1
@@ -245,27 +247,15 @@ async def test_pools_are_stored_while_no_controller_runs(any_kubeconfig: Path, t
 
 async def test_the_webhook_outlasts_an_outage(any_kubeconfig: Path, tmp_path: Path) -> None:
     """The port stays open while the controller cannot read the certificate from the API server."""
-    async with (
-        controlled(any_kubeconfig, tmp_path / "kubeconfig", count=0) as cluster,
-        Client(from_kubeconfig([any_kubeconfig])) as client,
-    ):
-        reports: asyncio.Queue[Report] = asyncio.Queue()
-        certificate, log = SharedCertificate(client, NAMESPACE), Log(reports.put_nowait)
-        webhook = Webhook(certificate, Reviews(client).decide, log, cluster.port, "127.0.0.1", LOOK_S)
-        running = asyncio.ensure_future(webhook.run())
-        reported = asyncio.ensure_future(reports.get())
-        try:
-            await cluster.until_refused()
-            with socket.socket() as closed:
-                closed.bind(("127.0.0.1", 0))
-                client.access = Access(f"http://127.0.0.1:{closed.getsockname()[1]}")
-                either = (running, reported)
-                await asyncio.wait(either, timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+    async with controlled(any_kubeconfig, tmp_path / "kubeconfig", count=1) as cluster:
+        (run,) = cluster.runs
+        await cluster.until_refused()
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            run.manager.client.access = Access(f"http://127.0.0.1:{closed.getsockname()[1]}")
+            await run.advance(REFRESH_S)
 
-                assert not running.done()
-                assert reported.done()
-                assert await cluster.is_refused()
-        finally:
-            for task in (running, reported):
-                task.cancel()
-            await asyncio.gather(running, reported, return_exceptions=True)
+            assert await cluster.is_refused()
+            assert not run.task.done()
+            assert {"api-server-failed"} == {report.event for report in cluster.reports}
+            cluster.reports.clear()

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import datetime, timedelta
 
 from weaveipam.system.clock import Clock, Timer
@@ -14,11 +16,17 @@ class AdvancingClock(Clock):
 
     def __init__(self) -> None:
         self._ahead_s = 0.0
+        self._stopped_at: float | None = None
         self._timers: set[_Timer] = set()
+
+    @property
+    def timers(self) -> int:
+        """How many timers wait."""
+        return len(self._timers)
 
     def now(self) -> float:
         """As in `Clock`."""
-        return super().now() + self._ahead_s
+        return super().now() + self._ahead_s if self._stopped_at is None else self._stopped_at
 
     def wall(self) -> datetime:
         """As in `Clock`."""
@@ -27,19 +35,35 @@ class AdvancingClock(Clock):
     def call_later(self, delay_s: float, callback: Callable[[], object]) -> Timer:
         """As in `Clock`."""
         timer = _Timer(self.now() + delay_s, callback, self._timers)
-        timer.start(delay_s)
+        self._start(timer)
         return timer
+
+    @contextmanager
+    def stopped(self) -> Iterator[None]:
+        """While the context is open, only `advance` lets time pass, however busy the machine is."""
+        self._stopped_at = self.now()
+        self.advance(0)
+        try:
+            yield
+        finally:
+            stopped_at, self._stopped_at = self._stopped_at, None
+            self.advance(stopped_at - self.now())
 
     def advance(self, seconds: float) -> None:
         """Lets time pass at once. The timers that are due then fire in their order."""
         self._ahead_s += seconds
+        if self._stopped_at is not None:
+            self._stopped_at += seconds
         now = self.now()
         for timer in sorted(self._timers, key=lambda timer: timer.at):
             timer.cancel()
             if timer.at <= now:
                 timer.callback()
             else:
-                timer.start(timer.at - now)
+                self._start(timer)
+
+    def _start(self, timer: _Timer) -> None:
+        timer.start(timer.at - self.now() if self._stopped_at is None else math.inf)
 
 
 class _Timer:

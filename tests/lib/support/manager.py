@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 from support.clock import AdvancingClock
 from support.patience import PATIENCE_S
@@ -19,6 +20,8 @@ from weaveipam.kube.client import Client
 from weaveipam.kube.informer import Informer, key_of
 
 NAMESPACE = "kube-system"
+
+T = TypeVar("T")
 
 
 @dataclass
@@ -38,7 +41,7 @@ class ManagerRun:
         After this, a test can assert that something has not happened.
         """
         async with asyncio.timeout(PATIENCE_S):
-            while not (self._is_idle() and await self._is_current() and self._is_idle()):  # noqa: ASYNC110 - polls
+            while not (self.is_idle() and await self._is_current() and self.is_idle()):  # noqa: ASYNC110 - polls
                 await asyncio.sleep(0.01)
 
     async def advance(self, seconds: float) -> None:
@@ -47,7 +50,22 @@ class ManagerRun:
         self.clock.advance(seconds)
         await self.settle()
 
-    def _is_idle(self) -> bool:
+    async def hasten(self, probe: Callable[[], Awaitable[T]], most_s: int = 50) -> T:
+        """
+        Returns the first true result of a function. Meanwhile time passes quickly while nothing is to do.
+
+        The clock is advanced by at most `most_s`, so that a slow resync seldom hides a lost change.
+        """
+        async with asyncio.timeout(PATIENCE_S):
+            while not (result := await probe()):
+                if most_s and self.is_idle():
+                    self.clock.advance(1)
+                    most_s -= 1
+                await asyncio.sleep(0.03)
+        return result
+
+    def is_idle(self) -> bool:
+        """Whether all controllers have started, and no key is due or in a call."""
         controllers = self.manager.controllers.values()
         return all(it.started.is_set() and all(queue.is_idle for queue in it.queues) for it in controllers)
 

@@ -1,4 +1,4 @@
-"""Which objects of one instance need work, and in which order. No I/O."""
+"""Keeps the objects of one instance that need work, and sorts them. This module has no I/O."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
 from weaveipam.controller.network_instances.objects import age, is_deleted, is_refused, shown_prefix
-from weaveipam.controller.reconciler import Key
 from weaveipam.core.protocol import nesting
 from weaveipam.integrations.nephio.errors import Reason
 from weaveipam.integrations.nephio.values import Claim, Holding
 from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.informer import Key
 
 ObjectRef: TypeAlias = tuple[Kind, Key]
 """An IPPrefix or an IPClaim."""
 
+QUIET_S, QUIET_MAX_S = 1.0, 5.0
+"""Seconds without a new object before a claim takes free space, and how long it waits for that at most."""
 NEED_ROOM = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
 """Refusals that can end when another claim gives something up."""
 
@@ -28,33 +30,46 @@ class Agenda:
     held: dict[ObjectRef, Holding] = field(default_factory=dict)
     waiting: dict[Reason, set[ObjectRef]] = field(default_factory=dict)
     failed: set[ObjectRef] = field(default_factory=set)
-    """Members whose last try got no answer. They come last, so that they delay no others."""
+    """Objects whose last try got no answer. They come last, so that they delay no others."""
     exhausted: set[ObjectRef] = field(default_factory=set)
-    """Members that found no room, and have not changed since."""
+    """Objects that found no room, and have not changed since."""
     revision: str = ""
     """Of the instance's prefixes, when `held` was last compared with the daemons."""
     settled: Hashable = None
     """The state of the NetworkInstance that was last carried out."""
     entered_at: float = 0.0
-    """When the last member was new or changed."""
+    """When the last object was new or changed."""
+    paused_at: float | None = None
+    """Since when the due objects wait in `pause_s`."""
     is_unsorted: bool = False
-    """Whether waiting members may have a chance that they did not have when the due ones were sorted."""
+    """Whether waiting objects may have a chance that they did not have when the due ones were sorted."""
 
     def enter(self, ref: ObjectRef, now: float) -> None:
-        """Makes a new or changed member due."""
+        """Makes a new or changed object due."""
         self.entered_at = now
         self.due.add(ref)
         self.exhausted.discard(ref)
 
+    def pause_s(self, now: float, *, takes_space: bool) -> float:
+        """
+        Seconds until the due objects may be served. `takes_space`: one of them may take free space.
+
+        Then they wait for the other objects of a `kubectl apply`, which may name what is free now.
+        """
+        since = now if self.paused_at is None else self.paused_at
+        left_s = max(0, min(self.entered_at + QUIET_S, since + QUIET_MAX_S) - now) if takes_space else 0
+        self.paused_at = since if left_s else None
+        return left_s
+
     def wake(self, reasons: Collection[Reason] = tuple(Reason)) -> None:
-        """Makes the members due that wait for one of some reasons."""
+        """Makes the objects due that wait for one of some reasons."""
         for reason in reasons:
             if woken := self.waiting.pop(reason, None):
                 self.due |= woken
                 self.is_unsorted = True
 
     def note(self, ref: ObjectRef, holding: Holding | None, refusal: Reason | None = None) -> None:
-        """Notes what a member has and why it waits. If it gave something up, others may get that."""
+        """Notes the holding of an object, and why it waits. If it gave something up, others may get that."""
         for refs in self.waiting.values():
             refs.discard(ref)
         before = self.held.pop(ref, None)
@@ -70,7 +85,7 @@ class Agenda:
 
     @property
     def is_empty(self) -> bool:
-        """Whether it has no members."""
+        """Whether it has no objects."""
         return not (self.due or self.held or any(self.waiting.values()))
 
 

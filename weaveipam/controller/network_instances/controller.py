@@ -1,23 +1,17 @@
 """
-Follows the three kinds of objects, and works through those of each instance one after the other.
+Reconciles NetworkInstances, IPPrefixes and IPClaims.
 
-The reconciler of the instances does all the work, also for an instance that has no object. The other two
-only put their objects on the agenda of their instance.
+The keys of the queue are instances, also those without an object. A changed IPPrefix or IPClaim goes on the
+agenda of its instance, whose objects are served one after the other.
 """
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Hashable
-from contextlib import aclosing
+from collections.abc import Hashable
 from functools import partial
 
-from weaveipam.client.asynchronous import Daemon
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.installed import Found, Installed
-from weaveipam.controller.log import Log
+from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.network_instances import objects
 from weaveipam.controller.network_instances.agenda import (
     NEED_ROOM,
@@ -30,149 +24,103 @@ from weaveipam.controller.network_instances.agenda import (
 )
 from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, ClaimId
 from weaveipam.controller.network_instances.writer import ObjectWriter, claim_of, still_held, valid_claim_of
-from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
 from weaveipam.integrations.nephio.documents import read_instance
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import Claim, InstanceName
-from weaveipam.kube.client import ApiError, Client, ConflictError, Kind, NotFoundError, Object
+from weaveipam.kube.client import ApiError, ConflictError, Kind, NotFoundError, Object
+from weaveipam.kube.informer import Key, Source
+from weaveipam.kube.objects import installed_kinds
+from weaveipam.kube.workqueue import DONE, Result, RetryError
 
-LOOK_S = 2.0
-"""Seconds between two looks whether a command, a gRPC client or a lost store has changed prefixes."""
-COMPARE_S = 120.0
+KINDS = (INSTANCES, PREFIXES, CLAIMS)
+CHECK_PAUSE_S = 2.0
+"""Least seconds between two checks whether a command, a gRPC client or a lost store has changed prefixes."""
+RESYNC_S = 120.0
 """Seconds between two comparisons of all objects with the daemons, which also find changed addresses."""
 AWAY_S = 10.0
 """Seconds until objects are tried again that got no answer."""
-QUIET_S, QUIET_MAX_S = 1.0, 5.0
-"""Seconds without a new object before a claim takes free space, and how long it waits for that at most."""
 AT_ONCE = 4
 """Instances that are worked on at the same time."""
 NO_INSTANCE_NAME = InstanceName("", "")
 """For objects that name no instance."""
 
-Leads = Callable[[], Awaitable[bool]]
 Full = dict[Hashable, str]
 """The refusal for each `shape` of claims that has just found no room."""
 
 
-async def serve_plans(
-    client: Client,
-    socket: str,
-    recorder: EventRecorder,
-    log: Log,
-    leads: Leads,
-    *,
-    is_private: bool = False,
-    quiet_s: float = QUIET_S,
-) -> None:
+def register(manager: Manager, *, is_private: bool = False) -> None:
     """
-    Serves the objects while their definitions are installed.
+    Adds the controller, which runs while the definitions of all three kinds are installed.
 
-    Args:
-        client: Connected to the API server.
-        socket: Of the daemon on this host.
-        recorder: Writes events.
-        log: Writes the log.
-        leads: Asks whether no other controller has led meanwhile.
-        is_private: Whether only this controller uses the daemon. Then the daemon has missed what other
-            leaders did, so its instances are deleted first, and built again from the objects.
-        quiet_s: Replaces `QUIET_S`.
+    `is_private`: only this controller uses the daemon. Then the daemon has missed what other leaders did, so
+    its instances are deleted first, and built again from the objects.
     """
-    kinds = {kind: [kind.version] for kind in (INSTANCES, PREFIXES, CLAIMS)}
 
-    async def serve(found: Found) -> None:
-        if len(found) == len(kinds):
-            async with aclosing(Daemon(socket)) as daemon:
-                planner = Planner(daemon)
-                if is_private:
-                    await _delete_all(planner, log)
-                await InstanceController(client, planner, recorder, log, leads, quiet_s=quiet_s).run()
+    async def are_installed() -> bool:
+        found = await installed_kinds(manager.client, {kind: [kind.version] for kind in KINDS})
+        return len(found) == len(KINDS)
 
-    await Installed(client, log, kinds).run(serve)
+    async def setup(controller: Controller, _are_installed: bool) -> None:
+        planner = Planner(manager.daemon)
+        if is_private:
+            await controller.insist(partial(_delete_all, planner))
+        InstanceController(controller, planner)
 
-
-async def _delete_all(planner: Planner, log: Log) -> None:
-    while True:
-        try:
-            # A daemon with peers has missed nothing, and has other clients.
-            for name in () if await planner.has_peers() else await planner.instances():
-                await planner.delete_instance(name)
-        except PlanError as error:
-            log.daemon_failed(error)
-            await asyncio.sleep(LOOK_S)
-        else:
-            return
+    manager.add_while("plans", are_installed, setup)
 
 
-async def _until_quiet(agenda: Agenda, quiet_s: float) -> None:
-    """Waits for the other objects of a `kubectl apply`, which may name what is free now."""
-    latest = time.monotonic() + QUIET_MAX_S
-    while (left_s := min(agenda.entered_at + quiet_s, latest) - time.monotonic()) > 0:  # noqa: ASYNC110 - a time
-        await asyncio.sleep(left_s)
+async def _delete_all(planner: Planner) -> None:
+    # A daemon with peers has missed nothing, and has other clients.
+    for name in () if await planner.has_peers() else await planner.instances():
+        await planner.delete_instance(name)
 
 
 class InstanceController:
-    """Keeps the daemons equal to the objects while this controller leads."""
+    """Keeps the daemons equal to the objects, until the run of the controller ends."""
 
-    def __init__(
-        self,
-        client: Client,
-        planner: Planner,
-        recorder: EventRecorder,
-        log: Log,
-        leads: Leads,
-        *,
-        quiet_s: float,
-    ) -> None:
-        self._quiet_s = quiet_s
+    def __init__(self, controller: Controller, planner: Planner) -> None:
         self._planner = planner
-        self._log = log
+        self._log = controller.manager.log
+        self._clock = controller.manager.clock
+        self._revision = ""
+        """Of all instances, at the last check."""
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
         self._claim_ids: dict[ObjectRef, ClaimId] = {}
-        """Where members may have a claim. It is still known if somebody removes the finalizer."""
+        """The claim that each object may have. It is still known if somebody removes the finalizer."""
         self._moving: set[ObjectRef] = set()
-        """Members that keep their claim in one instance, because the instance that they name refuses them."""
-        self._instances = Reconciler(client, INSTANCES, self._work, log, at_once=AT_ONCE)
-        self._followed = {INSTANCES: self._instances}
+        """Objects that keep their claim in one instance, because the instance that they name refuses them."""
+        self._informers = {kind: controller.informer(Source(kind)) for kind in KINDS}
+        self._writers = {kind: ObjectWriter(controller.manager, self._informers[kind]) for kind in KINDS}
+        self._queue = controller.queue(self._reconcile, workers=AT_ONCE)
+        controller.watch(self._informers[INSTANCES], self._queue.add)
         for kind in (PREFIXES, CLAIMS):
-            self._followed[kind] = Reconciler(client, kind, partial(self._note_deletion, kind), log)
-            self._followed[kind].seen = partial(self._enter, kind)
-        self._writers = {
-            kind: ObjectWriter(client, kind, followed, recorder, leads)
-            for kind, followed in self._followed.items()
-        }
+            controller.watch(self._informers[kind], partial(self._enter, kind))
+        check_soon = controller.every(RESYNC_S, self._check_revision, pause_s=CHECK_PAUSE_S)
+        controller.watch_pools(lambda _: check_soon())
+        controller.every(RESYNC_S, self._resync)
 
-    async def run(self) -> None:
-        """Works until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            for followed in self._followed.values():
-                group.create_task(followed.run())
-            group.create_task(self._look())
+    async def _check_revision(self) -> None:
+        revision = await self._planner.revision()
+        if revision != self._revision:
+            self._revision = revision
+            self._enqueue_all()
 
-    async def _look(self) -> None:
-        seen, compare_at = "", time.monotonic() + COMPARE_S
-        while True:
-            await asyncio.sleep(LOOK_S)
-            try:
-                revision = await self._planner.revision()
-            except PlanError as error:
-                self._log.daemon_failed(error)
-                continue
-            if time.monotonic() >= compare_at:
-                seen, compare_at = "", time.monotonic() + COMPARE_S
-                for agenda in self._agendas.values():
-                    agenda.revision = ""
-            for name in self._agendas if revision != seen else ():
-                self._instances.again(name)
-            for ref in self._moving if revision != seen else ():
-                self._enter(*ref)
-            seen = revision
+    async def _resync(self) -> None:
+        for agenda in self._agendas.values():
+            agenda.revision = ""
+        self._enqueue_all()
+
+    def _enqueue_all(self) -> None:
+        self._queue.add_all(self._agendas)
+        for ref in self._moving:
+            self._enter(*ref)
 
     def _item(self, ref: ObjectRef) -> Object | None:
-        return self._followed[ref[0]].objects.get(ref[1])
+        return self._informers[ref[0]].objects.get(ref[1])
 
     def _instance_of(self, ref: ObjectRef) -> InstanceName:
-        """The instance where a member has its claim, or else the one that it names."""
+        """The instance where an object has its claim, or else the one that it names."""
         item = self._item(ref)
         claim_id = self._claim_ids.get(ref) or (objects.wanted_id(item) if item else None)
         return claim_id.instance if claim_id else NO_INSTANCE_NAME
@@ -184,40 +132,33 @@ class InstanceController:
         may_hold = item and FINALIZER in (item["metadata"].get("finalizers") or ())
         if item and may_hold and (claim_id := objects.noted_id(item) or objects.wanted_id(item)):
             self._claim_ids.setdefault(ref, claim_id)
-        self._agendas[self._instance_of(ref)].enter(ref, time.monotonic())
-        self._instances.again(self._instance_of(ref))
+        self._agendas[self._instance_of(ref)].enter(ref, self._clock.now())
+        self._queue.add(self._instance_of(ref))
 
-    async def _note_deletion(self, kind: Kind, key: Key) -> None:
-        if self._item((kind, key)) is None:
-            self._enter(kind, key)
-
-    async def _work(self, key: Key) -> float | None:
-        for followed in self._followed.values():
-            await followed.listed.wait()
+    async def _reconcile(self, key: Key) -> Result:
         name = InstanceName(*key)
         agenda = self._agendas[name]
-        try:
-            await self._catch_up(name, agenda)
-            while agenda.due:
-                await self._serve_due(name, agenda)
-                await self._catch_up(name, agenda)
-        except PlanError as error:
-            self._log.daemon_failed(error)
-            raise RepeatError from error
-        if agenda.is_empty and key not in self._instances.objects:
+        await self._sync_instance(name, agenda)
+        while agenda.due:
+            takes_space = any(takes_free_space(valid_claim_of(self._item(ref))) for ref in agenda.due)
+            if pause_s := agenda.pause_s(self._clock.now(), takes_space=takes_space):
+                return Result(pause_s)
+            await self._serve_due(name, agenda)
+            await self._sync_instance(name, agenda)
+        if agenda.is_empty and key not in self._informers[INSTANCES].objects:
             del self._agendas[name]
         elif agenda.failed:
             agenda.wake([Reason.UNAVAILABLE])
-            return AWAY_S
-        return None
+            return Result(AWAY_S)
+        return DONE
 
-    async def _catch_up(self, name: InstanceName, agenda: Agenda) -> None:
+    async def _sync_instance(self, name: InstanceName, agenda: Agenda) -> None:
         await self._compare(name, agenda)
-        if await self._settle(name, agenda):
+        if await self._apply_instance(name, agenda):
             await self._compare(name, agenda)
 
     async def _compare(self, name: InstanceName, agenda: Agenda) -> None:
-        """After a change of prefixes, the members that it concerns and those that wait claim again."""
+        """After a change of prefixes, the objects that it concerns and those that wait claim again."""
         revision = await self._planner.revision(name)
         if revision == agenda.revision:
             return
@@ -231,30 +172,30 @@ class InstanceController:
         agenda.failed.clear()  # if their daemon was removed, they must come before new claims
         agenda.revision, agenda.settled = revision, None
 
-    async def _settle(self, name: InstanceName, agenda: Agenda) -> bool:
+    async def _apply_instance(self, name: InstanceName, agenda: Agenda) -> bool:
         """Carries out the NetworkInstance. Returns False if there is none, or nothing has changed."""
-        item, writer = self._instances.objects.get(name), self._writers[INSTANCES]
+        instances = self._informers[INSTANCES]
+        item = instances.objects.get(name)
         if item is None or agenda.settled == item["metadata"]["resourceVersion"]:
             return False
         try:
             if not objects.is_deleted(item):
-                item = await writer.finalizer(item, is_there=True)
+                item = await instances.write_finalizer(item, FINALIZER, is_there=True)
                 await self._planner.create_instance(read_instance(item), prune=True)
-                item = await writer.served(item, {"prefixes": (item.get("spec") or {}).get("prefixes") or []})
+                fields = {"prefixes": (item.get("spec") or {}).get("prefixes") or []}
+                item = await instances.write_status(item, objects.served(item, fields))
                 agenda.settled = item["metadata"]["resourceVersion"]
             elif FINALIZER in item["metadata"]["finalizers"]:
                 await self._planner.delete_instance(name)
-                await writer.finalizer(item, is_there=False)
+                await instances.write_finalizer(item, FINALIZER, is_there=False)
         except PlanError as error:
-            await writer.refused(item, item.get("status") or {}, error)
+            await self._writers[INSTANCES].refused(item, item.get("status") or {}, error)
             if error.reason is Reason.UNAVAILABLE:
                 raise
         return True
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
-        """Serves the members that are due now. Returns early if others must be sorted in."""
-        if any(takes_free_space(valid_claim_of(self._item(ref))) for ref in agenda.due):
-            await _until_quiet(agenda, self._quiet_s)
+        """Serves the objects that are due now. Returns early if others must be sorted in."""
         if any(wants_room(self._item(ref)) for ref in agenda.due):
             agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without telling anybody
         claims = {ref: valid_claim_of(self._item(ref)) for ref in agenda.due}
@@ -273,10 +214,10 @@ class InstanceController:
             await self._try(name, agenda, ref, full)
             if ref in agenda.failed and not had_failed:
                 agenda.wake([Reason.UNAVAILABLE])
-                raise RepeatError  # try once more, before later claims can take what this one had
+                raise RetryError  # try once more, before later claims can take what this one had
 
     async def _try(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
-        """Serves a member. It stays due if this raises an exception."""
+        """Serves an object. It stays due if this raises an exception."""
         try:
             await self._serve(name, agenda, ref, full)
         except NotFoundError:
@@ -292,8 +233,8 @@ class InstanceController:
             raise
 
     async def _serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
-        """Gives up what a member no longer wants, and claims what it wants."""
-        item, writer = self._item(ref), self._writers[ref[0]]
+        """Deletes the old claim of an object that is deleted or moved, and then claims its `spec`."""
+        item, informer = self._item(ref), self._informers[ref[0]]
         wanted = None if item is None or objects.is_deleted(item) else objects.wanted_id(item)
         is_gone = item is None or objects.is_deleted(item)
         try:
@@ -313,10 +254,10 @@ class InstanceController:
             if is_gone or item is None:
                 agenda.note(ref, None)
                 if item is not None and ref not in self._claim_ids:
-                    await writer.finalizer(item, is_there=False)
+                    await informer.write_finalizer(item, FINALIZER, is_there=False)
                 return
             if wanted is not None and self._claim_ids.get(ref, wanted) == wanted:
-                item = await writer.metadata(item, objects.claiming(item, wanted))
+                item = await informer.write_metadata(item, objects.claiming(item, wanted))
                 self._claim_ids[ref] = wanted
             if self._instance_of(ref) != name:
                 agenda.note(ref, None)
@@ -327,7 +268,7 @@ class InstanceController:
             await self._refuse(name, agenda, ref, item, error)
 
     async def _check_move(self, ref: ObjectRef, item: Object, claim_id: ClaimId) -> None:
-        """Raises the refusal of the new instance, if the member has something to lose in the old one."""
+        """Raises the refusal of the new instance, if the object has something to lose in the old one."""
         if await still_held(self._planner, claim_id) is not None:
             self._moving.add(ref)
             await self._planner.check(claim_of(item))
@@ -350,7 +291,7 @@ class InstanceController:
             raise
         agenda.note(ref, holding)
         if claim.is_prefix and before != holding:
-            agenda.is_unsorted = True  # `_compare` wakes the members that wait for a prefix
+            agenda.is_unsorted = True  # `_compare` wakes the objects that wait for a prefix
         if claim.static is not None and not claim.is_prefix:  # other claims may select it, or no longer
             agenda.wake([Reason.NO_PARENT])
             if before is not None:
@@ -362,7 +303,7 @@ class InstanceController:
         self, name: InstanceName, agenda: Agenda, ref: ObjectRef, item: Object | None, error: PlanError
     ) -> None:
         if error.reason is Reason.NO_INSTANCE and await self._planner.revision(name) != agenda.revision:
-            raise RepeatError  # the store was lost just now, so the instance comes first
+            raise RetryError  # the store was lost just now, so the instance comes first
         holding = agenda.held.get(ref)
         if error.reason is not Reason.UNAVAILABLE:
             try:

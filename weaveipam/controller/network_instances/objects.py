@@ -1,4 +1,4 @@
-"""What the controller reads from the objects of a plan and writes into them, apart from their `spec`."""
+"""Reads and builds the metadata and the status of NetworkInstances, IPPrefixes and IPClaims."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ CLAIMS = Kind("ipclaims", values.GROUP, values.VERSION, values.CLAIM)
 
 FINALIZER = "ipam.nephio.org/finalizer"
 CLAIMED_AS = "weaveipam.io/claimed-as"
-"""An annotation with the `ClaimId` of an object. It is written before the claim, so that none is forgotten."""
+"""An annotation with the `ClaimId` of an object. It is written before the claim, so that none is lost."""
 LAST_PREFIX = "weaveipam.io/last-prefix"
-"""An annotation with what an object had before it lost it. It gets this back if it can."""
+"""An annotation with the prefix that an object has lost. It gets this one again if possible."""
 FIRST_VERSION = "weaveipam.io/first-version"
 """An annotation with the first `resourceVersion` that a controller saw. It orders objects of one second."""
 
@@ -31,7 +31,7 @@ _SYNCED = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="
 
 
 class ClaimId(NamedTuple):
-    """Where the planner has the claim of an object."""
+    """Identifies the claim of an object at the planner."""
 
     instance: InstanceName
     owner: Owner
@@ -74,14 +74,14 @@ def age(item: Object) -> tuple[str, int, str]:
 
 
 def wanted_id(item: Object) -> ClaimId | None:
-    """The place that an object names. None: it names no instance."""
+    """The claim that the `spec` of an object asks for. None: it names no instance."""
     with suppress(PlanError):
         return ClaimId(*read_names(item))
     return None
 
 
 def noted_id(item: Object) -> ClaimId | None:
-    """The place where an object may have a claim. A note that was copied from another object is ignored."""
+    """The claim that an object may have. An annotation that was copied from another object is ignored."""
     with suppress(ValueError, TypeError):
         instance, owner = (map(str, part) for part in json.loads(annotation(item, CLAIMED_AS)))
         claim_id = ClaimId(InstanceName(*instance), Owner(*owner))

@@ -1,33 +1,33 @@
-"""Carries out one IPPrefix or IPClaim, and writes the result into it."""
+"""Reads the claim of an IPPrefix or IPClaim, and writes the planner's answers into objects."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.manager import Manager
 from weaveipam.controller.network_instances import objects
-from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, LAST_PREFIX, ClaimId
-from weaveipam.controller.reconciler import Reconciler, RepeatError
+from weaveipam.controller.network_instances.objects import CLAIMS, LAST_PREFIX, ClaimId
 from weaveipam.integrations.nephio.documents import read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import Claim, Holding
-from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
-from weaveipam.kube.objects import write_finalizer, write_metadata, write_status
+from weaveipam.kube.informer import Informer
+from weaveipam.kube.workqueue import RetryError
 
 
 def claim_of(item: Object) -> Claim:
-    """The claim of an object, with what it had before as the hint. Raises PlanError."""
+    """The claim of an object, with its earlier prefix as the hint. Raises PlanError."""
     hint = objects.shown_prefix(item) or objects.annotation(item, LAST_PREFIX)
     return read_claim({**item, "status": {"prefix": hint}})
 
 
 def valid_claim_of(item: Object | None) -> Claim | None:
-    """The same, or None if the object is gone or wrong."""
+    """As `claim_of`, but None if the object is gone or invalid."""
     with suppress(PlanError):
         return claim_of(item) if item else None
     return None
@@ -37,44 +37,25 @@ def valid_claim_of(item: Object | None) -> Claim | None:
 class ObjectWriter:
     """Changes the objects of one kind. Methods raise the errors of `Client`."""
 
-    client: Client
-    kind: Kind
-    followed: Reconciler
-    recorder: EventRecorder
-    still_leads: Callable[[], Awaitable[bool]]
-
-    async def metadata(self, item: Object, metadata: Mapping[str, Any]) -> Object:
-        """Changes some metadata, and returns the object."""
-        return self.followed.wrote(await write_metadata(self.client, self.kind, item, metadata))
-
-    async def finalizer(self, item: Object, *, is_there: bool) -> Object:
-        """Adds or removes the finalizer, and returns the object."""
-        return self.followed.wrote(
-            await write_finalizer(self.client, self.kind, item, FINALIZER, is_there=is_there)
-        )
-
-    async def served(self, item: Object, fields: Mapping[str, Any]) -> Object:
-        """Writes that an object is ready."""
-        status = objects.served(item, fields)
-        return self.followed.wrote(await write_status(self.client, self.kind, item, status))
+    manager: Manager
+    informer: Informer
 
     async def refused(self, item: Object, fields: Mapping[str, Any], error: PlanError) -> None:
         """Writes why an object is not ready, into its status and as an event."""
-        status = objects.refused(item, fields, error)
-        self.followed.wrote(await write_status(self.client, self.kind, item, status))
-        await self.recorder.record(self.kind, item, Event(error.reason.value, str(error)))
+        await self.informer.write_status(item, objects.refused(item, fields, error))
+        await self._record(item, Event(error.reason.value, str(error)))
 
     async def holds(self, item: Object, holding: Holding) -> None:
-        """Writes what an IPPrefix or IPClaim has."""
+        """Writes the prefix of an IPPrefix or IPClaim, and that it is ready."""
         is_new = objects.shown_prefix(item) != holding.prefix
-        if is_new and not await self.still_leads():
-            raise RepeatError
-        item = await self.served(item, self._fields(holding))
+        if is_new and not await self.manager.still_leads():
+            raise RetryError
+        item = await self.informer.write_status(item, objects.served(item, self._fields(holding)))
         if objects.annotation(item, LAST_PREFIX):
-            await self.metadata(item, objects.annotated(item, LAST_PREFIX, ""))
+            await self.informer.write_metadata(item, objects.annotated(item, LAST_PREFIX, ""))
         if is_new:
             event = Event("Claimed", f"It has {holding.prefix} in {holding.instance}.", is_warning=False)
-            await self.recorder.record(self.kind, item, event)
+            await self._record(item, event)
 
     async def waits(self, item: Object, holding: Holding | None, error: PlanError) -> None:
         """Writes why an IPPrefix or IPClaim is not ready, and what it still has."""
@@ -82,15 +63,18 @@ class ObjectWriter:
         if error.reason is Reason.UNAVAILABLE:
             fields = item.get("status") or {}
         elif holding is None and (lost := objects.shown_prefix(item)):
-            item = await self.metadata(item, objects.annotated(item, LAST_PREFIX, lost))
+            item = await self.informer.write_metadata(item, objects.annotated(item, LAST_PREFIX, lost))
         await self.refused(item, fields, error)
 
+    async def _record(self, item: Object, event: Event) -> None:
+        await self.manager.recorder.record(self.informer.source.kind, item, event)
+
     def _fields(self, holding: Holding) -> dict[str, str]:
-        return holding.status if self.kind == CLAIMS else {"prefix": holding.prefix}
+        return holding.status if self.informer.source.kind == CLAIMS else {"prefix": holding.prefix}
 
 
 async def still_held(planner: Planner, claim_id: ClaimId | None) -> Holding | None:
-    """What an object has after a refusal. Raises PlanError if that is not known."""
+    """The holding of an object after a refusal. Raises PlanError if that is not known."""
     try:
         return await planner.lookup(*claim_id) if claim_id else None
     except PlanError as error:

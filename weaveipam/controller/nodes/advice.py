@@ -41,7 +41,7 @@ class Advice:
     """Of the DaemonSet."""
 
     def away(self) -> dict[str, Event]:
-        """By the name of each Node whose daemon has long been silent: what to do."""
+        """Advice for each Node whose daemon has long been silent, by its name."""
         return {
             name_of(identity): Event(
                 "NodeAway",
@@ -65,7 +65,7 @@ class Advice:
         return [Event("UnknownNode", message)]
 
     def pods_in_the_way(self, identity: str, pods: Sequence[str]) -> Event:
-        """That an earlier identity stays while some pods, named with their namespaces, have its addresses."""
+        """The event that an earlier identity stays while some pods (`NAMESPACE/NAME`) have its addresses."""
         namespace = pods[0].partition("/")[0]
         first = [pod.partition("/")[2] for pod in pods if pod.startswith(f"{namespace}/")][:NAMED_MAX]
         return Event(
@@ -83,7 +83,7 @@ class Advice:
         left = sorted(set(asked) - removed)
         if not left:
             return [*done]
-        if "--survivors" in self.view["detail"]:
+        if self.view["needs_survivors"]:
             message = (
                 "half of the electors or more were deleted at once, so you must name the remaining daemons. "
                 f"If these are all, run `{self._command(left, needs_survivors=True)}`"
@@ -99,7 +99,7 @@ class Advice:
         return [*done, Event("RemovalWaits", message)]
 
     def shortened(self, event: Event) -> Event:
-        """A event for an event. If its command is too long for that, it says where the command is."""
+        """An event that fits into the API server. If its command is too long, it says where that is."""
         if len(event.message) <= MESSAGE_MAX:
             return event
         where = f"kubectl -n {self.namespace} get configmap {bindings.NAME} -o jsonpath='{{.data.status}}'"

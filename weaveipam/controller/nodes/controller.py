@@ -1,156 +1,141 @@
 """
-The work of the leading controller: it removes the daemons of deleted nodes, and those that lost their disk.
+Removes the daemons of deleted nodes, and those that lost their disk.
 
 If all nodes were deleted, it allows another cluster to form.
 
-The evidence comes from the API server and from the daemon on the same host. `deletion` plans, and the
+The evidence comes from the API server and from the daemon on the same host. `removal` plans, and the
 daemon's cluster decides.  If the API server or the daemon does not answer, nothing happens until they do.
+A plan covers all nodes, so changes are only noted, and the next check plans for all of them together.
 """
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime
 from functools import partial
 from itertools import islice
-from typing import Any
 
-from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.blocking import path_of
-from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
+from weaveipam.client.documents import Document
+from weaveipam.client.errors import RefusedError
+from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.nodes import bindings
 from weaveipam.controller.nodes.advice import NAMED_MAX, OFF, Advice, identities
+from weaveipam.controller.nodes.bindings import NodesConfigMap
 from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, ended_event, unbound
 from weaveipam.controller.nodes.old_pods import pods_of
-from weaveipam.controller.nodes.removal import MemberInfo, NodeInfo, RemovalPlan, RemovalPlanner, name_of
-from weaveipam.errors import ConfigError
-from weaveipam.kube.client import NODES, PODS, ApiError, Client, ConflictError, Object
+from weaveipam.controller.nodes.removal import (
+    GRACE_S,
+    MemberInfo,
+    NodeInfo,
+    RemovalPlan,
+    RemovalPlanner,
+    name_of,
+)
+from weaveipam.controller.shared_kinds import ALL_NODES
+from weaveipam.core.protocol.refusals import Cause
+from weaveipam.kube.client import NODES, PODS, ApiError, Object
 from weaveipam.kube.discovery import Discovery, Entry
 from weaveipam.kube.events import Event
+from weaveipam.kube.informer import Key
 from weaveipam.kube.node import is_cordoned, taints_of
-from weaveipam.kube.watch import watch
+from weaveipam.kube.objects import condition_of
 
-LOOK_S = 5.0
+CHECK_S = 5.0
 """Seconds between two checks."""
-
 SOON_S = 0.5
-"""The same while nodes are being cordoned."""
-
+"""The same while nodes are being cordoned. An elector on such a node may be gone within seconds."""
+RESYNC_S = 30.0
+"""Seconds for which checks are skipped after a steady plan, unless the daemon or a Node has news."""
 RESIGN_S = 30.0
 """Seconds without an answer of its daemon after which a leader lets another controller lead."""
 
 
+def register(manager: Manager, grace_s: float = GRACE_S, outside: Sequence[str] = ()) -> None:
+    """Adds the controller. The arguments are those of `RemovalPlanner`."""
+
+    async def setup(controller: Controller) -> None:
+        NodeController(controller, RemovalPlanner(grace_s, outside))  # grace times begin with each run
+
+    manager.add("nodes", setup)
+
+
 class NodeController:
-    """
-    Watches the nodes of one cluster while its controller leads.
+    """Compares the members with the Nodes, until the run of the controller ends."""
 
-    Args:
-        client: Connected to the API server.
-        daemon: Connected to the daemon on this host.
-        namespace: Where bindings are stored.
-        deletions: Plans the removals. Must be new, because grace times begin when this controller starts
-            to lead.
-        recorder: Shows events to operators.
-        log: Writes the log.
-    """
-
-    def __init__(
-        self,
-        client: Client,
-        daemon: Daemon,
-        namespace: str,
-        deletions: RemovalPlanner,
-        recorder: EventRecorder,
-        log: Log,
-    ) -> None:
-        self._client = client
-        self._daemon = daemon
-        self._namespace = namespace
-        self._deletions = deletions
-        self._ending = ClusterEndDetector(deletions.grace_s)
-        self._discovery = Discovery(client, namespace)
-        self._recorder = recorder
-        self._log = log
-        self._nodes: tuple[NodeInfo, ...] | None = None
-        self._cordoned = asyncio.Event()
-        self._heard_at = time.monotonic()
-        """When the daemon last answered as a member, or its cluster seemed to have ended."""
+    def __init__(self, controller: Controller, planner: RemovalPlanner) -> None:
+        self._manager = manager = controller.manager
+        self._client, self._daemon, self._clock = manager.client, manager.daemon, manager.clock
+        self._namespace = manager.namespace
+        self._planner = planner
+        self._end = ClusterEndDetector(planner.grace_s)
+        self._discovery = Discovery(manager.client, manager.namespace)
+        self._nodes: dict[Key, NodeInfo] = {}
+        self._has_news = True
+        """Whether a Node has changed, or the daemon had an event, since the last check began."""
+        self._steady_until = 0.0
+        self._heard_at = self._clock.now()
+        """When the daemon last served as a member, or its cluster seemed to have ended."""
         self._unknown: set[str] = set()
         """Identities that the daemon does not know, although another controller's daemon may."""
+        self._informer = controller.informer(ALL_NODES, optional=True)
+        self._check_soon = controller.every(CHECK_S, self._check_or_resign, at_start=True, pause_s=SOON_S)
+        controller.watch(self._informer, self._note_node)
+        controller.watch_pools(self._note_event)
 
-    async def run(self) -> None:
-        """Checks again and again, until cancelled, or until the daemon on this host is unusable."""
-        async with asyncio.TaskGroup() as group:
-            following = group.create_task(self._follow_nodes())
-            while time.monotonic() < self._heard_at + RESIGN_S:
-                await self._rest()
-                try:
-                    await self._look()
-                except ConflictError:
-                    continue  # another controller has just taken over, or an operator has edited the bindings
-                except (ApiError, ConfigError) as error:
-                    self._log.api_failed(error)
-                except DaemonError as error:
-                    self._log.daemon_failed(error)
-            following.cancel()
+    def _note_node(self, key: Key) -> None:
+        before, item = self._nodes.pop(key, None), self._informer.objects.get(key)
+        if item is not None:
+            self._nodes[key] = node = node_of(item)
+            if node.is_leaving and not (before and before.is_leaving):
+                self._check_soon()
+        self._has_news |= self._nodes.get(key) != before
 
-    async def _rest(self) -> None:
-        """Waits for the next check. An elector whose node was cordoned may be gone within seconds."""
-        await asyncio.sleep(SOON_S)
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._cordoned.wait(), LOOK_S - SOON_S)
-        self._cordoned.clear()
+    def _note_event(self, _pools: Collection[str]) -> None:
+        self._has_news = True
 
-    async def _follow_nodes(self) -> None:
-        cordoned: set[str] = set()
-        async for nodes in watch(self._client, NODES, keep=_trimmed, failed=self._log.api_failed):
-            self._nodes = tuple(map(node_of, nodes.values()))
-            before, cordoned = cordoned, {node.name for node in self._nodes if node.is_leaving}
-            if cordoned - before:
-                self._cordoned.set()
-
-    async def _look(self) -> None:
-        cluster = (await self._ask("GET", "/v1/status"))["cluster_id"]
-        if not cluster:
-            await self._look_for_end()
+    async def _check_or_resign(self) -> None:
+        now = self._clock.now()
+        if now < self._steady_until and not self._has_news:
+            self._heard_at = now  # the loss of the connection would be news
             return
-        members = members_of(await self._ask("GET", "/v1/members"))
-        self._heard_at = time.monotonic()
-        if self._nodes is None:
+        self._has_news, self._steady_until = False, now
+        try:
+            await self._check()
+        finally:
+            if now >= self._heard_at + RESIGN_S:
+                self._manager.resign()
+
+    async def _check(self) -> None:
+        cluster = (await self._daemon.status())["cluster_id"]
+        if not cluster:
+            await self._check_cluster_end()
+            return
+        members = members_of(await self._daemon.members())
+        self._heard_at = self._clock.now()
+        if not self._informer.synced.is_set():
             return
         stored = await bindings.read(self._client, self._namespace)
         if stored.cluster not in {"", cluster}:
             entry = await self._discovery.read_entry() or Entry("")
             if entry.cluster != cluster:
                 if entry.cluster or not entry.founder:  # otherwise the founder is about to write the id
-                    await self._tell([_foreign(stored.cluster, cluster)])
+                    await self._manager.recorder.record_for_nodes(_foreign(stored.cluster, cluster))
                 return
-            stored = bindings.NodesConfigMap(source=stored.source)  # they belong to the previous cluster
-        await self._keep(cluster, members, self._nodes, stored)
+            stored = NodesConfigMap(source=stored.source)  # they belong to the previous cluster
+        await self._reconcile(cluster, members, stored)
 
-    async def _keep(
-        self,
-        cluster: str,
-        members: Collection[MemberInfo],
-        nodes: Collection[NodeInfo],
-        stored: bindings.NodesConfigMap,
-    ) -> None:
+    async def _reconcile(self, cluster: str, members: Collection[MemberInfo], stored: NodesConfigMap) -> None:
         """Plans, stores the bindings, removes daemons, and tells operators."""
-        view = await self._ask("GET", "/v1/decisions")
+        nodes, view = tuple(self._nodes.values()), await self._daemon.decisions()
         plan = self._plan(members, nodes, stored, view)
         if plan.remove or plan.earlier:
-            # The watch may be late, and a node may have registered again.
-            plan = self._plan(members, await self._list_nodes(), stored, view)
+            nodes = await self._list_nodes()  # a node may have registered again
+            plan = self._plan(members, nodes, stored, view)
         others = unbound(members, plan.bindings, stored.unbound)
-        noted = bindings.NodesConfigMap(cluster, plan.bindings, stored.status, others)
+        noted = NodesConfigMap(cluster, plan.bindings, stored.status, others)
         stored = await bindings.write(self._client, self._namespace, stored, noted)
         if plan.leaving:
-            await self._ask("POST", "/v1/electors/replace", {"names": list(plan.leaving)})
+            await self._daemon.replace_electors(plan.leaving)
         pods = await self._old_pods(set(plan.earlier).difference(identities(view["fenced"])))
         names = sorted({*plan.remove, *plan.earlier}.difference(pods, self._unknown))
         view = await self._remove(names) if names else view
@@ -161,75 +146,70 @@ class NodeController:
         events += islice(of_nodes.values(), NAMED_MAX)
         removed = identities(view["removed"])
         left = {identity: uid for identity, uid in plan.bindings.items() if identity not in removed}
-        await self._tell([advice.shortened(event) for event in events])
-        for node in self._nodes or ():
-            if event := of_nodes.get(node.name):
+        for event in events:
+            await self._manager.recorder.record_for_nodes(advice.shortened(event))
+        for node in nodes:
+            if node.name in of_nodes:
                 subject = {"metadata": {"name": node.name, "uid": node.uid}}
-                await self._recorder.record(NODES, subject, advice.shortened(event))
-        noted = bindings.NodesConfigMap(cluster, left, bindings.status_of(events), others)
+                await self._manager.recorder.record(NODES, subject, advice.shortened(of_nodes[node.name]))
+        noted = NodesConfigMap(cluster, left, bindings.status_of(events), others)
         await bindings.write(self._client, self._namespace, stored, noted)
+        if plan.is_steady:
+            self._steady_until += RESYNC_S
 
-    async def _look_for_end(self) -> None:
+    async def _check_cluster_end(self) -> None:
         """If the daemon waits for a cluster, and the previous one has ended, allows the next one."""
         entry = await self._discovery.read_entry()
-        if entry is None or self._nodes is None:
+        if entry is None or not self._informer.synced.is_set():
             return
         stored = await bindings.read(self._client, self._namespace)
-        seems_over = partial(self._ending.seems_over, entry.cluster, stored)
-        if not seems_over(self._nodes, time.monotonic()):
+        seems_over = partial(self._end.seems_over, entry.cluster, stored)
+        if not seems_over(self._nodes.values(), self._clock.now()):
             return
-        self._heard_at = time.monotonic()
-        if self._ending.is_due(self._heard_at) and seems_over(await self._list_nodes(), time.monotonic()):
+        self._heard_at = self._clock.now()
+        if self._end.is_due(self._heard_at) and seems_over(await self._list_nodes(), self._clock.now()):
             written = await self._discovery.write_entry(Entry(entry.version, ended=entry.cluster))
             if written is not None:
-                await self._tell([ended_event(entry.cluster)])
+                await self._manager.recorder.record_for_nodes(ended_event(entry.cluster))
 
     async def _list_nodes(self) -> tuple[NodeInfo, ...]:
         """Lists the nodes now, because the watch may be late."""
-        listing = await self._client.listing(NODES, keep=_trimmed)
-        self._nodes = tuple(map(node_of, listing.items))
-        return self._nodes
+        return tuple(map(node_of, (await self._client.listing(NODES, keep=ALL_NODES.keep)).items))
 
     def _plan(
         self,
         members: Collection[MemberInfo],
         nodes: Collection[NodeInfo],
-        stored: bindings.NodesConfigMap,
-        view: Object,
+        stored: NodesConfigMap,
+        view: Document,
     ) -> RemovalPlan:
         absent = identities(view.get("absent", ()))  # earlier releases do not list them
-        now, wall_s = time.monotonic(), time.time()
-        return self._deletions.plan(members, nodes, stored.bindings, now, wall_s, absent=absent)
+        now, wall_s = self._clock.now(), self._clock.wall().timestamp()
+        return self._planner.plan(members, nodes, stored.bindings, now, wall_s, absent=absent)
 
     async def _old_pods(self, earlier: Collection[str]) -> dict[str, list[str]]:
         """The identities that must stay, each with the pods that have its addresses; none if unknown."""
-        runs = await self._ask("GET", "/v1/ring") if earlier else ()
+        runs = await self._daemon.ring() if earlier else []
         found: dict[str, list[str]] = {}
         for identity in sorted(earlier):
             try:
                 listing = await self._client.listing(PODS, fields=f"spec.nodeName={name_of(identity)}")
             except ApiError as error:  # other removals go on
-                self._log.api_failed(error)
+                self._manager.log.api_failed(error)
                 found[identity] = []
                 continue
             if pods := pods_of(identity, listing.items, runs):
                 found[identity] = pods
         return found
 
-    async def _remove(self, names: Sequence[str]) -> Any:
+    async def _remove(self, names: Sequence[str]) -> Document:
         """Begins or repeats the removal of some identities. Returns a *roll call* of the HTTP API."""
         try:
-            return await self._ask("POST", path_of("v1", "peers", names[0], "remove"), {"also": names[1:]})
+            return await self._daemon.remove_members(names)
         except RefusedError as error:
-            self._unknown.update(identity for identity in names if f"no member {identity}." in str(error))
+            if error.cause == Cause.UNKNOWN_MEMBER:
+                self._unknown.add(error.subject)
             raise
-
-    async def _tell(self, events: Collection[Event]) -> None:
-        for event in events:
-            await self._recorder.record_for_nodes(event)
-
-    async def _ask(self, method: str, target: str, body: object = None) -> Any:
-        return await asyncio.to_thread(self._daemon.ask, method, target, body)
 
 
 def _foreign(stored: str, cluster: str) -> Event:
@@ -240,7 +220,7 @@ def _foreign(stored: str, cluster: str) -> Event:
     )
 
 
-def members_of(rows: Collection[Mapping[str, Any]]) -> list[MemberInfo]:
+def members_of(rows: Collection[Document]) -> list[MemberInfo]:
     """
     Converts the members from the HTTP API.
 
@@ -262,24 +242,5 @@ def node_of(item: Object) -> NodeInfo:
         datetime.fromisoformat(about["creationTimestamp"]).timestamp(),
         is_leaving=is_cordoned(item),
         is_off=OFF in taints_of(item),
-        is_reporting=all(condition["status"] != "Unknown" for condition in _readiness(item)),
+        is_reporting=condition_of(item, "Ready").get("status") != "Unknown",
     )
-
-
-def _trimmed(item: Object) -> Object:
-    """
-    Only keeps what `node_of` reads.
-
-    Other fields, mostly about images, would need much memory in a large cluster.
-    """
-    names = ("name", "uid", "resourceVersion", "creationTimestamp", "deletionTimestamp")
-    about = {name: item["metadata"].get(name) for name in names}
-    spec = item.get("spec") or {}
-    kept = {name: spec.get(name) for name in ("unschedulable", "taints")}
-    return {"metadata": about, "spec": kept, "status": {"conditions": _readiness(item)}}
-
-
-def _readiness(node: Object) -> list[Object]:
-    """The condition `Ready`, if there is one. It is `Unknown` while the kubelet is silent."""
-    conditions = (node.get("status") or {}).get("conditions") or ()
-    return [{"type": "Ready", "status": found["status"]} for found in conditions if found["type"] == "Ready"]

@@ -46,7 +46,7 @@ _INCARNATION_RANDOM_BITS = 20
 
 
 class NodeInfo(NamedTuple):
-    """A Node object."""
+    """The parts of a Node object that removals depend on."""
 
     name: str
     uid: str
@@ -92,7 +92,7 @@ Bindings = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemovalPlan:
-    """What to do now, in the order of the fields."""
+    """The next steps, in the order of the fields."""
 
     bindings: Bindings
     """Must be stored before the other steps."""
@@ -111,6 +111,8 @@ class RemovalPlan:
     """They were never seen with a Node object, and none is waiting for them."""
     outside: tuple[str, ...] = ()
     """They are not on nodes of this Kubernetes cluster."""
+    is_steady: bool = False
+    """Whether nothing is to be done, however much time passes, until a member or a Node changes."""
 
 
 @dataclass(slots=True)
@@ -176,17 +178,19 @@ class RemovalPlanner:
         done = [member.identity for member in members if member.is_removed and member.identity in bindings]
         staying = [name for name in self._lasting(self._silent_since, now) if name not in {*going, *earlier}]
         idle = {node.name for node in nodes}.difference(map(name_of, there))
+        leaving = tuple(sorted(node.name for node in nodes if node.is_leaving))
         left = [identity for identity in staying if not self._is_outside(identity)]
         return RemovalPlan(
             bindings=bound,
             remove=self._due(going, now, is_blocked=len(silent) > len(going)),
             earlier=self._lasting(self._earlier_since, now),
-            leaving=tuple(sorted(node.name for node in nodes if node.is_leaving)),
+            leaving=leaving,
             events=removed_events(done),
             silent=tuple(silent),
             away=tuple(identity for identity in left if name_of(identity) in idle),
             unknown=tuple(name for name in left if name_of(name) not in idle and name not in bound),
             outside=tuple(filter(self._is_outside, staying)),
+            is_steady=not (silent or strays or leaving or done) and there <= bound.keys(),
         )
 
     def _due(self, going: Sequence[str], now: float, *, is_blocked: bool) -> tuple[str, ...]:
@@ -289,7 +293,7 @@ def _doubt(strays: Sequence[str]) -> Event:
 
 
 def removed_events(identities: Sequence[str]) -> tuple[Event, ...]:
-    """That some daemons were removed; nothing if there are none."""
+    """The event that some daemons were removed; empty if there are none."""
     if not identities:
         return ()
     message = (

@@ -10,14 +10,16 @@ in use, it creates the object again, with the annotation `WHEN_UNUSED`, which an
 from __future__ import annotations
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.cluster_pools import ClusterPools
+from weaveipam.controller.manager import Manager
 from weaveipam.controller.pool_cache import refusal_of, user_of
 from weaveipam.controller.pools.spec import pool_name
 from weaveipam.controller.pools.status import in_use
-from weaveipam.controller.reconciler import Key, key_of
+from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.keys import is_of_node
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import NAMED_MAX, listed
-from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.informer import Key, key_of
 
 POOLS = Kind("weavepools", "weaveipam.io", name="WeavePool")
 
@@ -28,13 +30,13 @@ WHEN_UNUSED = "weaveipam.io/delete-when-unused"
 class PoolDeletions:
     """Deletions that are not finished."""
 
-    def __init__(self, client: Client, cluster: ClusterPools) -> None:
+    def __init__(self, manager: Manager, counts: PoolCounts) -> None:
         self.deleted: dict[Key, Object] = {}
         """Objects that somebody has deleted, in their last state."""
-        self._client = client
-        self._cluster = cluster
+        self._manager = manager
+        self._counts = counts
         self._own: set[str] = set()
-        """UIDs of objects that this controller has deleted."""
+        """UIDs of objects that this controller has deleted, until the watch shows it."""
 
     def note(self, item: Object) -> None:
         """Notes that an object was deleted."""
@@ -45,13 +47,21 @@ class PoolDeletions:
             self.deleted[key_of(item)] = item
 
     def pools(self) -> set[str]:
-        """The pools of these objects."""
+        """The pools of the objects in `deleted`."""
         return set(map(pool_name, self.deleted.values()))
+
+    def is_own(self, item: Object) -> bool:
+        """Whether this controller has deleted an object that the informer still has."""
+        return item["metadata"]["uid"] in self._own
 
     async def delete_object(self, item: Object) -> None:
         """Deletes the object of a pool that is gone."""
         self._own.add(item["metadata"]["uid"])
-        await self._client.delete(POOLS, item["metadata"]["name"])
+        try:
+            await self._manager.client.delete(POOLS, item["metadata"]["name"])
+        except Exception:
+            self._own.discard(item["metadata"]["uid"])
+            raise
 
     async def delete_pool(self, pool: str) -> str:
         """
@@ -59,18 +69,24 @@ class PoolDeletions:
 
         The nodes' own addresses are released, because each node takes one from some pool that is routed.
         """
-        await self._cluster.count()
-        rows = self._cluster.counts.get(pool, ())
+        pools, daemon = self._manager.pools, self._manager.daemon
+        network = pools.tables.get(pool, {}).get("network", DEFAULT_NETWORK)
+        await self._counts.refresh()
+        rows = self._counts.rows.get(pool, ())
         try:
             if used := in_use(rows):
                 nodes = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
                 if sum(nodes) > len(nodes) + NAMED_MAX:
                     return used  # some users are pods, and too many to ask for
-                found = await self._cluster.allocations(pool)
+                found = (await daemon.allocations(network=network, pool=pool))["allocations"]
                 if others := [user_of(each) for each in found if not is_of_node(each["key"], each["node"])]:
                     return f"still in use: {listed(others)}"
-                await self._cluster.release(pool, found)
-            await self._cluster.delete(pool)
+                # The nodes must not get the addresses again.
+                if not pools.tables.get(pool, {}).get("disabled"):
+                    await pools.patch(pool, {"disabled": True})
+                for allocation in found:
+                    await daemon.release(allocation["key"], network, allocation["node"])
+            await pools.delete(pool)
         except RefusedError as error:
             return refusal_of(error).message
         return ""

@@ -1,17 +1,16 @@
-"""Which objects describe which pools. There should be one object for each pool."""
+"""Finds the WeavePools that describe a pool. There should be one for each pool."""
 
 from __future__ import annotations
 
 from weaveipam.controller.pools.spec import pool_name
-from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Object
+from weaveipam.kube.informer import Key
 
 
 class PoolIndex:
     """All objects, by the pools that they describe."""
 
     def __init__(self) -> None:
-        """No object is known yet."""
         self._ranks: dict[str, dict[Key, tuple[bool, str, str]]] = {}
         """The objects of each pool, with their precedence."""
         self._pools: dict[Key, str] = {}

@@ -6,112 +6,107 @@ from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range
-from weaveipam.controller.cluster_pools import ClusterPools
-from weaveipam.controller.log import Log
-from weaveipam.controller.pools.spec import AddressSet, Table, places_of, texts_of, without
+from weaveipam.controller.manager import Controller
+from weaveipam.controller.pools.spec import AddressSet, places_of, ranges_of, texts_of, without
 from weaveipam.controller.pools.status import short_ranges
-from weaveipam.controller.reconciler import Key, Reconciler, key_of
+from weaveipam.controller.pools.usage import users_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
-from weaveipam.kube.client import Client, Kind, Object
-from weaveipam.kube.objects import Condition, is_uninstall, with_conditions, write_status
+from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.informer import Key, Source, key_of
+from weaveipam.kube.objects import Condition, is_uninstall, with_conditions
+from weaveipam.kube.workqueue import DONE, Result, Topic
 
 RESERVATIONS = Kind("weavereservations", "weaveipam.io", name="WeaveReservation")
 
-SOON_S = 1.0
-"""Seconds until the controller looks again whether a pool has the change."""
 USED_S = 60.0
-"""Seconds until the controller looks again whether reserved addresses are still in use."""
+"""Seconds between two checks whether reserved addresses are still in use."""
 
 
 class NetworkRanges(NamedTuple):
-    """The addresses of some object."""
+    """The addresses of a pool or a reservation."""
 
     network: str
     places: AddressSet
 
 
 class Reservations:
-    """
-    Keeps the objects while this controller leads.
+    """Reconciles WeaveReservations. `changed` gets the names of pools that must reserve other addresses."""
 
-    Args:
-        client: Connected to the API server.
-        cluster: The pools.
-        log: Writes the log.
-        changed: Gets the names of pools that must reserve other addresses than before.
-    """
-
-    def __init__(
-        self, client: Client, cluster: ClusterPools, log: Log, changed: Callable[[Collection[str]], None]
-    ) -> None:
+    def __init__(self, controller: Controller, changed: Callable[[Collection[str]], None]) -> None:
         self.shares: dict[str, tuple[str, ...]] = {}
         """The addresses that each pool must reserve, by its name."""
-        self.applied: dict[str, tuple[str, ...]] = {}
-        """What each pool does reserve."""
-        self._objects = Reconciler(
-            client, RESERVATIONS, self._handle, log, at_once=4, deleted=self._note_deleted
-        )
-        self._deleted: dict[Key, Object] = {}
-        self._client = client
-        self._cluster = cluster
+        self._applied: dict[str, tuple[str, ...]] = {}
+        """The addresses that each pool does reserve."""
+        self._manager = controller.manager
         self._changed = changed
+        self._deleted: dict[Key, Object] = {}
         self._wanted: dict[Key, NetworkRanges] = {}
         self._generations: dict[Key, tuple[str, int] | None] = {}
         """UID and generation of the objects in `_wanted`, and of invalid ones."""
         self._parts: dict[Key, list[tuple[str, str]]] = {}
         """The pools that have addresses of each object, and these addresses, sorted."""
-        self._pools: dict[str, tuple[Table, NetworkRanges]] = {}
-        """The addresses of each pool, with the table that they are from."""
+        self._pools: dict[str, NetworkRanges] = {}
+        self._objects = controller.informer(Source(RESERVATIONS))
+        self._queue = controller.queue(self._reconcile, workers=4)
+        controller.watch(self._objects, self._queue.add, self._note_deleted)
 
-    async def run(self) -> None:
-        """Works until cancelled."""
-        await self._objects.run()
-
-    async def listed(self) -> None:
-        """Waits until all objects are known."""
-        await self._objects.listed.wait()
+    def note_cluster(self) -> None:
+        """Reads and reconciles all objects. Call it when the pools of a cluster are known."""
         self._read()
+        self._assign()
+        self._queue.add_all(self._objects.objects)
 
-    def assign(self) -> None:
+    def note_pools(self, names: Collection[str]) -> None:
+        """Notes pools that are new, changed or deleted."""
+        before, tables = dict(self._pools), self._manager.pools.tables
+        for name in names:
+            if table := tables.get(name):
+                network = table.get("network") or DEFAULT_NETWORK
+                self._pools[name] = NetworkRanges(network, places_of(ranges_of(table)))
+            else:
+                self._pools.pop(name, None)
+        if self._pools != before:
+            self._assign()
+
+    def note_applied(self, pool: str, reserved: tuple[str, ...]) -> None:
+        """Notes the addresses that a pool reserves now."""
+        self._applied[pool] = reserved
+        self._queue.wake(Topic("reserved", pool))
+
+    def _assign(self) -> None:
         """
         Finds the pools of all reserved addresses again, after pools or objects have changed.
 
         This takes n log n steps for n ranges. Objects that change together need only one call.
         """
-        tables = self._cluster.tables
-        self._pools = {
-            name: known if (known := self._pools.get(name)) and known[0] is table else (table, _places(table))
-            for name, table in tables.items()
-        }
-        pairs = overlaps({name: wanted for name, (_, wanted) in self._pools.items()}, self._wanted)
         shares: dict[str, list[str]] = {}
         parts: dict[Key, list[tuple[str, str]]] = {}
-        for pool, key, text in pairs:
+        for pool, key, text in overlaps(self._pools, self._wanted):
             shares.setdefault(pool, []).append(text)
             parts.setdefault(key, []).append((pool, text))
         before, self.shares = self.shares, {pool: tuple(sorted(set(texts))) for pool, texts in shares.items()}
         moved, self._parts = self._parts, {key: sorted(found) for key, found in parts.items()}
         for key in {**moved, **self._parts}:
             if moved.get(key) != self._parts.get(key):
-                self._objects.again(key)
+                self._queue.add(key)
         self._changed([pool for pool in {**before, **shares} if before.get(pool) != self.shares.get(pool)])
 
     def _note_deleted(self, item: Object) -> None:
         self._deleted[key_of(item)] = item
 
-    async def _handle(self, key: Key) -> float | None:
+    async def _reconcile(self, key: Key) -> Result:
         item = self._objects.objects.get(key)
         last = self._deleted.get(key)
-        if last and item is None and await is_uninstall(self._client, RESERVATIONS, last):
-            return None  # the pools stay as they are
+        if last and item is None and await is_uninstall(self._manager.client, RESERVATIONS, last):
+            return DONE  # the pools stay as they are
         self._deleted.pop(key, None)
         if self._generations.get(key) != _generation(item):
             self._read()
-            self.assign()
-        if item is None or not self._cluster.cluster:
-            return None if item is None else SOON_S
-        condition, again_s = await self._condition(key, item)
+            self._assign()
+        if item is None or not self._manager.pools.cluster:
+            return DONE
+        condition, result = await self._condition(key, item)
         status = {
             "observedGeneration": item["metadata"]["generation"],
             "conditions": with_conditions(item, condition),
@@ -119,8 +114,8 @@ class Reservations:
         }
         if pools := dict.fromkeys(pool for pool, _ in self._parts.get(key, ())):
             status["pools"] = ",".join(pools)  # some API servers refuse an empty text
-        self._objects.wrote(await write_status(self._client, RESERVATIONS, item, status))
-        return again_s
+        await self._objects.write_status(item, status)
+        return result
 
     def _read(self) -> None:
         """Reads all objects that have changed, because often many change together."""
@@ -138,34 +133,30 @@ class Reservations:
                 continue  # the condition of the object says it
             self._wanted[key] = NetworkRanges(spec.get("network") or DEFAULT_NETWORK, places)
 
-    async def _condition(self, key: Key, item: Object) -> tuple[Condition, float | None]:
-        """The condition of an object, and after how many seconds it may be another one."""
+    async def _condition(self, key: Key, item: Object) -> tuple[Condition, Result]:
+        """The condition of an object, and when it may be another one."""
         wanted = self._wanted.get(key)
         if wanted is None:
-            return _invalid(item["spec"]["addresses"]), None
+            return _invalid(item["spec"]["addresses"]), DONE
         parts = self._parts.get(key, ())
         if left := without(wanted.places, places_of(text for _, text in parts)):
-            message = f"{listed(texts_of(left))} is in no pool of network {wish.network}"
-            return Condition("Ready", is_true=False, reason="NoPool", message=message), None
+            message = f"{listed(texts_of(left))} is in no pool of network {wanted.network}"
+            return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
         for pool, _ in parts:
-            if self.applied.get(pool) != self.shares.get(pool):
+            if self._applied.get(pool) != self.shares.get(pool):
                 message = f"pool {pool} does not reserve them yet. See kubectl describe weavepools"
-                return Condition("Ready", is_true=False, reason="Waiting", message=message), SOON_S
-        if users := await self._cluster.users(wanted.network, wanted.places):
+                waiting = Condition("Ready", is_true=False, reason="Waiting", message=message)
+                return waiting, Result(wait_for=[Topic("reserved", pool)])
+        if users := await users_of(self._manager.daemon, wanted.network, wanted.places):
             message = f"no other pod gets these addresses, but some are in use: {listed(users)}"
-            return Condition("Ready", is_true=True, reason="InUse", message=message), USED_S
+            return Condition("Ready", is_true=True, reason="InUse", message=message), Result(USED_S)
         message = "only a pod that asks for exactly one of these addresses gets it"
-        return Condition("Ready", is_true=True, reason="Reserved", message=message), None
+        return Condition("Ready", is_true=True, reason="Reserved", message=message), DONE
 
 
 def _generation(item: Object | None) -> tuple[str, int] | None:
-    """What changes if somebody edits an object, or deletes it and creates it again."""
+    """A value that changes if somebody edits an object, or deletes it and creates it again."""
     return None if item is None else (item["metadata"]["uid"], item["metadata"]["generation"])
-
-
-def _places(table: Table) -> NetworkRanges:
-    ranges = [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]
-    return NetworkRanges(table.get("network") or DEFAULT_NETWORK, places_of(ranges))
 
 
 def _invalid(texts: Collection[str]) -> Condition:

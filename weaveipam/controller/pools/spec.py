@@ -172,6 +172,11 @@ def _value(key: str, value: Any) -> Any:
     return str(value) if key in _COUNTS and value > INTEGER_MAX else value
 
 
+def ranges_of(table: Table) -> list[str]:
+    """The ranges of a pool, without their settings."""
+    return [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]
+
+
 def reserved_in(definition: Mapping[str, Any]) -> AddressSet:
     """The addresses that a pool reserves. Its definition from the HTTP API has them at the ranges."""
     ranges = [entry for entry in definition["ranges"] if isinstance(entry, dict)]

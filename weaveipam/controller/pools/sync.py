@@ -12,8 +12,7 @@ from typing import NamedTuple
 
 from weaveipam.client.errors import RefusedError
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.cluster_pools import ClusterPools
-from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.manager import Manager
 from weaveipam.controller.pool_cache import WAITS, change_waits, refusal_of
 from weaveipam.controller.pools.deletion import POOLS, advice
 from weaveipam.controller.pools.reservations import Reservations
@@ -21,6 +20,7 @@ from weaveipam.controller.pools.spec import (
     Table,
     is_same,
     places_of,
+    ranges_of,
     reserved_in,
     spec_of,
     table_of,
@@ -29,11 +29,13 @@ from weaveipam.controller.pools.spec import (
     without,
 )
 from weaveipam.controller.pools.status import counts_of, short_ranges
-from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
+from weaveipam.controller.pools.usage import PoolCounts, users_of
 from weaveipam.core.protocol.wording import listed
-from weaveipam.kube.client import Client, Object
+from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
-from weaveipam.kube.objects import Condition, condition_of, with_conditions, write_spec, write_status
+from weaveipam.kube.informer import Informer, Key
+from weaveipam.kube.objects import Condition, condition_of, with_conditions
+from weaveipam.kube.workqueue import RetryError
 
 _DELETING = "Deleting"
 _IN_FORCE = ("Ready", "Disabled", _DELETING)
@@ -41,7 +43,7 @@ _IN_FORCE = ("Ready", "Disabled", _DELETING)
 
 
 class _Synced(NamedTuple):
-    """With what an object and its pool were last equal."""
+    """The state in which an object and its pool were last equal."""
 
     generation: int
     table: Table
@@ -49,50 +51,37 @@ class _Synced(NamedTuple):
 
 
 class PoolSync:
-    """
-    Compares objects with pools, and changes one of the two.
-
-    Args:
-        client: Connected to the API server.
-        cluster: The pools.
-        recorder: Writes events.
-        objects: Gets each object that is written.
-        reservations: Know which addresses other objects reserve.
-    """
+    """Compares WeavePools with pools, and changes one of the two."""
 
     def __init__(
-        self,
-        client: Client,
-        cluster: ClusterPools,
-        recorder: EventRecorder,
-        objects: Reconciler,
-        reservations: Reservations,
+        self, manager: Manager, objects: Informer, counts: PoolCounts, reservations: Reservations
     ) -> None:
-        self._client = client
-        self._cluster = cluster
-        self._recorder = recorder
+        self._daemon = manager.daemon
+        self._pools = manager.pools
+        self._recorder = manager.recorder
         self._objects = objects
+        self._counts = counts
         self._reservations = reservations
         self._synced: dict[Key, _Synced] = {}
         self._refused: dict[Key, Table | None] = {}
-        """The pool as it was when a change was refused. If it changes after that, the object follows."""
+        """The pool as it was before a refused change. If it changes after that, the object follows."""
 
     def table(self, pool: str) -> Table:
-        """The definition of a pool, which may have been deleted just now."""
-        if pool not in self._cluster.tables:
-            raise RepeatError
-        return self._cluster.tables[pool]
+        """The definition of a pool. Raises `RetryError` if it was deleted just now."""
+        if pool not in self._pools.tables:
+            raise RetryError
+        return self._pools.tables[pool]
 
     def is_edited(self, item: Object) -> bool:
         """Whether the object was changed since this controller last wrote it."""
         status = item.get("status") or {}
         seen = (status.get("observedGeneration"), status.get("cluster"))
-        return seen != (item["metadata"]["generation"], self._cluster.cluster)
+        return seen != (item["metadata"]["generation"], self._pools.cluster)
 
     async def sync(self, key: Key, item: Object, pool: str) -> Object:
         """Makes an object and its pool equal, and returns the object."""
         reserved = self._reservations.shares.get(pool, ())
-        table = self._cluster.tables.get(pool)
+        table = self._pools.tables.get(pool)
         if table is not None and self._synced.get(key) == (item["metadata"]["generation"], table, reserved):
             return item
         # If the pool has changed since a refusal, that change is the last one.
@@ -101,10 +90,10 @@ class PoolSync:
             item = await self._follow(item, pool, table)
         wanted = table_of(item, reserved)
         if table is None or not is_same(wanted, parse_pool(table), exactly=self.is_edited(item)):
-            item = await self._apply(key, item, pool, wanted)
+            item = await self._apply(key, item, pool, table, wanted)
         self._refused.pop(key, None)
         self._synced[key] = _Synced(item["metadata"]["generation"], self.table(pool), reserved)
-        self._reservations.applied[pool] = reserved
+        self._reservations.note_applied(pool, reserved)
         return await self.note_reserved(item, reserved)
 
     async def _follow(self, item: Object, pool: str, table: Table) -> Object:
@@ -117,7 +106,7 @@ class PoolSync:
         spec = spec_of(table, without(there, own)) | (
             {} if pool == item["metadata"]["name"] else {"name": pool}
         )
-        item = self._objects.wrote(await write_spec(self._client, POOLS, item, spec))
+        item = await self._objects.write_spec(item, spec)
         item = await self.write(item, pool, in_force(table))
         message = (
             f"pool {pool} was changed by a command or a configuration file, so this object was changed too: "
@@ -126,30 +115,29 @@ class PoolSync:
         await self._recorder.record(POOLS, item, Event("Followed", message, is_warning=False))
         return item
 
-    async def _apply(self, key: Key, item: Object, pool: str, wanted: Table) -> Object:
-        """Changes the pool. If the members refuse, the object shows why, and RepeatError is raised."""
+    async def _apply(self, key: Key, item: Object, pool: str, table: Table | None, wanted: Table) -> Object:
+        """Changes the pool. If the members refuse, the object shows why, and RetryError is raised."""
         reserved = self._reservations.shares.get(pool, ())
         item = await self.note_reserved(item, (*(item.get("status") or {}).get("reserved", ()), *reserved))
         # If nobody has edited the object, only reservations of others have changed.
         is_edit = self.is_edited(item) or not was_in_force(item)
         try:
-            if is_edit or pool not in self._cluster.tables:
-                await self._cluster.put(pool, wanted)
+            if is_edit or pool not in self._pools.tables:
+                await self._pools.put(pool, wanted)
             else:
-                await self._cluster.reserve(pool, wanted.get("reserve", ()))
+                await self._pools.patch(pool, {"reserve": wanted.get("reserve")})
         except RefusedError as error:
-            self._refused[key] = self._cluster.tables.get(pool)
+            self._refused[key] = table  # not the present one: a command may have changed it meanwhile
             refusal = await self._explain(pool, wanted, refusal_of(error))
             condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
-            if refusal.reason == WAITS and pool in self._cluster.tables:
+            if refusal.reason == WAITS and pool in self._pools.tables:
                 condition = change_waits(refusal.message)
                 refusal = Event(condition.reason, condition.message)
             item = await self.write(item, pool, condition)
             await self._recorder.record(POOLS, item, refusal)
-            raise RepeatError from None
+            raise RetryError from None
         if not is_edit:
             return item
-        self._reservations.assign()  # the pool may have other addresses now
         generation = item["metadata"]["generation"]  # so that each change has an event of its own
         message = f"the members have agreed to generation {generation} of pool {pool}"
         await self._recorder.record(POOLS, item, Event("Changed", message, is_warning=False))
@@ -157,11 +145,11 @@ class PoolSync:
 
     async def _explain(self, pool: str, wanted: Table, refusal: Event) -> Event:
         """The refusal of a change. If the change removes addresses in use, it names their pods."""
-        table = self._cluster.tables.get(pool)
+        table = self._pools.tables.get(pool)
         if refusal.reason != "InUse" or table is None:
             return refusal
         removed = without(usable_in(table), usable_in(wanted))
-        users = await self._cluster.users(wanted["network"], removed)
+        users = await users_of(self._daemon, wanted["network"], removed)
         if not users:
             return refusal
         message = (
@@ -180,21 +168,20 @@ class PoolSync:
         if set(status.get("reserved", ())) == set(reserved):
             return item
         status = {**status, "reserved": sorted(set(reserved))}
-        return self._objects.wrote(await write_status(self._client, POOLS, item, status))
+        return await self._objects.write_status(item, status)
 
     async def write(self, item: Object, pool: str, condition: Condition) -> Object:
         """Writes the status if it has changed."""
         status = {
             **(item.get("status") or {}),
             "observedGeneration": item["metadata"]["generation"],
-            "cluster": self._cluster.cluster,
+            "cluster": self._pools.cluster,
             "conditions": with_conditions(item, condition),
-            **counts_of(self._cluster.counts.get(pool, ())),
+            **counts_of(self._counts.rows.get(pool, ())),
         }
-        if table := self._cluster.tables.get(pool):
-            ranges = [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]
-            status["ranges"] = short_ranges(ranges)
-        return self._objects.wrote(await write_status(self._client, POOLS, item, status))
+        if table := self._pools.tables.get(pool):
+            status["ranges"] = short_ranges(ranges_of(table))
+        return await self._objects.write_status(item, status)
 
 
 def was_in_force(item: Object) -> bool:

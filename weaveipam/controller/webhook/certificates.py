@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from cryptography import x509
@@ -83,11 +83,6 @@ def join_valid(certificates: Iterable[str], now: datetime) -> str:
             if now < certificate.not_valid_after_utc:
                 kept[certificate.public_bytes(Encoding.PEM).decode()] = None
     return "".join(kept)
-
-
-def utc_now() -> datetime:
-    """The time, as the functions of this module need it."""
-    return datetime.now(UTC)
 
 
 def _name_of(host: str) -> x509.GeneralName:

@@ -6,19 +6,18 @@ uses it, and the old one until the last controller has stopped using it:
 
 1. A controller writes the new certificate into the Secret.
 2. A controller adds it to `caBundle` in the ValidatingWebhookConfiguration. Others stay until they expire.
-3. Each controller uses the new certificate when `caBundle` had it at the controller's previous look.
+3. Each controller uses the new certificate when `caBundle` has it already at the controller's next `refresh`.
 """
 
 from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Callable
-from datetime import datetime
 from urllib.parse import urlsplit
 
-from weaveipam.controller.webhook.certificates import Certificate, create, is_good, join_valid, utc_now
+from weaveipam.controller.webhook.certificates import Certificate, create, is_good, join_valid
 from weaveipam.kube.client import Client, ConflictError, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.system.clock import Clock
 
 NAME = "weaveipam-webhook"
 """Of the Secret and of the ValidatingWebhookConfiguration."""
@@ -29,22 +28,15 @@ _PUBLIC, _KEY = "tls.crt", "tls.key"
 
 
 class SharedCertificate:
-    """
-    Reads the certificate, and creates or renews it if necessary.
+    """Reads the certificate from the Secret in a namespace, and creates or renews it if necessary."""
 
-    Args:
-        client: Connected to the API server.
-        namespace: Of the Secret.
-        clock: Returns the time.
-    """
-
-    def __init__(self, client: Client, namespace: str, clock: Callable[[], datetime] = utc_now) -> None:
+    def __init__(self, client: Client, namespace: str, clock: Clock) -> None:
         self._client = client
         self._namespace = namespace
         self._clock = clock
         self._used: Certificate | None = None
 
-    async def look(self) -> Certificate | None:
+    async def refresh(self) -> Certificate | None:
         """
         Returns the certificate that this controller uses from now on. Call it every minute.
 
@@ -52,14 +44,14 @@ class SharedCertificate:
         """
         while True:
             try:
-                return await self._look()
+                return await self._refresh()
             except (NotFoundError, ForbiddenError):
                 self._used = None
                 return None
             except ConflictError:  # another controller was faster
                 continue
 
-    async def _look(self) -> Certificate:
+    async def _refresh(self) -> Certificate:
         configuration = await self._client.get(CONFIGURATIONS, NAME)
         newest = await self._read(_hosts_of(configuration))
         is_trusted = await self._trust(configuration, newest)
@@ -72,7 +64,7 @@ class SharedCertificate:
         secret = await self._client.get(SECRETS, NAME, self._namespace)
         data = secret.get("data") or {}
         stored = Certificate(_decoded(data.get(_PUBLIC, "")), _decoded(data.get(_KEY, "")))
-        now = self._clock()
+        now = self._clock.wall()
         if stored.key and is_good(stored.public, hosts, now):
             return stored
         newest = create(hosts, now)
@@ -84,7 +76,7 @@ class SharedCertificate:
         """Makes the API server trust a certificate. Returns whether it did already."""
         settings = [webhook["clientConfig"] for webhook in configuration["webhooks"]]
         before = [_decoded(setting.get("caBundle", "")) for setting in settings]
-        trusted = join_valid([newest.public, *before], self._clock())
+        trusted = join_valid([newest.public, *before], self._clock.wall())
         if all(text == trusted for text in before):
             return True
         for setting in settings:

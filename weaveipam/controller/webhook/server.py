@@ -10,21 +10,18 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 
 from aiohttp import web
 
-from weaveipam.controller.log import Log
+from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.webhook.certificates import Certificate
 from weaveipam.controller.webhook.rotation import SharedCertificate
-from weaveipam.errors import ConfigError
-from weaveipam.kube.client import ApiError
 
 PORT = 6787
-LOOK_S = 60.0
-"""Seconds between two looks at the certificate."""
+REFRESH_S = 60.0
+"""Seconds between two readings of the certificate."""
 REVIEW_BYTES_MAX = 8 << 20
 """A review has the object before and after the change. The API server stores objects of 1.5 MiB at most."""
 AT_ONCE_MAX = 8
@@ -44,72 +41,61 @@ Decide: TypeAlias = Callable[[Mapping[str, Any]], Awaitable[Decision]]
 """Gets the field `request` of an AdmissionReview."""
 
 
+def register(manager: Manager, decide: Decide, port: int = PORT, host: str | None = None) -> None:
+    """Adds the controller. Without a host, it listens on all addresses."""
+
+    async def setup(controller: Controller) -> None:
+        webhook = Webhook(manager, decide, host, port)
+        controller.cleanup.push_async_callback(webhook.close)
+        controller.every(REFRESH_S, webhook.refresh, at_start=True)
+
+    manager.add("webhook", setup)
+
+
 class Webhook:
-    """
-    Serves reviews while the cluster has the objects of the webhook.
+    """Serves reviews while the cluster has the objects of the webhook."""
 
-    Args:
-        certificate: Of the server.
-        decide: Decides about each change.
-        log: Gets the failures of reviews.
-        port: Of TCP.
-        host: The address to listen on. None: all.
-        look_s: Seconds between two looks at the certificate.
-    """
-
-    def __init__(
-        self,
-        certificate: SharedCertificate,
-        decide: Decide,
-        log: Log,
-        port: int = PORT,
-        host: str | None = None,
-        look_s: float = LOOK_S,
-    ) -> None:
-        self._certificate = certificate
+    def __init__(self, manager: Manager, decide: Decide, host: str | None, port: int) -> None:
+        self._certificate = SharedCertificate(manager.client, manager.namespace, manager.clock)
         self._decide = decide
-        self._log = log
-        self._place = host, port
-        self._look_s = look_s
+        self._log = manager.log
+        self._endpoint = host, port
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
+        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._loaded: Certificate | None = None
+        self._runner: web.AppRunner | None = None
 
-    async def run(self) -> None:
-        """Works until cancelled."""
-        while True:
-            if used := await self._certificate.look():
-                await self._serve(used)
-            await asyncio.sleep(self._look_s)
+    async def refresh(self) -> None:
+        """Opens or closes the port, and loads the certificate. After a failure, the port stays as it is."""
+        certificate = await self._certificate.refresh()
+        if certificate is None:
+            await self.close()
+            return
+        if certificate != self._loaded:
+            _load(self._context, certificate)  # for new connections
+            self._loaded = certificate
+        if self._runner is None:
+            await self._listen()
 
-    async def _serve(self, used: Certificate) -> None:
-        """Serves until the objects of the webhook are deleted."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        _load(context, used)
-        async with self._listening(context):
-            while True:
-                await asyncio.sleep(self._look_s)
-                try:
-                    newest = await self._certificate.look()
-                except (ApiError, ConfigError) as error:
-                    self._log.api_failed(error)
-                    continue  # the certificate in use stays valid
-                if newest is None:
-                    return
-                if newest != used:
-                    _load(context, newest)  # for new connections
-                    used = newest
+    async def close(self) -> None:
+        """Closes the port if it is open."""
+        runner, self._runner = self._runner, None
+        if runner is not None:
+            await runner.cleanup()
 
-    @asynccontextmanager
-    async def _listening(self, context: ssl.SSLContext) -> AsyncIterator[None]:
+    async def _listen(self) -> None:
         application = web.Application(client_max_size=REVIEW_BYTES_MAX)
         application.add_routes([web.post("/validate", self._review)])
-        runner = web.AppRunner(application, access_log=None)
-        await runner.setup()
+        self._runner = web.AppRunner(application, access_log=None)
+        await self._runner.setup()
         try:
             # On a single node, two controllers may share the host and the port.
-            await web.TCPSite(runner, *self._place, ssl_context=context, reuse_port=True).start()
-            yield
-        finally:
-            await runner.cleanup()
+            await web.TCPSite(
+                self._runner, *self._endpoint, ssl_context=self._context, reuse_port=True
+            ).start()
+        except OSError:
+            await self.close()
+            raise
 
     async def _review(self, asked: web.Request) -> web.Response:
         try:
@@ -120,7 +106,7 @@ class Webhook:
         try:
             async with self._turns:
                 decision = await self._decide(request)
-        except Exception as error:  # noqa: BLE001 - whatever it is
+        except Exception as error:  # noqa: BLE001 - each failure is logged
             self._log.failed("webhook", error)
             # The API server then does what the `failurePolicy` says.
             raise web.HTTPInternalServerError(text="the log of weaveipam-controller has the reason") from None

@@ -1,0 +1,127 @@
+"""All controllers of a leader together, with a real daemon and a real API server."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.cluster_api import definitions
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.installation import apply, claims_definition, define, install_controller
+from support.manager import ManagerRun, managing, until
+from support.network_plans import instance
+from weaveipam.controller.manager import Manager
+from weaveipam.controller.network_instances import controller as network_instances
+from weaveipam.controller.network_instances.objects import INSTANCES
+from weaveipam.controller.nodes import controller as nodes
+from weaveipam.controller.pool_cache import EVENT_S
+from weaveipam.controller.pools import controller as pools
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import NODES, Client
+from weaveipam.kube.objects import condition_of
+
+pytestmark = pytest.mark.slow
+
+DEPLOY = Path(__file__).parents[2] / "deploy"
+IDLE_S = 240
+
+
+@asynccontextmanager
+async def recording(daemon: Daemon) -> AsyncIterator[tuple[Path, list[str]]]:
+    """A socket that leads to a daemon, and the paths of the requests that have passed it."""
+    socket, requests = daemon.socket.with_name("recorded.sock"), list[str]()
+
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(1 << 16):
+                requests.extend(re.findall(r"^[A-Z]+ (/[^ ?]*)\S* HTTP/1.1", data.decode("latin-1")))
+                writer.write(data)
+
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            answers, asked = await asyncio.open_unix_connection(daemon.socket)
+            await asyncio.gather(copy(reader, asked), copy(answers, writer))
+
+    async with await asyncio.start_unix_server(forward, socket):
+        yield socket, requests
+
+
+@pytest.fixture
+async def clients(api_server: ApiServer, tmp_path: Path) -> AsyncIterator[tuple[Client, Client]]:
+    """An administrator and the controller, in a cluster with one Node and all optional manifests."""
+    async with AsyncExitStack() as stack:
+        admin = await stack.enter_async_context(Client(from_kubeconfig([api_server.kubeconfig])))
+        own = tmp_path / "kubeconfig"
+        own.write_text(
+            await install_controller(admin, DEPLOY / "kubernetes", api_server.kubeconfig.read_text())
+        )
+        await apply(admin, *DEPLOY.glob("claims/*.yaml"), DEPLOY / "nephio" / "network-instances.yaml")
+        await apply(
+            admin, *(DEPLOY / "services" / f"{name}.yaml" for name in ("definitions", "controller-rights"))
+        )
+        await define(admin, claims_definition(), *definitions("v1beta2", "v1beta1"))
+        await admin.create(NODES, {"metadata": {"name": "n1"}})
+        yield admin, await stack.enter_async_context(Client(from_kubeconfig([own])))
+        await admin.delete(NODES, "n1")
+
+
+async def wait(run: ManagerRun, seconds: int) -> None:
+    """Lets time pass second by second, so that no periodic work is skipped."""
+    for _ in range(seconds):
+        run.clock.advance(1)
+        await asyncio.sleep(0.005)
+        await until(run.is_idle)
+
+
+async def test_an_idle_controller_sends_few_requests(clients: tuple[Client, Client], daemon: Daemon) -> None:
+    """For nodes, pools and network instances, its daemon gets at most 22 a minute."""
+    admin, own = clients
+    await admin.create(INSTANCES, instance("vpc", "10.0.0.0/8"), "default")
+
+    def register(manager: Manager) -> None:
+        for module in (nodes, pools, network_instances):
+            module.register(manager)
+
+    async def is_served() -> object:
+        return condition_of(await admin.get(INSTANCES, "vpc", "default"), "Ready")
+
+    async with recording(daemon) as (socket, requests), managing(own, register, socket) as run:
+        await until(lambda: "plans" in run.manager.controllers)
+        await run.hasten(is_served)
+        await run.settle()
+        await wait(run, 30)
+        requests.clear()
+        await wait(run, IDLE_S)
+        waiting = IDLE_S / EVENT_S  # the daemon ends these by its own clock
+
+        assert (len(requests) + waiting) * 60 / IDLE_S <= 22, requests
+
+
+async def test_a_steady_cluster_is_checked_at_once_after_news(
+    clients: tuple[Client, Client], daemon: Daemon
+) -> None:
+    """A cordoned elector is replaced within a second, and a leader whose daemon has ended resigns in time."""
+    admin, own = clients
+    async with recording(daemon) as (socket, requests), managing(own, nodes.register, socket) as run:
+        await run.settle()
+        await wait(run, 10)
+        await admin.patch(NODES, "n1", {"spec": {"unschedulable": True}})
+        await run.advance(nodes.SOON_S)
+        assert "/v1/electors/replace" in requests
+
+        await admin.patch(NODES, "n1", {"spec": {"unschedulable": False}})
+        await run.settle()
+        await wait(run, 10)
+        with run.clock.stopped():
+            daemon.kill()
+            await until(lambda: run.reports)
+            await wait(run, int(nodes.RESIGN_S - nodes.CHECK_S) - 2)
+            assert not run.task.done()
+            await wait(run, 3 * int(nodes.CHECK_S))
+            await until(run.task.done)

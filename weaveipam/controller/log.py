@@ -70,8 +70,8 @@ class Log:
         if isinstance(error, DaemonError | PlanError):
             self.daemon_failed(error)
             return
-        places = traceback.extract_tb(error.__traceback__)
-        place = f"{places[-1].filename}:{places[-1].lineno}" if places else ""
+        frames = traceback.extract_tb(error.__traceback__)
+        place = f"{frames[-1].filename}:{frames[-1].lineno}" if frames else ""
         detail = f"{type(error).__name__}: {error}"
         if self._is_new(f"{name} {detail}"):
             self._report(Report.error("controller-failed", part=name, detail=detail, place=place))

@@ -300,7 +300,7 @@ class Controller:
         def call(argument: T) -> None:
             try:
                 subscriber(argument)
-            except Exception as error:  # noqa: BLE001 - `run` raises it
+            except Exception as error:  # noqa: BLE001 - the run raises it
                 self._fail(error)
 
         return call

@@ -235,16 +235,12 @@ class InstanceController:
     async def _serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
         """Deletes the old claim of an object that is deleted or moved, and then claims its `spec`."""
         item, informer = self._item(ref), self._informers[ref[0]]
-        wanted = None if item is None or objects.is_deleted(item) else objects.wanted_id(item)
         is_gone = item is None or objects.is_deleted(item)
+        wanted = None if item is None or is_gone else objects.wanted_id(item)
+        claim_id = self._claim_ids.get(ref)
+        self._moving.discard(ref)
         try:
-            claim_id = self._claim_ids.get(ref)
-            self._moving.discard(ref)
-            if (
-                claim_id is not None
-                and claim_id.instance == name
-                and (is_gone or wanted not in {None, claim_id})
-            ):
+            if claim_id and claim_id.instance == name and (is_gone or wanted not in {None, claim_id}):
                 if item is not None and wanted is not None and wanted.instance != name:
                     await self._check_move(ref, item, claim_id)
                 await self._planner.delete_claim(*claim_id)

@@ -56,7 +56,7 @@ async def read(client: Client, namespace: str) -> NodesConfigMap:
 
 
 def status_of(events: Iterable[Event]) -> str:
-    """The text about the events in the ConfigMap."""
+    """The field `status` of the ConfigMap."""
     return "".join(f"{event.reason}: {event.message}\n" for event in events)
 
 

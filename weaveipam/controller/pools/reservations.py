@@ -27,7 +27,7 @@ class NetworkRanges(NamedTuple):
     """The addresses of a pool or a reservation."""
 
     network: str
-    places: AddressSet
+    addresses: AddressSet
 
 
 class Reservations:
@@ -128,10 +128,10 @@ class Reservations:
         for key in changed:
             spec = self._objects.objects[key]["spec"]
             try:
-                places = places_of(spec["addresses"])
+                addresses = places_of(spec["addresses"])
             except ValueError:
                 continue  # the condition of the object says it
-            self._wanted[key] = NetworkRanges(spec.get("network") or DEFAULT_NETWORK, places)
+            self._wanted[key] = NetworkRanges(spec.get("network") or DEFAULT_NETWORK, addresses)
 
     async def _condition(self, key: Key, item: Object) -> tuple[Condition, Result]:
         """The condition of an object, and when it may be another one."""
@@ -139,7 +139,7 @@ class Reservations:
         if wanted is None:
             return _invalid(item["spec"]["addresses"]), DONE
         parts = self._parts.get(key, ())
-        if left := without(wanted.places, places_of(text for _, text in parts)):
+        if left := without(wanted.addresses, places_of(text for _, text in parts)):
             message = f"{listed(texts_of(left))} is in no pool of network {wanted.network}"
             return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
         for pool, _ in parts:
@@ -147,7 +147,7 @@ class Reservations:
                 message = f"pool {pool} does not reserve them yet. See kubectl describe weavepools"
                 waiting = Condition("Ready", is_true=False, reason="Waiting", message=message)
                 return waiting, Result(wait_for=[Topic("reserved", pool)])
-        if users := await users_of(self._manager.daemon, wanted.network, wanted.places):
+        if users := await users_of(self._manager.daemon, wanted.network, wanted.addresses):
             message = f"no other pod gets these addresses, but some are in use: {listed(users)}"
             return Condition("Ready", is_true=True, reason="InUse", message=message), Result(USED_S)
         message = "only a pod that asks for exactly one of these addresses gets it"
@@ -174,25 +174,25 @@ def overlaps(
     pools: Mapping[str, NetworkRanges], reservations: Mapping[Key, NetworkRanges]
 ) -> list[tuple[str, Key, str]]:
     """All addresses that a pool and an object share: the pool, the object, and a range as text."""
-    spots = [
+    spans = [
         (wanted.network, family, addresses, owner)
         for owners in (pools, reservations)
         for owner, wanted in owners.items()
-        for family, ranges in wanted.places.items()
+        for family, ranges in wanted.addresses.items()
         for addresses in ranges
     ]
-    spots.sort(key=lambda spot: (spot[0], spot[1], spot[2].start))
+    spans.sort(key=lambda span: (span[0], span[1], span[2].start))
     found: list[tuple[str, Key, str]] = []
-    open_spots: list[tuple[str, Family, Range, str | Key]] = []
-    for spot in spots:
-        _, family, addresses, owner = spot
-        open_spots = [
-            other for other in open_spots if other[:2] == spot[:2] and other[2].stop > addresses.start
+    open_spans: list[tuple[str, Family, Range, str | Key]] = []
+    for span in spans:
+        _, family, addresses, owner = span
+        open_spans = [
+            other for other in open_spans if other[:2] == span[:2] and other[2].stop > addresses.start
         ]
-        for *_, others, other in open_spots:
+        for *_, others, other in open_spans:
             both = others.meet(addresses)
             if both and isinstance(owner, str) is not isinstance(other, str):
                 pool, key = (owner, other) if isinstance(owner, str) else (other, owner)
                 found.append((pool, key, format_range(family, both)))  # type: ignore[arg-type]
-        open_spots.append(spot)
+        open_spans.append(span)
     return found

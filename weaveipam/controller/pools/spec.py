@@ -190,9 +190,9 @@ def usable_in(table: Table) -> AddressSet:
     return without(places_of(entry["range"] for entry in ranges), places_of(excluded))
 
 
-def without(places: AddressSet, others: AddressSet) -> AddressSet:
+def without(addresses: AddressSet, others: AddressSet) -> AddressSet:
     """The addresses that are not among others."""
-    left = {family: subtract(ranges, others.get(family, ())) for family, ranges in places.items()}
+    left = {family: subtract(ranges, others.get(family, ())) for family, ranges in addresses.items()}
     return {family: ranges for family, ranges in left.items() if ranges}
 
 
@@ -209,6 +209,6 @@ def places_of(texts: Iterable[str]) -> AddressSet:
     return {family: union(ranges) for family, ranges in found.items()}
 
 
-def texts_of(places: AddressSet) -> list[str]:
+def texts_of(addresses: AddressSet) -> list[str]:
     """The reverse of `places_of`, sorted."""
-    return [format_range(family, addresses) for family in sorted(places) for addresses in places[family]]
+    return [format_range(family, part) for family in sorted(addresses) for part in addresses[family]]

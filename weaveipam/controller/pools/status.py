@@ -46,5 +46,5 @@ def in_use(rows: Sequence[Mapping[str, Any]]) -> str:
     if not used:
         return ""
     count = sum(used.values())
-    places = listed([f"{name} ({number})" for name, number in sorted(used.items())])
-    return f"{count} address{'es are' if count > 1 else ' is'} in use on {places}"
+    nodes = listed([f"{name} ({number})" for name, number in sorted(used.items())])
+    return f"{count} address{'es are' if count > 1 else ' is'} in use on {nodes}"

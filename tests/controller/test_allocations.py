@@ -42,8 +42,8 @@ async def test_allocations(daemon: Daemon) -> None:
     wanted |= places_of(["10.1.0.0/24", "10.32.0.128-10.32.1.5", "fd00::/56"])
     await allocations.cover()
     assert ["10.1.0.0/24", "10.32.1.0-10.32.1.5", "fd00::/56"] == ranges(daemon)["claims"]
-    for key, place in zip(KEYS, ("10.1.0.0", "10.32.0.200", "fd00::"), strict=True):
-        await allocations.allocate(key, AddressRange.of(place, 64 if ":" in place else None))
+    for key, ip in zip(KEYS, ("10.1.0.0", "10.32.0.200", "fd00::"), strict=True):
+        await allocations.allocate(key, AddressRange.of(ip, 64 if ":" in ip else None))
     for taken in ("10.1.0.0", "10.32.0.0"):  # by another key, and set aside for good
         with pytest.raises(TakenError, match=taken):
             await allocations.allocate(KEYS[0] + "x", AddressRange.of(taken))
@@ -58,7 +58,7 @@ async def test_allocations(daemon: Daemon) -> None:
     other = Allocations(Client(str(daemon.socket)), "claims", lambda: wanted)
     await other.cover()
     assert await other.look()
-    assert ["10.1.0.0", "10.32.0.200", "fd00::/64"] == [str(other.held[key].place) for key in KEYS]
+    assert ["10.1.0.0", "10.32.0.200", "fd00::/64"] == [str(other.held[key].ip) for key in KEYS]
     for key in (*KEYS, *KEYS):
         await other.release(key)
     await other.cover()
@@ -84,8 +84,8 @@ async def test_a_leader_on_another_host(pair: list[Daemon]) -> None:
     wanted = places_of(["10.1.0.0/24"])
     last, leader = (Allocations(Client(str(daemon.socket)), "claims", lambda: wanted) for daemon in pair)
     await last.cover()
-    for key, place in zip(KEYS[:2], ("10.1.0.1", "10.1.0.200"), strict=True):
-        await last.allocate(key, AddressRange.of(place))
+    for key, ip in zip(KEYS[:2], ("10.1.0.1", "10.1.0.200"), strict=True):
+        await last.allocate(key, AddressRange.of(ip))
     await leader.cover()
     assert await leader.look()
 
@@ -98,7 +98,7 @@ async def test_a_leader_on_another_host(pair: list[Daemon]) -> None:
     with pytest.raises(RefusedError, match="a"):
         await leader.release(KEYS[1])
     assert not await leader.look()
-    assert {"10.1.0.1", "10.1.0.200"} == {str(held.place) for held in leader.held.values()}
+    assert {"10.1.0.1", "10.1.0.200"} == {str(held.ip) for held in leader.held.values()}
 
 
 def test_keys() -> None:
@@ -119,7 +119,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon]) -> None:
     began = time.monotonic()
     with pytest.raises(AwayError, match="owned by a"):
         await leader.allocate(KEYS[1], AddressRange.of("10.1.0.2"))
-    assert not without(places_of(["10.1.0.0/26"]), leader.away.places)
+    assert not without(places_of(["10.1.0.0/26"]), leader.away.ranges)
     for _ in range(2):
         await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
     assert time.monotonic() - began < ANSWER_S, "nothing has waited for the daemon"

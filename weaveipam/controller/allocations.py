@@ -48,24 +48,24 @@ class AwayError(RefusedError):
 class Away(NamedTuple):
     """Addresses whose owners cannot be reached."""
 
-    places: AddressSet
+    ranges: AddressSet
     why: str = ""
     """Names an owner, and says what to do."""
     until: float = 0.0
     """Seconds on the monotonic clock: when the owners are tried again."""
 
 
-class Held(NamedTuple):
+class KeyAllocation(NamedTuple):
     """The allocation of a key."""
 
-    place: AddressRange
+    ip: AddressRange
     node: str
     """The daemon that has it; empty for the one on this host."""
     network: str = DEFAULT_NETWORK
 
-    def is_at(self, place: AddressRange, network: str) -> bool:
+    def is_at(self, ip: AddressRange, network: str) -> bool:
         """Whether it has this address in this network."""
-        return (self.place, self.network) == (place, network)
+        return (self.ip, self.network) == (ip, network)
 
 
 class Allocations:
@@ -91,9 +91,9 @@ class Allocations:
         keys_name_addresses: bool = False,
     ) -> None:
         self._keys_name_addresses = keys_name_addresses
-        self.held: dict[str, Held] = {}
+        self.held: dict[str, KeyAllocation] = {}
         """By key. Until the first `look`, it is empty."""
-        self._more: dict[str, list[Held]] = {}
+        self._more: dict[str, list[KeyAllocation]] = {}
         """Further allocations of the keys in `held`, at other daemons."""
         self._is_complete = False
         """Whether `held` has all that earlier controllers have allocated."""
@@ -182,17 +182,17 @@ class Allocations:
         if not self._pools.cluster:
             raise RefusedError(Reason.NOT_READY, "the daemon is starting")
 
-    async def _set(self, name: str, network: str, places: AddressSet) -> None:
+    async def _set(self, name: str, network: str, ips: AddressSet) -> None:
         """Gives this part's pool these addresses. It keeps others that are in use."""
         before = self._pools.tables.get(name)
         old = _places(before) if before else {}
-        if without(places, old):
-            both = places_of([*texts_of(places), *texts_of(old)])
+        if without(ips, old):
+            both = places_of([*texts_of(ips), *texts_of(old)])
             await self._pools.put(name, _table(name, network, both, self._part))
-        if without(old, places):
+        if without(old, ips):
             with suppress(RefusedError):  # an address is in use. The next call tries again
-                if places:
-                    await self._pools.put(name, _table(name, network, places, self._part))
+                if ips:
+                    await self._pools.put(name, _table(name, network, ips, self._part))
                 else:
                     await self._pools.delete(name)
 
@@ -204,7 +204,7 @@ class Allocations:
         answer = await self._ask("GET", "/v1/cluster/allocations" + query)
         silent = {member["name"] for member in answer["unanswered"]}
         self._is_complete |= not silent
-        found: dict[str, list[Held]] = {}
+        found: dict[str, list[KeyAllocation]] = {}
         for allocation in answer["allocations"]:
             key = allocation["key"]
             if key not in self._changed:  # otherwise the answer may be older
@@ -217,13 +217,13 @@ class Allocations:
             self._note(key, allocations)
         return not silent
 
-    def has_only(self, key: str, place: AddressRange, network: str = DEFAULT_NETWORK) -> bool:
+    def has_only(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> bool:
         """Whether a key has this address, and no other one."""
-        return [held.is_at(place, network) for held in self._all(key)] == [True]
+        return [held.is_at(ip, network) for held in self._all(key)] == [True]
 
-    async def keep(self, key: str, place: AddressRange, network: str = DEFAULT_NETWORK) -> None:
+    async def keep(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> None:
         """Makes this the only address of a key. Raises as `allocate` and `release`."""
-        others = [held for held in self._all(key) if not held.is_at(place, network)]
+        others = [held for held in self._all(key) if not held.is_at(ip, network)]
         if len(others) < len(self._all(key)):
             with suppress(RefusedError):  # the key has this address. `has_only` shows that more is left
                 await self._release(key, others)
@@ -231,12 +231,12 @@ class Allocations:
             with suppress(RefusedError):  # an allocation in another network is no obstacle
                 await self._release(key, [held for held in others if held.network != network])
             await self._release(key, [held for held in others if held.network == network])
-            await self.allocate(key, place, network=network)
+            await self.allocate(key, ip, network=network)
 
     async def allocate(
         self,
         key: str,
-        place: AddressRange,
+        ip: AddressRange,
         labels: Mapping[str, str] | None = None,
         network: str = DEFAULT_NETWORK,
     ) -> None:
@@ -248,12 +248,12 @@ class Allocations:
             AwayError: its owner cannot be reached.
             RefusedError: the daemon cannot allocate any address for this key now.
         """
-        if any(held.is_at(place, network) for held in self._all(key)):
+        if any(held.is_at(ip, network) for held in self._all(key)):
             return
-        body: dict[str, Any] = {"key": key, "network": network, "address": place.address, "durable": True}
+        body: dict[str, Any] = {"key": key, "network": network, "address": ip.address, "durable": True}
         body["labels"] = {**(labels or {}), MANAGED_BY: self._part}
-        if place.addresses.size > 1:
-            body["prefix_length"] = place.family.bits - place.addresses.size.bit_length() + 1
+        if ip.addresses.size > 1:
+            body["prefix_length"] = ip.family.bits - ip.addresses.size.bit_length() + 1
         try:
             held = _held(await self._allocate(body))
         except RefusedError as error:
@@ -262,9 +262,9 @@ class Allocations:
                 await self.find(key)  # the key has another address, which the caller did not know
             elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
                 # In the second case the owner is silent, and gossip has not noticed it yet.
-                await self._avoid(place, network, detail)
+                await self._avoid(ip, network, detail)
                 raise AwayError(reason, detail) from None
-            elif reason in _TAKEN or (reason == Reason.INVALID and detail.startswith(place.address)):
+            elif reason in _TAKEN or (reason == Reason.INVALID and detail.startswith(ip.address)):
                 raise TakenError(detail) from None
             raise
         self._note(key, [held, *self._all(key)])
@@ -290,15 +290,15 @@ class Allocations:
                 raise
         return await self._ask("POST", "/v1/allocations", body)  # the daemon that may have the key is away
 
-    async def _avoid(self, place: AddressRange, network: str, why: str) -> None:
+    async def _avoid(self, ip: AddressRange, network: str, why: str) -> None:
         """Adds all addresses of the member that owns this one to `away`."""
         query = query_of(network=network)
-        owner = (await self._ask("GET", path_of("v1", "lookup", place.address) + query))["owner"]
+        owner = (await self._ask("GET", path_of("v1", "lookup", ip.address) + query))["owner"]
         runs = await self._ask("GET", "/v1/ring" + query)
         owned = (run["range"] for run in runs if run["owner"] == owner)
         before = self.away_in(network)
-        places = places_of([str(place), *owned, *texts_of(before.places)])
-        self._away[network] = Away(places, why, before.until or time.monotonic() + AWAY_S)
+        ips = places_of([str(ip), *owned, *texts_of(before.ranges)])
+        self._away[network] = Away(ips, why, before.until or time.monotonic() + AWAY_S)
 
     async def release(self, key: str) -> None:
         """Releases the address of a key, if it has one. Raises RefusedError if its daemon does not answer."""
@@ -306,7 +306,7 @@ class Allocations:
             await self.find(key)
         await self._release(key, self._all(key))
 
-    async def _release(self, key: str, allocations: Iterable[Held]) -> None:
+    async def _release(self, key: str, allocations: Iterable[KeyAllocation]) -> None:
         for held in allocations:
             if held.node:
                 query = query_of(node=held.node, network=held.network, wait=f"{ANSWER_S:g}")
@@ -315,7 +315,7 @@ class Allocations:
                     raise RefusedError(Reason.NOT_READY, f"{held.node} does not answer")
             else:
                 await self._ask("DELETE", path_of("v1", "allocations", key) + query_of(network=held.network))
-            self._note(key, [other for other in self._all(key) if not other.is_at(held.place, held.network)])
+            self._note(key, [other for other in self._all(key) if not other.is_at(held.ip, held.network)])
             self._changed.add(key)
 
     async def find(self, key: str) -> None:
@@ -325,10 +325,10 @@ class Allocations:
         if found := [_held(allocation) for allocation in allocations if allocation["key"] == key]:
             self._note(key, found)
 
-    def _all(self, key: str) -> list[Held]:
+    def _all(self, key: str) -> list[KeyAllocation]:
         return [self.held[key], *self._more.get(key, ())] if key in self.held else []
 
-    def _note(self, key: str, allocations: Sequence[Held]) -> None:
+    def _note(self, key: str, allocations: Sequence[KeyAllocation]) -> None:
         """Notes all allocations of a key."""
         self.held.pop(key, None)
         self._more.pop(key, None)
@@ -344,10 +344,10 @@ class Allocations:
 _TAKEN = (Reason.IN_USE, Reason.EXHAUSTED)
 
 
-def _held(allocation: Mapping[str, Any]) -> Held:
+def _held(allocation: Mapping[str, Any]) -> KeyAllocation:
     address = allocation["addresses"][0]
     ((family, ranges),) = places_of([address["range"]]).items()
-    return Held(AddressRange(family, ranges[0]), allocation.get("node") or "", allocation["network"])
+    return KeyAllocation(AddressRange(family, ranges[0]), allocation.get("node") or "", allocation["network"])
 
 
 def _places(table: Table) -> AddressSet:
@@ -363,11 +363,11 @@ def _manager(table: Table) -> str:
     return str((table.get("labels") or {}).get(MANAGED_BY, ""))
 
 
-def _table(name: str, network: str, places: AddressSet, part: str) -> Table:
+def _table(name: str, network: str, ips: AddressSet, part: str) -> Table:
     """The pool of a part: only requests for exactly one address get it, and none is set aside."""
     return {
         "name": name,
-        "ranges": texts_of(places),
+        "ranges": texts_of(ips),
         "labels": {MANAGED_BY: part},
         "manual": True,
         "gateway": "none",

@@ -71,17 +71,17 @@ class Span(NamedTuple):
     """Addresses of name servers."""
 
 
-class Book:
+class FreeList:
     """
     The free addresses of one pool.
 
     Several holders can hold the same address, for example if somebody has created two objects with it.  It is
     free when all of them have released it.
 
-    >>> book = Book([Span(Family.V4, (Range(5, 8),), 24)])
-    >>> first = book.next()
-    >>> book.hold(first)
-    >>> first.address, book.next().address, book.free
+    >>> free_list = FreeList([Span(Family.V4, (Range(5, 8),), 24)])
+    >>> first = free_list.next()
+    >>> free_list.hold(first)
+    >>> first.address, free_list.next().address, free_list.free
     ('0.0.0.5', '0.0.0.6', 2)
     """
 
@@ -143,12 +143,12 @@ class Book:
                     return AddressRange(span.family, found)
         return None
 
-    def span_of(self, place: AddressRange) -> Span | None:
+    def span_of(self, ip: AddressRange) -> Span | None:
         """The span that an address belongs to. None: `next` would never return it, even if all were free."""
         for span, _ in self._spans:
-            if span.family is place.family and place.addresses.size == self._block:
-                found = meeting(span.ranges, place.addresses)
-                if found == (place.addresses,):
+            if span.family is ip.family and ip.addresses.size == self._block:
+                found = meeting(span.ranges, ip.addresses)
+                if found == (ip.addresses,):
                     return span
         return None
 
@@ -156,36 +156,36 @@ class Book:
         """Whether the pool has any of some addresses."""
         return any(span.family is family and meeting(span.ranges, addresses) for span, _ in self._spans)
 
-    def is_held(self, place: AddressRange) -> bool:
+    def is_held(self, ip: AddressRange) -> bool:
         """Whether somebody holds exactly this address."""
-        return self._holders[place] > 0
+        return self._holders[ip] > 0
 
-    def is_kept(self, place: AddressRange) -> bool:
+    def is_kept(self, ip: AddressRange) -> bool:
         """Whether `next` never returns this address."""
-        return bool(meeting(self._kept[place.family], place.addresses))
+        return bool(meeting(self._kept[ip.family], ip.addresses))
 
-    def hold(self, place: AddressRange) -> None:
+    def hold(self, ip: AddressRange) -> None:
         """Notes one more holder. The address can be outside of the pool."""
-        self._holders[place] += 1
-        if self._holders[place] == 1:
-            self._odd += not self._is_block(place)
+        self._holders[ip] += 1
+        if self._holders[ip] == 1:
+            self._odd += not self._is_block(ip)
             for span, space in self._spans:
-                if span.family is place.family:
-                    space.remove(self._outer(place.addresses))
+                if span.family is ip.family:
+                    space.remove(self._outer(ip.addresses))
 
-    def release(self, place: AddressRange) -> None:
+    def release(self, ip: AddressRange) -> None:
         """Notes one holder less."""
-        self._holders[place] -= 1
-        if self._holders[place] > 0:
+        self._holders[ip] -= 1
+        if self._holders[ip] > 0:
             return
-        del self._holders[place]
-        self._odd -= not self._is_block(place)
-        outer = self._outer(place.addresses)
+        del self._holders[ip]
+        self._odd -= not self._is_block(ip)
+        outer = self._outer(ip.addresses)
         others = self._holders if self._odd else ()  # otherwise no holder has a part of this block
-        held = [self._outer(other.addresses) for other in others if other.family is place.family]
-        taken = (*meeting(self._kept[place.family], outer), *held)
+        held = [self._outer(other.addresses) for other in others if other.family is ip.family]
+        taken = (*meeting(self._kept[ip.family], outer), *held)
         for span, space in self._spans:
-            if span.family is place.family:
+            if span.family is ip.family:
                 for addresses in subtract(meeting(span.ranges, outer), taken):
                     space.remove(addresses)
                     space.add(addresses)
@@ -201,8 +201,8 @@ class Book:
             number -= addresses.size
         return None
 
-    def _is_block(self, place: AddressRange) -> bool:
-        return place.addresses.size == self._block and place.addresses.start % self._block == 0
+    def _is_block(self, ip: AddressRange) -> bool:
+        return ip.addresses.size == self._block and ip.addresses.start % self._block == 0
 
     def _outer(self, addresses: Range) -> Range:
         """The whole blocks that contain a range."""
@@ -218,5 +218,5 @@ class Book:
             if start < stop:
                 yield Range(start, stop)
 
-    def _blocks_of(self, family: Family, places: Iterable[AddressRange]) -> list[Range]:
-        return [self._outer(place.addresses) for place in places if place.family is family]
+    def _blocks_of(self, family: Family, ips: Iterable[AddressRange]) -> list[Range]:
+        return [self._outer(ip.addresses) for ip in ips if ip.family is family]

@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from weaveipam.controller.free_list import AddressRange, Book
+from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.cluster_api import (
     COUNT_MAX,
     AddressPool,
     ClusterApiClaims,
     PrefixPool,
 )
-from weaveipam.controller.machine_claims.contract import Counts, Failure, Problem
+from weaveipam.controller.machine_claims.contract import ClaimFailure, ClaimProblem, Counts
 from weaveipam.kube.client import Object
 
 ADDRESSES = AddressPool("InClusterIPPool")
@@ -28,12 +28,12 @@ def pool(**spec: Any) -> Object:
 def first(form: AddressPool | PrefixPool, count: int, **spec: Any) -> tuple[int, str]:
     """The number of addresses in a pool, and the first ones."""
     offer = form.read(pool(**spec))
-    book = Book(offer.spans, block=offer.block)
+    free_list = FreeList(offer.spans, block=offer.block)
     found: list[str] = []
-    while len(found) < count and (place := book.next()):
-        book.hold(place)
-        found.append(str(place))
-    return book.total, " ".join(found)
+    while len(found) < count and (ip := free_list.next()):
+        free_list.hold(ip)
+        found.append(str(ip))
+    return free_list.total, " ".join(found)
 
 
 @pytest.mark.parametrize(
@@ -131,8 +131,8 @@ def test_claims(version: str) -> None:
     }
     claim: Object = {"metadata": about, "spec": {"poolRef": reference}}
     offer = ADDRESSES.read(pool(addresses=["10.0.0.0/24"], prefix=24, gateway="10.0.0.1"))
-    place = AddressRange.of("10.0.0.2")
-    spec = form.spec(claim, form.pool_of(claim), place, offer.spans[0])
+    ip = AddressRange.of("10.0.0.2")
+    spec = form.spec(claim, form.pool_of(claim), ip, offer.spans[0])
     address = {"metadata": {"namespace": "n", "name": "a"}, "spec": spec}
 
     assert spec == {
@@ -145,7 +145,7 @@ def test_claims(version: str) -> None:
     assert ("n", "c") == form.claim_of(address)
     assert "old" == form.cluster_of(claim)
     assert "new" == form.cluster_of({**claim, "spec": {**claim["spec"], "clusterName": "new"}})
-    failed = form.failed(claim, Failure(Problem.EXHAUSTED, "full"))
+    failed = form.failed(claim, ClaimFailure(ClaimProblem.EXHAUSTED, "full"))
     served = form.served({**claim, "status": failed}, address)
     assert {"name": "a"} == served["addressRef"]
     assert ("PoolExhausted", "Allocated") == tuple(

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from weaveipam.controller.free_list import AddressRange, Book
-from weaveipam.controller.machine_claims.contract import Counts, Failure, Problem
+from weaveipam.controller.free_list import AddressRange, FreeList
+from weaveipam.controller.machine_claims.contract import ClaimFailure, ClaimProblem, Counts
 from weaveipam.controller.machine_claims.metal3 import CLAIMS, Metal3Claims, Metal3Pool
 from weaveipam.kube.client import Object
 
@@ -35,13 +35,13 @@ def claim(**about: Any) -> Object:
     }
 
 
-def book_of(item: Object, *held: str) -> Book:
+def book_of(item: Object, *held: str) -> FreeList:
     """The book of a pool, some of whose addresses are in use."""
     offer = Metal3Pool().read(item)
-    book = Book(offer.spans, kept=offer.kept.values())
+    free_list = FreeList(offer.spans, kept=offer.kept.values())
     for text in held:
-        book.hold(AddressRange.of(text))
-    return book
+        free_list.hold(AddressRange.of(text))
+    return free_list
 
 
 def texts(item: Object) -> str:
@@ -149,14 +149,14 @@ def test_ranges_are_used_up_in_order(ranges: list[Mapping[str, Any]], held: str,
 def test_the_settings_of_a_range_come_first(entry: Mapping[str, Any], expected: Mapping[str, Any]) -> None:
     """Prefix, gateway and name servers of the pool are only used where the range has none."""
     item = pool({"start": "192.168.0.11", "end": "192.168.0.20", **entry}, **DEFAULTS)
-    book = book_of(item)
-    place = book.next()
-    assert place is not None
-    span = book.span_of(place)
+    free_list = book_of(item)
+    ip = free_list.next()
+    assert ip is not None
+    span = free_list.span_of(ip)
     assert span is not None
     key = Metal3Pool().key_of(("metal", "pool"))
 
-    spec = Metal3Claims().spec(claim(), key, place, span)
+    spec = Metal3Claims().spec(claim(), key, ip, span)
 
     assert key == Metal3Claims().pool_of(claim())
     assert {
@@ -233,7 +233,7 @@ def test_a_claim_shows_its_address_or_the_reason() -> None:
         claim(), address
     )
     assert {"errorMessage": "Exhausted IP Pools: all in use"} == Metal3Claims().failed(
-        claim(), Failure(Problem.EXHAUSTED, "all in use")
+        claim(), ClaimFailure(ClaimProblem.EXHAUSTED, "all in use")
     )
     assert "10.0.0.9" == Metal3Claims().requested(claim(annotations={"ipAddress": "10.0.0.9"}))
     assert "" == Metal3Claims().requested(claim())

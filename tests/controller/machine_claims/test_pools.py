@@ -9,20 +9,22 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, ClusterApiClaims
 from weaveipam.controller.machine_claims.contract import PoolKey
 from weaveipam.controller.machine_claims.metal3 import Metal3Claims
-from weaveipam.controller.machine_claims.pools import Pool, Pools, Use
+from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
 from weaveipam.controller.machine_claims.queue import Age, Claimant
 
 FORM = AddressPool("InClusterIPPool")
 
 
-class Books:
+class RecordingPools:
     """Pools, and the claims that they have called."""
 
     def __init__(self) -> None:
         self.called: list[str] = []
-        self.pools = Pools([FORM], lambda claimant: self.called.append(claimant.key[1]), lambda _: None)
+        self.pools = ClaimPools([FORM], lambda claimant: self.called.append(claimant.key[1]), lambda _: None)
 
-    def pool(self, name: str, *addresses: str, generation: int = 1, prefix: int = 24, **about: Any) -> Pool:
+    def pool(
+        self, name: str, *addresses: str, generation: int = 1, prefix: int = 24, **about: Any
+    ) -> ClaimPool:
         """Creates or changes a pool."""
         pool = self.pools.find(PoolKey(GROUP, FORM.kind.name, "default", name))
         assert pool is not None
@@ -31,33 +33,33 @@ class Books:
         self.pools.note(pool, item, FORM.read(item))
         return pool
 
-    def use(self, pool: Pool, *names: str) -> None:
+    def use(self, pool: ClaimPool, *names: str) -> None:
         """Gives each claim the next address."""
         for name in names:
-            place = self.pools.next(pool)
-            assert place is not None
-            self.pools.use(pool, ("c", ("default", name)), Use(place, name))
+            ip = self.pools.next(pool)
+            assert ip is not None
+            self.pools.use(pool, ("c", ("default", name)), UsedAddress(ip, name))
 
-    def free(self, pool: Pool, name: str) -> None:
+    def free(self, pool: ClaimPool, name: str) -> None:
         """Deletes the address object of a claim."""
         self.pools.free(pool, ("c", ("default", name)))
 
-    def join(self, pool: Pool, *names: str) -> None:
+    def join(self, pool: ClaimPool, *names: str) -> None:
         """Puts claims into the line of a pool. Their age is in the order of the alphabet."""
         for name in names:
             self.pools.join(pool, Age("2026-01-01T00:00:00Z", ord(name), name, claim(name)))
 
-    def wait(self, pool: Pool, *names: str) -> None:
+    def wait(self, pool: ClaimPool, *names: str) -> None:
         """Lets claims wait for a free address."""
         self.join(pool, *names)
         for name in names:
             self.pools.sleep(pool, claim(name))
 
-    def turns(self, pool: Pool, *names: str) -> list[str]:
+    def turns(self, pool: ClaimPool, *names: str) -> list[str]:
         """Those of some claims that may take the next address."""
-        place = self.pools.next(pool)
-        assert place is not None
-        return [name for name in names if self.pools.has_turn(pool, claim(name), place)]
+        ip = self.pools.next(pool)
+        assert ip is not None
+        return [name for name in names if self.pools.has_turn(pool, claim(name), ip)]
 
     def take_called(self) -> list[str]:
         """The claims that were called since the last time."""
@@ -72,149 +74,149 @@ def claim(name: str) -> Claimant:
 
 def test_as_many_claims_are_called_as_addresses_are_free() -> None:
     """The oldest come first, and a called claim that needs no address leaves it to the next one."""
-    books = Books()
-    pool = books.pool("p", "10.0.0.5-10.0.0.6")
-    books.use(pool, "a", "b")
-    books.wait(pool, *"fdce")
+    recording = RecordingPools()
+    pool = recording.pool("p", "10.0.0.5-10.0.0.6")
+    recording.use(pool, "a", "b")
+    recording.wait(pool, *"fdce")
 
-    assert [] == books.take_called()
-    books.free(pool, "a")
-    assert ["c"] == books.take_called()
-    books.pools.leave(claim("c"))
-    assert ["d"] == books.take_called()
-    books.use(pool, "d")
-    books.pools.leave(claim("d"))
-    assert [] == books.take_called()
-    books.pool("p", "10.0.0.5-10.0.0.9", generation=2)
-    assert ["e", "f"] == books.take_called()
+    assert [] == recording.take_called()
+    recording.free(pool, "a")
+    assert ["c"] == recording.take_called()
+    recording.pools.leave(claim("c"))
+    assert ["d"] == recording.take_called()
+    recording.use(pool, "d")
+    recording.pools.leave(claim("d"))
+    assert [] == recording.take_called()
+    recording.pool("p", "10.0.0.5-10.0.0.9", generation=2)
+    assert ["e", "f"] == recording.take_called()
 
 
 def test_no_claim_overtakes_an_older_one() -> None:
     """The order in which they are tried does not matter, and claims with a free address do not wait."""
-    books = Books()
-    pool = books.pool("p", "10.0.0.5-10.0.0.6")
-    books.join(pool, *"dcba")
+    recording = RecordingPools()
+    pool = recording.pool("p", "10.0.0.5-10.0.0.6")
+    recording.join(pool, *"dcba")
 
-    assert ["a", "b"] == books.turns(pool, *"abcd")
-    books.pools.take(pool, claim("a"), AddressRange.of("10.0.0.5"))
-    assert ["b"] == books.turns(pool, *"bcd")
-    books.pools.leave(claim("b"))
-    assert ["c"] == books.turns(pool, *"cd")
+    assert ["a", "b"] == recording.turns(pool, *"abcd")
+    recording.pools.take(pool, claim("a"), AddressRange.of("10.0.0.5"))
+    assert ["b"] == recording.turns(pool, *"bcd")
+    recording.pools.leave(claim("b"))
+    assert ["c"] == recording.turns(pool, *"cd")
 
 
 def test_age_counts_across_overlapping_pools() -> None:
     """A claim of another pool comes first only if it can get the address."""
-    books = Books()
-    one, two = books.pool("one", "10.0.0.5-10.0.0.6"), books.pool("two", "10.0.0.6")
-    books.join(two, "a")
-    books.join(one, "b", "c")
+    recording = RecordingPools()
+    one, two = recording.pool("one", "10.0.0.5-10.0.0.6"), recording.pool("two", "10.0.0.6")
+    recording.join(two, "a")
+    recording.join(one, "b", "c")
 
-    assert ["b", "c"] == books.turns(one, "b", "c")
-    books.use(one, "b")
-    books.pools.leave(claim("b"))
-    assert ([], ["a"]) == (books.turns(one, "c"), books.turns(two, "a"))
+    assert ["b", "c"] == recording.turns(one, "b", "c")
+    recording.use(one, "b")
+    recording.pools.leave(claim("b"))
+    assert ([], ["a"]) == (recording.turns(one, "c"), recording.turns(two, "a"))
 
 
 def test_pools_of_other_address_spaces_share_nothing() -> None:
     """A pool can leave a space and return, with addresses in use."""
-    books = Books()
-    one, two = books.pool("one", "10.0.0.5"), books.pool("two", "10.0.0.5")
-    books.use(one, "a")
-    books.wait(two, "b")
+    recording = RecordingPools()
+    one, two = recording.pool("one", "10.0.0.5"), recording.pool("two", "10.0.0.5")
+    recording.use(one, "a")
+    recording.wait(two, "b")
 
     assert (0, 1) == (two.counts().used, two.counts().shared)
-    books.pools.move(one, "site")
-    assert ["b"] == books.take_called()
-    assert AddressRange.of("10.0.0.5") == books.pools.next(two)
-    assert {"default", "site"} == books.pools.places().keys()
-    books.use(two, "b")
-    books.pools.move(one, "default")
-    books.free(two, "b")
-    assert books.pools.next(two) is None
-    books.free(one, "a")
-    assert AddressRange.of("10.0.0.5") == books.pools.next(two)
+    recording.pools.move(one, "site")
+    assert ["b"] == recording.take_called()
+    assert AddressRange.of("10.0.0.5") == recording.pools.next(two)
+    assert {"default", "site"} == recording.pools.ranges().keys()
+    recording.use(two, "b")
+    recording.pools.move(one, "default")
+    recording.free(two, "b")
+    assert recording.pools.next(two) is None
+    recording.free(one, "a")
+    assert AddressRange.of("10.0.0.5") == recording.pools.next(two)
     assert not one.shared + two.shared
 
 
 def test_overlapping_pools_share_addresses() -> None:
     """The next address of one pool is none that another one has given, until that one is free."""
-    books = Books()
-    one, two = books.pool("one", "10.0.0.5-10.0.0.6"), books.pool("two", "10.0.0.5-10.0.0.6")
-    books.use(one, "a")
-    books.use(two, "b")
+    recording = RecordingPools()
+    one, two = recording.pool("one", "10.0.0.5-10.0.0.6"), recording.pool("two", "10.0.0.5-10.0.0.6")
+    recording.use(one, "a")
+    recording.use(two, "b")
 
-    assert (None, None) == (books.pools.next(one), books.pools.next(two))
-    books.wait(two, "c")
-    books.free(one, "a")
-    assert ["c"] == books.take_called()
-    assert AddressRange.of("10.0.0.5") == books.pools.next(two) == books.pools.next(one)
+    assert (None, None) == (recording.pools.next(one), recording.pools.next(two))
+    recording.wait(two, "c")
+    recording.free(one, "a")
+    assert ["c"] == recording.take_called()
+    assert AddressRange.of("10.0.0.5") == recording.pools.next(two) == recording.pools.next(one)
 
 
 def test_blocked_addresses_are_tried_again() -> None:
     """A pod can have released them. Those of claims stay blocked."""
-    books = Books()
-    pool, other = books.pool("p", "10.0.0.5-10.0.0.6"), books.pool("other", "10.0.0.6")
-    books.use(other, "a")
-    books.pools.take(pool, claim("c"), AddressRange.of("10.0.0.5"))
-    books.pools.block(pool, AddressRange.of("10.0.0.5"))
-    books.pools.settle(pool, claim("c"))
+    recording = RecordingPools()
+    pool, other = recording.pool("p", "10.0.0.5-10.0.0.6"), recording.pool("other", "10.0.0.6")
+    recording.use(other, "a")
+    recording.pools.take(pool, claim("c"), AddressRange.of("10.0.0.5"))
+    recording.pools.block(pool, AddressRange.of("10.0.0.5"))
+    recording.pools.settle(pool, claim("c"))
 
-    assert books.pools.next(pool) is None
-    books.wait(pool, "c")
-    books.pools.unblock()
-    assert ["c"] == books.take_called()
-    books.use(pool, "c")
-    assert books.pools.next(pool) is None
+    assert recording.pools.next(pool) is None
+    recording.wait(pool, "c")
+    recording.pools.unblock()
+    assert ["c"] == recording.take_called()
+    recording.use(pool, "c")
+    assert recording.pools.next(pool) is None
 
 
 def test_a_changed_pool_keeps_what_is_in_use() -> None:
     """Addresses outside of the new ranges are counted, and those that are about to be given are not free."""
-    books = Books()
-    pool = books.pool("p", "10.0.0.5-10.0.0.9")
-    books.use(pool, "a")
-    books.pools.take(pool, claim("b"), AddressRange.of("10.0.0.6"))
-    books.pool("p", "10.0.0.6-10.0.0.9", generation=2)
+    recording = RecordingPools()
+    pool = recording.pool("p", "10.0.0.5-10.0.0.9")
+    recording.use(pool, "a")
+    recording.pools.take(pool, claim("b"), AddressRange.of("10.0.0.6"))
+    recording.pool("p", "10.0.0.6-10.0.0.9", generation=2)
 
     assert (4, 1, 1) == pool.counts()[:3]
     assert {"a": "10.0.0.5"} == pool.counts().holders()
-    assert AddressRange.of("10.0.0.7") == books.pools.next(pool)
-    books.pools.settle(pool, claim("b"))
-    assert AddressRange.of("10.0.0.6") == books.pools.next(pool)
+    assert AddressRange.of("10.0.0.7") == recording.pools.next(pool)
+    recording.pools.settle(pool, claim("b"))
+    assert AddressRange.of("10.0.0.6") == recording.pools.next(pool)
 
 
 def test_claims_wait_for_a_pool() -> None:
     """They are called when its settings change, and not when only its counts do."""
-    books = Books()
-    pool = books.pool("p", "10.0.0.5")
-    books.pools.wait(claim("a"), pool.key)
-    books.pool("p", "10.0.0.5", resourceVersion="9")
+    recording = RecordingPools()
+    pool = recording.pool("p", "10.0.0.5")
+    recording.pools.wait(claim("a"), pool.key)
+    recording.pool("p", "10.0.0.5", resourceVersion="9")
 
-    assert [] == books.take_called()
-    books.pool("p", "10.0.0.5", deletionTimestamp="now")
-    assert ["a"] == books.take_called()
-    books.wait(pool, "b")
-    assert [] == books.take_called()
-    books.pools.note(pool, None)
-    assert ["b"] == books.take_called()
+    assert [] == recording.take_called()
+    recording.pool("p", "10.0.0.5", deletionTimestamp="now")
+    assert ["a"] == recording.take_called()
+    recording.wait(pool, "b")
+    assert [] == recording.take_called()
+    recording.pools.note(pool, None)
+    assert ["b"] == recording.take_called()
 
 
 def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]], int]) -> None:
     """An address is given and freed at the same cost with 10 and with 5,000 others in use."""
     costs = []
     for held in (10, 5_000):
-        books = Books()
-        pool = books.pool("p", "10.0.0.0/8", prefix=8)
-        books.use(pool, *map(str, range(held)))
+        recording = RecordingPools()
+        pool = recording.pool("p", "10.0.0.0/8", prefix=8)
+        recording.use(pool, *map(str, range(held)))
         for number in range(held):
-            books.pools.wait(claim(f"w{number}"), ("cluster", "default", "prod"))
+            recording.pools.wait(claim(f"w{number}"), ("cluster", "default", "prod"))
 
-        def serve(books: Books = books, pool: Pool = pool) -> None:
-            place = books.pools.next(pool)
-            assert place is not None
-            books.pools.take(pool, claim("new"), place)
-            books.use(pool, "new")
-            books.pools.settle(pool, claim("new"))
-            books.free(pool, "new")
+        def serve(recording: RecordingPools = recording, pool: ClaimPool = pool) -> None:
+            ip = recording.pools.next(pool)
+            assert ip is not None
+            recording.pools.take(pool, claim("new"), ip)
+            recording.use(pool, "new")
+            recording.pools.settle(pool, claim("new"))
+            recording.free(pool, "new")
 
         serve()
         costs.append(steps(serve))
@@ -224,14 +226,14 @@ def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]
 
 def test_claims_are_called_when_settings_come_into_force_late() -> None:
     """The daemons can take the addresses of a changed pool long after the change of its object."""
-    books = Books()
-    pool = books.pool("p", "10.0.0.5")
-    books.pool("p", "10.0.0.5", generation=2)
-    books.pools.wait(claim("a"), pool.key)
+    recording = RecordingPools()
+    pool = recording.pool("p", "10.0.0.5")
+    recording.pool("p", "10.0.0.5", generation=2)
+    recording.pools.wait(claim("a"), pool.key)
 
-    books.pool("p", "10.0.0.5-10.0.0.6", generation=2)
+    recording.pool("p", "10.0.0.5-10.0.0.6", generation=2)
 
-    assert ["a"] == books.take_called()
+    assert ["a"] == recording.take_called()
 
 
 def test_a_claim_without_a_spec_has_no_pool() -> None:

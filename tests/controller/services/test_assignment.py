@@ -11,7 +11,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import patches
 from weaveipam.controller.services.address_table import key_for
-from weaveipam.controller.services.assignment import Plan, World, decide
+from weaveipam.controller.services.assignment import ClusterState, ServicePlan, decide
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import Service, reduced
 from weaveipam.controller.services.sources import of_group, of_pool
@@ -40,7 +40,7 @@ class Cluster:
     """Carries out decisions, without a daemon and an API server."""
 
     def __init__(self, pools: Sequence[Object] = (), **groups: Object) -> None:
-        self.world = World(
+        self.state = ClusterState(
             nodes=[AddressRange.of("10.1.0.200"), AddressRange.of("10.3.0.200")], namespaces={"shop": {}}
         )
         self.use(pools, **groups)
@@ -48,8 +48,8 @@ class Cluster:
     def use(self, pools: Sequence[Object] = (), **groups: Object) -> None:
         """Replaces all pools and groups."""
         items = [group(name, spec, age) for age, (name, spec) in enumerate(groups.items())]
-        self.world.catalog = Catalog(items, [of_pool(parse_pool(table)) for table in pools])
-        self.world.ledger.use(self.world.catalog.sources())
+        self.state.catalog = Catalog(items, [of_pool(parse_pool(table)) for table in pools])
+        self.state.table.use(self.state.catalog.sources())
 
     def apply(self, name: str, asks: Mapping[str, Any]) -> str:
         """
@@ -58,7 +58,7 @@ class Cluster:
         Keys with a hyphen, and `addresses`, are annotations of PureLB. Keys with a slash are other ones.
         """
         key = (asks.get("namespace", "shop"), name)
-        before = self.world.ledger.services.get(key)
+        before = self.state.table.services.get(key)
         notes = {k: text for k, text in (before.annotations if before else {}).items() if "allocated" in k}
         notes |= {f"purelb.io/{k}": text for k, text in asks.items() if "-" in k or k == "addresses"}
         notes |= {k: text for k, text in asks.items() if "/" in k}
@@ -66,12 +66,12 @@ class Cluster:
         spec = {"type": "LoadBalancer", "ipFamilies": V4, "ports": [{"port": 80}], **asks}
         item = {"metadata": about, "spec": spec, "status": before.item["status"] if before else {}}
         service = Service(reduced(item))
-        self.world.ledger.note(key, service)
-        plan = decide(service, self.world)
+        self.state.table.note(key, service)
+        plan = decide(service, self.state)
         notes |= patches.metadata_change(service, plan).get("annotations", {})
         about["annotations"] = {k: text for k, text in notes.items() if text}
-        item["status"] = {"loadBalancer": {"ingress": [{"ip": place.address} for place in plan.addresses]}}
-        self.world.ledger.note(key, Service(reduced(item)))
+        item["status"] = {"loadBalancer": {"ingress": [{"ip": ip.address} for ip in plan.addresses]}}
+        self.state.table.note(key, Service(reduced(item)))
         return " ".join([*map(str, plan.addresses), *([plan.wait.reason] if plan.wait else ())])
 
 
@@ -322,7 +322,7 @@ def test_annotations_that_are_removed() -> None:
     notes = {"purelb.io/announcing-IPv4": "node,eth0,10.1.0.1", "purelb.io/re-evaluate": "false"}
     service = Service(reduced({"metadata": {"namespace": "a", "name": "b", "annotations": notes}}))
 
-    change = patches.metadata_change(service, Plan(addresses={}))
+    change = patches.metadata_change(service, ServicePlan(addresses={}))
 
     assert change == {"annotations": {"purelb.io/announcing-IPv4": None}}
 
@@ -331,9 +331,9 @@ def test_the_address_of_a_gateway() -> None:
     """A Service that has it keeps it. Others get it only when it is no longer in use."""
     cluster = Cluster(default=ranges("10.1.0.1-10.1.0.3"))
     cluster.apply("old", {})
-    cluster.world.ledger.note_in_use({AddressRange.of(f"10.1.0.{last}"): "a gateway" for last in (1, 2)})
+    cluster.state.table.note_in_use({AddressRange.of(f"10.1.0.{last}"): "a gateway" for last in (1, 2)})
 
     assert ["10.1.0.1", "10.1.0.3", "Exhausted"] == [cluster.apply(name, {}) for name in ("old", "a", "b")]
     assert "AddressInUse" == cluster.apply("c", {"addresses": "10.1.0.2"})
-    cluster.world.ledger.note_in_use({})
+    cluster.state.table.note_in_use({})
     assert "10.1.0.2" == cluster.apply("b", {})

@@ -50,9 +50,9 @@ def test_the_pause_grows_and_the_contest_ends(ingress: list[Object], said: str) 
     while now < 3600 or contests.judge(service, now).pauses:
         verdict = contests.judge(service, now)
         if verdict.pauses:
-            assert verdict.again_s is not None
-            assert verdict.again_s <= LONGEST_S
-            now += verdict.again_s
+            assert verdict.after_s is not None
+            assert verdict.after_s <= LONGEST_S
+            now += verdict.after_s
         else:
             contests.wrote(service.key, now)
             writes += 1
@@ -71,7 +71,7 @@ def test_one_empty_status_is_no_contest() -> None:
 def test_a_new_leader_ends_the_condition() -> None:
     """It keeps the condition of the earlier leader until the Service has been calm."""
     contests, service = Contests(), state(OURS, {"type": CONTESTED, "message": "two"})
-    assert contests.judge(service, 5.0) == Verdict("two", pauses=False, again_s=CALM_S)
+    assert contests.judge(service, 5.0) == Verdict("two", pauses=False, after_s=CALM_S)
     assert contests.judge(service, 5.0 + CALM_S) == Verdict()
 
 

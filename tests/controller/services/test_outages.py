@@ -15,7 +15,7 @@ from support.machine_claims import DEPLOY
 from weaveipam.client.blocking import Client as HttpClient
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.reconciler import Key
-from weaveipam.controller.services.assignment import Plan
+from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.controller import serve_services
 from weaveipam.controller.services.outages import OUTAGE_S, Outages
 from weaveipam.controller.services.patches import CONDITION
@@ -36,7 +36,7 @@ def answer(reason: str) -> list[dict[str, Any]]:
 def messages(outages: Outages, *conditions: dict[str, str]) -> list[str]:
     """Those of the conditions for a Service that has these now."""
     item = {"metadata": {"namespace": "default", "name": "web"}, "status": {"conditions": conditions}}
-    plan = Plan(addresses={AddressRange.of(ADDRESS): None})
+    plan = ServicePlan(addresses={AddressRange.of(ADDRESS): None})
     outages.complete(Service(item), plan)
     return [condition.message for condition in plan.conditions]
 

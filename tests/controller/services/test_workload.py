@@ -36,7 +36,7 @@ def problems(items: Sequence[Object], keys: Mapping[str, str]) -> Iterator[str]:
             yield f"{first.name} and {second.name} have the same address"
     usable = {f"192.0.2.{last}" for last in range(3, 9)}
     used = {address for item in items for address in addresses_of(item)}
-    allowed = {key_for(service, place) for service in services for place in service.addresses}
+    allowed = {key_for(service, ip) for service in services for ip in service.addresses}
     yield from (f"{key} is allocated for nobody" for key, text in keys.items() if text not in used)
     yield from (
         f"{key} is allocated for another Service"

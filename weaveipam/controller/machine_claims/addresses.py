@@ -10,7 +10,7 @@ from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for
-from weaveipam.controller.machine_claims.pools import Pool, Use
+from weaveipam.controller.machine_claims.pools import ClaimPool, UsedAddress
 from weaveipam.controller.machine_claims.queue import Claimant
 from weaveipam.controller.machine_claims.shared import Shared
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError, key_of
@@ -27,9 +27,9 @@ CREATED_FOR = "weaveipam.io/created-for"
 
 
 class _Noted(NamedTuple):
-    pool: Pool
+    pool: ClaimPool
     claim: Key
-    use: Use
+    use: UsedAddress
 
 
 class Addresses:
@@ -72,7 +72,7 @@ class Addresses:
         keys = tuple(self._of_claims.get(claim, ()))
         if len(keys) > 1:
             held = self._shared.allocations.held.get(key_for(self.form.name, claim))
-            keys = tuple(key for key in keys if held and self._noted[key].use.place == held.place) or keys
+            keys = tuple(key for key in keys if held and self._noted[key].use.ip == held.ip) or keys
         items = [self.objects.objects[key] for key in keys]
         return min(items, key=lambda item: item["metadata"]["creationTimestamp"], default=None)
 
@@ -136,7 +136,7 @@ class Addresses:
 
     def _is_allocated(self, noted: _Noted) -> bool:
         key = key_for(self.form.name, noted.claim)
-        return self._shared.allocations.has_only(key, noted.use.place, noted.pool.network)
+        return self._shared.allocations.has_only(key, noted.use.ip, noted.pool.network)
 
     def _read(self, item: Object) -> _Noted | None:
         """What an object says. None: it is gone, or does not belong to a pool that this controller serves."""
@@ -145,11 +145,11 @@ class Addresses:
             return None
         address, length = self.form.address_of(item)
         try:
-            place = AddressRange.of(address, length if pool.form.gives_blocks else None)
+            ip = AddressRange.of(address, length if pool.form.gives_blocks else None)
         except ValueError:
             return None
         claim = self.form.claim_of(item)
-        return _Noted(pool, claim, Use(place, claim[1]))
+        return _Noted(pool, claim, UsedAddress(ip, claim[1]))
 
     def _see(self, key: Key) -> None:
         """Notes an object at once, so that no other claim gets its address while many objects are created."""
@@ -172,11 +172,11 @@ class Addresses:
             return None  # the claim has another one, and this one ends with it
         if noted.pool.shared and not self._is_allocated(noted):
             # If a claim of another pool has the address, this one takes over at once after its deletion.
-            self._shared.pools.wait(Claimant(self.form.name, noted.claim), (noted.pool.key, noted.use.place))
+            self._shared.pools.wait(Claimant(self.form.name, noted.claim), (noted.pool.key, noted.use.ip))
         try:
             await self._secure(noted)
         except TakenError as error:
-            event = Event("AddressInUse", f"somebody else has {noted.use.place}, too: {error}")
+            event = Event("AddressInUse", f"somebody else has {noted.use.ip}, too: {error}")
             await self._shared.recorder.record(self.form.addresses, item, event)
             return TAKEN_S
         return None
@@ -188,7 +188,7 @@ class Addresses:
         Raises TakenError if somebody else has the address.
         """
         key = key_for(self.form.name, noted.claim)
-        await self._shared.allocations.keep(key, noted.use.place, noted.pool.network)
+        await self._shared.allocations.keep(key, noted.use.ip, noted.pool.network)
 
     async def confirm(self, item: Object, claim: Object) -> None:
         """
@@ -207,22 +207,22 @@ class Addresses:
         except TakenError:
             is_new = (item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"]
             # No other program gives an address twice from one pool.
-            if is_new or noted.pool.places().count(noted.use.place) > 1:
+            if is_new or noted.pool.ips().count(noted.use.ip) > 1:
                 raise
 
-    def place_of(self, item: Object) -> AddressRange:
+    def ip_of(self, item: Object) -> AddressRange:
         """The address in an object. Raises RepeatError if the object is gone."""
         if (noted := self._noted.get(key_of(item))) is None:
             raise RepeatError
-        return noted.use.place
+        return noted.use.ip
 
-    async def create(self, claim: Object, pool: Pool, place: AddressRange) -> Object | None:
+    async def create(self, claim: Object, pool: ClaimPool, ip: AddressRange) -> Object | None:
         """
         Creates the object for an address of a claim, and returns it. If the claim has one, returns that.
 
         Returns None if another claim has an object of this name. Raises RepeatError if it is gone already.
         """
-        span = pool.book.span_of(place)
+        span = pool.free_list.span_of(ip)
         if span is None or pool.item is None:
             raise RepeatError  # the pool was changed just now
         about = claim["metadata"]
@@ -230,12 +230,12 @@ class Addresses:
             "apiVersion": self.form.addresses.api_version,
             "kind": self.form.addresses.name,
             "metadata": {
-                "name": pool.form.address_name(pool.item, claim, place),
+                "name": pool.form.address_name(pool.item, claim, ip),
                 "namespace": about["namespace"],
                 "annotations": {CREATED_FOR: about["uid"]},
                 **self._metadata(claim, pool, {}),
             },
-            "spec": self.form.spec(claim, pool.key, place, span),
+            "spec": self.form.spec(claim, pool.key, ip, span),
         }
         client = self._shared.client
         try:
@@ -248,7 +248,7 @@ class Addresses:
                 raise RepeatError from None  # it is being deleted
         return self._wrote(item)
 
-    async def complete(self, item: Object, claim: Object, pool: Pool) -> Object:
+    async def complete(self, item: Object, claim: Object, pool: ClaimPool) -> Object:
         """
         Adds the finalizer, owners and labels to an object that somebody else has created or moved.
 
@@ -264,7 +264,7 @@ class Addresses:
         )
         return self._wrote(changed)
 
-    def _metadata(self, claim: Object, pool: Pool, about: Object) -> dict[str, Any]:
+    def _metadata(self, claim: Object, pool: ClaimPool, about: Object) -> dict[str, Any]:
         """What the metadata of an object must contain, beside what it has."""
         assert pool.item is not None, "the caller has checked it"
         finalizer = pool.form.address_finalizers[self.form.name]

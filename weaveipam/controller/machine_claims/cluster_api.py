@@ -21,13 +21,13 @@ from ring.address import (
 )
 from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.controller.machine_claims.contract import (
+    ClaimFailure,
     ClaimFormat,
+    ClaimProblem,
     Counts,
-    Failure,
     Offer,
     PoolFormat,
     PoolKey,
-    Problem,
 )
 from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Kind, Object
@@ -43,8 +43,8 @@ COUNT_MAX = 2**63 - 1
 BLOCK_LENGTH = 64
 """The prefix length of the blocks of a prefix pool that names none."""
 
-_REASONS = {Problem.EXHAUSTED: "PoolExhausted", Problem.POOL_MISSING: "PoolNotReady"} | {
-    Problem.POOL_NOT_READY: "PoolNotReady"
+_REASONS = {ClaimProblem.EXHAUSTED: "PoolExhausted", ClaimProblem.POOL_MISSING: "PoolNotReady"} | {
+    ClaimProblem.POOL_NOT_READY: "PoolNotReady"
 }
 
 
@@ -69,11 +69,11 @@ class ClusterApiClaims(ClaimFormat):
     def cluster_of(self, claim: Object) -> str:  # noqa: D102 - as in the base class
         return claim["spec"].get("clusterName") or super().cluster_of(claim)
 
-    def spec(self, claim: Object, pool: PoolKey, place: AddressRange, span: Span) -> dict[str, Any]:  # noqa: D102 - as in the base class
+    def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:  # noqa: D102 - as in the base class
         return {
             "claimRef": {"name": claim["metadata"]["name"]},
             "poolRef": {"apiGroup": pool.group, "kind": pool.kind, "name": pool.name},
-            "address": place.address,
+            "address": ip.address,
             "prefix": span.prefix_length,
             **({"gateway": span.gateway} if span.gateway else {}),
         }
@@ -83,7 +83,7 @@ class ClusterApiClaims(ClaimFormat):
         ready = Condition("Ready", is_true=True, reason="Allocated", message=message)
         return {**self._status(claim, ready), "addressRef": {"name": address["metadata"]["name"]}}
 
-    def failed(self, claim: Object, failure: Failure) -> dict[str, Any]:  # noqa: D102 - as in the base class
+    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:  # noqa: D102 - as in the base class
         reason = _REASONS.get(failure.problem, "AllocationFailed")
         ready = Condition("Ready", is_true=False, reason=reason, message=failure.message)
         return self._status(claim, ready)

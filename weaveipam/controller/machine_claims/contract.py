@@ -41,7 +41,7 @@ class PoolKey(NamedTuple):
     name: str
 
 
-class Problem(Enum):
+class ClaimProblem(Enum):
     """Why a claim has no address."""
 
     POOL_MISSING = auto()
@@ -64,10 +64,10 @@ class Problem(Enum):
     """The daemon has refused."""
 
 
-class Failure(NamedTuple):
+class ClaimFailure(NamedTuple):
     """Why a claim has no address. The engine tries again when that may have changed."""
 
-    problem: Problem
+    problem: ClaimProblem
     message: str
     """A sentence for people."""
 
@@ -138,7 +138,7 @@ class ClaimFormat(ABC):
         return label_of(claim, CLUSTER_LABEL)
 
     @abstractmethod
-    def spec(self, claim: Object, pool: PoolKey, place: AddressRange, span: Span) -> dict[str, Any]:
+    def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:
         """The `spec` of the address object for a claim."""
 
     @abstractmethod
@@ -146,7 +146,7 @@ class ClaimFormat(ABC):
         """The `status` of a claim that has an address."""
 
     @abstractmethod
-    def failed(self, claim: Object, failure: Failure) -> dict[str, Any]:
+    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
         """The `status` of a claim that waits for an address."""
 
 
@@ -202,7 +202,7 @@ class PoolFormat(ABC):
         """
         return {}
 
-    def address_name(self, item: Object, claim: Object, place: AddressRange) -> str:  # noqa: ARG002 - for other contracts
+    def address_name(self, item: Object, claim: Object, ip: AddressRange) -> str:  # noqa: ARG002 - for other contracts
         """The name of the object for an address of a pool."""
         return str(claim["metadata"]["name"])
 

@@ -22,7 +22,7 @@ from weaveipam.controller.machine_claims import cluster_api, metal3, spaces
 from weaveipam.controller.machine_claims.addresses import Addresses
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, claim_for, owner
 from weaveipam.controller.machine_claims.pool_objects import PoolObjects
-from weaveipam.controller.machine_claims.pools import Pool, Pools
+from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.machine_claims.queue import Claimant
 from weaveipam.controller.machine_claims.reconciler import Engine, topic_of
 from weaveipam.controller.machine_claims.shared import Shared, always
@@ -138,11 +138,11 @@ class Serving:
         self._namespaces = Reconciler(client, NAMESPACES, self._note_namespace, log, keep=_reduced)
         self._clusters = Reconciler(client, clusters or CLUSTERS, self._note_cluster, log, keep=_reduced)
         self._cluster_kind = clusters
-        books = Pools(pools, self._again, self._count)
+        recording = ClaimPools(pools, self._again, self._count)
         allocations = Allocations(
-            daemon, "claims", lambda: books.places().get(DEFAULT_NETWORK, {}), apart=self._apart
+            daemon, "claims", lambda: recording.ranges().get(DEFAULT_NETWORK, {}), apart=self._apart
         )
-        self._shared = Shared(client, recorder, log, allocations, books, self._again, still_leads)
+        self._shared = Shared(client, recorder, log, allocations, recording, self._again, still_leads)
         self._pools = {
             form.kind.name: PoolObjects(self._shared, form, self._owner, self._locate) for form in pools
         }
@@ -233,7 +233,7 @@ class Serving:
     def _again(self, claimant: Claimant) -> None:
         self._engines[claimant.contract].again(claimant.key)
 
-    def _count(self, pool: Pool) -> None:
+    def _count(self, pool: ClaimPool) -> None:
         self._pools[pool.key.kind].count((pool.key.namespace, pool.key.name))
 
     async def _note_cluster(self, key: Key) -> None:
@@ -245,7 +245,7 @@ class Serving:
         for objects in self._pools.values():
             objects.note_namespace(key[1])
 
-    def _locate(self, pool: Pool, item: Object | None) -> None:
+    def _locate(self, pool: ClaimPool, item: Object | None) -> None:
         """Puts a pool into its address space. The daemons then allocate its addresses there."""
         namespace = self._namespaces.objects.get(("", pool.key.namespace))
         network = spaces.network_of(pool.key, item, namespace, self._separation)
@@ -255,8 +255,8 @@ class Serving:
                 self._addresses[contract].objects.again(key)
 
     def _apart(self) -> dict[str, AddressSet]:
-        places = self._shared.pools.places()
-        return {network: places[network] for network in places if network != DEFAULT_NETWORK}
+        ips = self._shared.pools.ranges()
+        return {network: ips[network] for network in ips if network != DEFAULT_NETWORK}
 
     def _owner(self, cluster: Key) -> dict[str, Any] | None:
         item = self._clusters.objects.get(cluster)

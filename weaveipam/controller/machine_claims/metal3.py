@@ -18,13 +18,13 @@ from ring.address import Family, Range, format_address, parse_address
 from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.controller.machine_claims.contract import (
     CLUSTER_LABEL,
+    ClaimFailure,
     ClaimFormat,
+    ClaimProblem,
     Counts,
-    Failure,
     Offer,
     PoolFormat,
     PoolKey,
-    Problem,
     owner,
 )
 from weaveipam.controller.reconciler import Key
@@ -45,13 +45,13 @@ _RANDOM_MAX = 2**63 - 1
 """Addresses in one range of a pool with random addresses."""
 
 _MESSAGES = {
-    Problem.EXHAUSTED: "Exhausted IP Pools",
-    Problem.INVALID_REQUEST: "Invalid ipAddress annotation",
-    Problem.REQUEST_CONFLICT: "PreAllocation and requested ip address are conflicting",
-    Problem.IN_USE: "Requested IP not available",
-    Problem.OUT_OF_RANGE: "Pre-allocated IP out of bounds",
-    Problem.FAILED: "Failed to create associated IPAddress object",
-    Problem.OBJECT_REFUSED: "Failed to create associated IPAddress object",
+    ClaimProblem.EXHAUSTED: "Exhausted IP Pools",
+    ClaimProblem.INVALID_REQUEST: "Invalid ipAddress annotation",
+    ClaimProblem.REQUEST_CONFLICT: "PreAllocation and requested ip address are conflicting",
+    ClaimProblem.IN_USE: "Requested IP not available",
+    ClaimProblem.OUT_OF_RANGE: "Pre-allocated IP out of bounds",
+    ClaimProblem.FAILED: "Failed to create associated IPAddress object",
+    ClaimProblem.OBJECT_REFUSED: "Failed to create associated IPAddress object",
 }
 """What Metal3 writes. Programs of its users may look for it."""
 
@@ -72,12 +72,12 @@ class Metal3Claims(ClaimFormat):
         """Namespace and name of the claim."""
         return address["metadata"]["namespace"], _name(address, "claim")
 
-    def spec(self, claim: Object, pool: PoolKey, place: AddressRange, span: Span) -> dict[str, Any]:
+    def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:
         """The address with the settings of its range."""
         space = claim["metadata"]["namespace"]
         settings = {"prefix": span.prefix_length, "gateway": span.gateway, "dnsServers": list(span.dns)}
         return {
-            "address": place.address,
+            "address": ip.address,
             "pool": {"name": pool.name, "namespace": space},
             "claim": {"name": claim["metadata"]["name"], "namespace": space},
             **{key: value for key, value in settings.items() if value},
@@ -88,11 +88,11 @@ class Metal3Claims(ClaimFormat):
         about = address["metadata"]
         return {"address": {"name": about["name"], "namespace": about["namespace"]}}
 
-    def failed(self, claim: Object, failure: Failure) -> dict[str, Any]:
+    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
         """The reason. Metal3's machines show it, and look again later."""
         problem = failure.problem
-        if problem is Problem.OUT_OF_RANGE and self.requested(claim):
-            problem = Problem.IN_USE  # the other message is about pre-allocated addresses
+        if problem is ClaimProblem.OUT_OF_RANGE and self.requested(claim):
+            problem = ClaimProblem.IN_USE  # the other message is about pre-allocated addresses
         known = _MESSAGES.get(problem)
         return {"errorMessage": f"{known}: {failure.message}" if known else failure.message}
 
@@ -154,9 +154,9 @@ class Metal3Pool(PoolFormat):
         ]
         return {"labels": labels, "ownerReferences": [*owners, cluster]}
 
-    def address_name(self, item: Object, claim: Object, place: AddressRange) -> str:  # noqa: ARG002 - as in the base
+    def address_name(self, item: Object, claim: Object, ip: AddressRange) -> str:  # noqa: ARG002 - as in the base
         """The prefix and the address, such as `prefix-192-168-0-10`."""
-        address = place.address.replace(".", "-").replace(":", "-")
+        address = ip.address.replace(".", "-").replace(":", "-")
         return f"{item['spec']['namePrefix']}-{address}".rstrip("-")
 
     def labels(self, claim: Object) -> dict[str, str]:
@@ -177,22 +177,22 @@ def _misplaced(
 ) -> Iterator[tuple[str, bool]]:
     """What is wrong with pre-allocated addresses, and whether Metal3 accepts it."""
     claims: dict[AddressRange, str] = {}
-    for claim, place in kept.items():
-        text = f"preAllocations.{claim}: {place.address}"
-        if place in claims:
-            yield f"{text} is kept for {claims[place]}, too. Choose another address", False
-        claims.setdefault(place, claim)
-        ranges = (addresses for span in spans if span.family is place.family for addresses in span.ranges)
-        if not any(addresses.covers(place.addresses) for addresses in ranges):
-            is_accepted = any(_accepts(entry, place) for entry in spec.get("pools") or ())
+    for claim, ip in kept.items():
+        text = f"preAllocations.{claim}: {ip.address}"
+        if ip in claims:
+            yield f"{text} is kept for {claims[ip]}, too. Choose another address", False
+        claims.setdefault(ip, claim)
+        ranges = (addresses for span in spans if span.family is ip.family for addresses in span.ranges)
+        if not any(addresses.covers(ip.addresses) for addresses in ranges):
+            is_accepted = any(_accepts(entry, ip) for entry in spec.get("pools") or ())
             yield f"{text} is in no range of the pool. Add a range with it", is_accepted
 
 
-def _accepts(entry: Mapping[str, Any], place: AddressRange) -> bool:
+def _accepts(entry: Mapping[str, Any], ip: AddressRange) -> bool:
     """Whether Metal3 accepts a pre-allocated address because of this range, even if no claim can get it."""
     if not any(entry.get(key) for key in ("start", "end", "subnet")):
         return False
-    family, address = place.family, place.addresses.start
+    family, address = ip.family, ip.addresses.start
     try:
         start = parse_address(entry["start"]) if entry.get("start") else (family, 0)
         end = parse_address(entry["end"]) if entry.get("end") else (family, family.size)

@@ -8,7 +8,7 @@ from typing import Any
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.contract import PoolFormat, is_paused
-from weaveipam.controller.machine_claims.pools import Pool
+from weaveipam.controller.machine_claims.pools import ClaimPool
 from weaveipam.controller.machine_claims.shared import Shared
 from weaveipam.controller.pool_cache import WAITS, change_waits, refusal_of
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError
@@ -48,7 +48,7 @@ class PoolObjects:
         shared: Shared,
         form: PoolFormat,
         cluster: Callable[[Key], dict[str, Any] | None],
-        locate: Callable[[Pool, Object], None],
+        locate: Callable[[ClaimPool, Object], None],
     ) -> None:
         self.form = form
         self.objects = Reconciler(shared.client, form.kind, self._handle, shared.log, at_once=4)
@@ -94,7 +94,7 @@ class PoolObjects:
         namespace = item["metadata"].get("namespace", "")
         return self.form.metadata(item, self._cluster((namespace, self.form.cluster_of(item))))
 
-    def _pool(self, key: Key) -> Pool:
+    def _pool(self, key: Key) -> ClaimPool:
         pool = self._shared.pools.find(self.form.key_of(key))
         assert pool is not None, "the engine knows this kind"
         return pool
@@ -147,31 +147,31 @@ class PoolObjects:
             raise RepeatError
         return None
 
-    async def _write(self, pool: Pool, item: Object, error: str, waits: Condition | None = None) -> None:
+    async def _write(self, pool: ClaimPool, item: Object, error: str, waits: Condition | None = None) -> None:
         """Writes the counts, and whether the settings are in force, or that their change `waits`."""
         conditions = with_conditions(item, waits or _readiness(pool, item, error))
         status = {**self.form.status(item, pool.counts()), "conditions": conditions}
         self.objects.wrote(await write_status(self._shared.client, self.form.kind, item, status))
 
-    async def _end(self, pool: Pool, item: Object) -> float | None:
+    async def _end(self, pool: ClaimPool, item: Object) -> float | None:
         """Lets a deleted pool go when no address refers to it."""
         self._shared.pools.note(pool, item, error=pool.error)
-        if places := pool.places():
-            await self._write(pool, item, refusals.needed(self.form, item, places))
+        if ips := pool.ips():
+            await self._write(pool, item, refusals.needed(self.form, item, ips))
             # Nobody says when a daemon has released the last address.
             return None if pool.addresses else COUNT_S
         await write_finalizer(self._shared.client, self.form.kind, item, self.form.finalizer, is_there=False)
         return None
 
 
-def _readiness(pool: Pool, item: Object, error: str) -> Condition:
+def _readiness(pool: ClaimPool, item: Object, error: str) -> Condition:
     """Whether claims get addresses of a pool."""
     if error:
         return Condition("Ready", is_true=False, reason="NotReady", message=error)
     if pool.offer.flaws:
         message = f"{'; '.join(pool.offer.flaws)}. Claims get the other addresses"
         return Condition("Ready", is_true=False, reason="Incomplete", message=message)
-    if not pool.book.total:
+    if not pool.free_list.total:
         message = "; ".join(pool.offer.notes) or "the pool has no addresses. Add some"
         return Condition("Ready", is_true=False, reason="Empty", message=message)
     message = "claims get addresses of this pool"
@@ -180,6 +180,6 @@ def _readiness(pool: Pool, item: Object, error: str) -> Condition:
     if pool.shared:
         message += f". {refusals.sharing(pool)}"
     if pool.outside:
-        places = [use.place for use in pool.addresses.values() if pool.book.span_of(use.place) is None]
-        message += f". {refusals.missing(pool.form, item, places)}"
+        ips = [use.ip for use in pool.addresses.values() if pool.free_list.span_of(use.ip) is None]
+        message += f". {refusals.missing(pool.form, item, ips)}"
     return Condition("Ready", is_true=True, reason="Ready", message=message)

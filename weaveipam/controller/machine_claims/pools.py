@@ -13,7 +13,7 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Family, Range, union
-from weaveipam.controller.free_list import AddressRange, Book
+from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
 from weaveipam.controller.machine_claims.queue import Age, Claimant, Line
 from weaveipam.controller.pools.spec import AddressSet
@@ -25,15 +25,15 @@ Holder: TypeAlias = tuple[str, Key]
 """An address object: the name of the `ClaimFormat`, and the object's namespace and name."""
 
 
-class Use(NamedTuple):
+class UsedAddress(NamedTuple):
     """An address that an object has."""
 
-    place: AddressRange
+    ip: AddressRange
     claim: str
     """The name of the claim."""
 
 
-class Pool:
+class ClaimPool:
     """One pool object. It can also be missing, while claims or addresses refer to it."""
 
     def __init__(self, form: PoolFormat, key: PoolKey) -> None:
@@ -48,17 +48,17 @@ class Pool:
         """The next settings, while the daemons are told their addresses."""
         self.error = ""
         """Why the pool gives out no addresses; empty if it does."""
-        self.book = Book()
-        self.addresses: dict[Holder, Use] = {}
+        self.free_list = FreeList()
+        self.addresses: dict[Holder, UsedAddress] = {}
         self.outside = 0
         """How many of them are not in the pool."""
         self.taking: dict[Claimant, AddressRange] = {}
         """Addresses that claims are about to get."""
         self.blocked: dict[AddressRange, None] = {}
         """Addresses that nobody can get from this pool now, although no object of the pool has them."""
-        self.neighbours: dict[Pool, None] = {}
+        self.neighbours: dict[ClaimPool, None] = {}
         """The other pools of its address space that have some of its addresses."""
-        self.shared: Counter[Pool] = Counter()
+        self.shared: Counter[ClaimPool] = Counter()
         """How many addresses of this pool each of them uses. The book holds these, too."""
         self.line = Line()
 
@@ -72,33 +72,35 @@ class Pool:
 
         def holders() -> dict[str, str]:
             uses = sorted(self.addresses.values(), key=lambda use: use.claim)
-            return {use.claim: use.place.address for use in uses}
+            return {use.claim: use.ip.address for use in uses}
 
-        elsewhere = {place for other in self.shared for place in other.places()}
+        elsewhere = {ip for other in self.shared for ip in other.ips()}
         if elsewhere:
-            elsewhere -= {use.place for use in self.addresses.values()}
-        shared = sum(self.book.span_of(place) is not None for place in elsewhere)
-        return Counts(self.book.total, len(self.addresses), self.outside, holders, shared)
+            elsewhere -= {use.ip for use in self.addresses.values()}
+        shared = sum(self.free_list.span_of(ip) is not None for ip in elsewhere)
+        return Counts(self.free_list.total, len(self.addresses), self.outside, holders, shared)
 
-    def places(self) -> list[AddressRange]:
+    def ips(self) -> list[AddressRange]:
         """The addresses that its objects have, and those that its claims are about to get."""
-        return [*(use.place for use in self.addresses.values()), *self.taking.values()]
+        return [*(use.ip for use in self.addresses.values()), *self.taking.values()]
 
-    def offers(self, place: AddressRange) -> bool:
+    def offers(self, ip: AddressRange) -> bool:
         """Whether any claim of this pool could get an address now."""
         return (
-            bool(self.book.span_of(place)) and not self.book.is_held(place) and not self.book.is_kept(place)
+            bool(self.free_list.span_of(ip))
+            and not self.free_list.is_held(ip)
+            and not self.free_list.is_kept(ip)
         )
 
 
-class Pools:
+class ClaimPools:
     """All pools of all contracts."""
 
     def __init__(
         self,
         forms: Iterable[PoolFormat],
         again: Callable[[Claimant], None],
-        counted: Callable[[Pool], None],
+        counted: Callable[[ClaimPool], None],
         chance: random.Random | None = None,
     ) -> None:
         """
@@ -110,7 +112,7 @@ class Pools:
             counted: Gets each pool whose counts have changed.
             chance: Chooses addresses of pools that want random ones.
         """
-        self.all: dict[PoolKey, Pool] = {}
+        self.all: dict[PoolKey, ClaimPool] = {}
         """They stay when their objects are deleted, because claims can refer to them."""
         self._forms = {(form.kind.group, form.kind.name): form for form in forms}
         self._again = again
@@ -119,20 +121,20 @@ class Pools:
         self._used: Counter[tuple[str, AddressRange]] = Counter()
         """The addresses of all objects, each with its network."""
         self._waiting: dict[Hashable, dict[Claimant, None]] = {}
-        self._lines: dict[Claimant, Pool] = {}
+        self._lines: dict[Claimant, ClaimPool] = {}
         """The pool in whose line each claim is."""
 
-    def find(self, reference: PoolKey) -> Pool | None:
+    def find(self, reference: PoolKey) -> ClaimPool | None:
         """The pool that a claim or an address refers to. None: another program serves pools of this kind."""
         form = self._forms.get((reference.group, reference.kind))
         if form is None:
             return None
         key = reference._replace(namespace="") if form.is_global else reference
         if key not in self.all:
-            self.all[key] = Pool(form, key)
+            self.all[key] = ClaimPool(form, key)
         return self.all[key]
 
-    def note(self, pool: Pool, item: Object | None, offer: Offer | None = None, error: str = "") -> None:
+    def note(self, pool: ClaimPool, item: Object | None, offer: Offer | None = None, error: str = "") -> None:
         """
         Notes the present state of a pool object, and calls claims that may get an address now.
 
@@ -155,50 +157,50 @@ class Pools:
             self.wake(pool.key)
         self.call(pool)
 
-    def move(self, pool: Pool, network: str) -> None:
+    def move(self, pool: ClaimPool, network: str) -> None:
         """Puts a pool with all its addresses into another address space."""
         for use in pool.addresses.values():
-            self._unuse(pool.network, use.place)
-            self._used[network, use.place] += 1
+            self._unuse(pool.network, use.ip)
+            self._used[network, use.ip] += 1
         pool.network = network
         self._open(pool, pool.offer)
         self.wake(pool.key)
         self.call(pool)
 
-    def _open(self, pool: Pool, offer: Offer) -> None:
+    def _open(self, pool: ClaimPool, offer: Offer) -> None:
         """Begins a new book for the settings of a pool."""
-        places, before = pool.places(), pool.neighbours
+        ips, before = pool.ips(), pool.neighbours
         for other in before:
             del other.neighbours[pool]
-            for place in places:
-                self._unshare(other, pool, place)
+            for ip in ips:
+                self._unshare(other, pool, ip)
         chance = self._chance if offer.is_random else None
         pool.offer, pool.neighbours, pool.shared, pool.blocked = offer, {}, Counter(), {}
-        pool.book = Book(offer.spans, block=offer.block, kept=offer.kept.values(), chance=chance)
-        for place in places:
-            pool.book.hold(place)
-        pool.outside = sum(pool.book.span_of(use.place) is None for use in pool.addresses.values())
+        pool.free_list = FreeList(offer.spans, block=offer.block, kept=offer.kept.values(), chance=chance)
+        for ip in ips:
+            pool.free_list.hold(ip)
+        pool.outside = sum(pool.free_list.span_of(use.ip) is None for use in pool.addresses.values())
         ranges = [(span.family, addresses) for span in offer.spans for addresses in span.ranges]
         for other in self.all.values():
             is_near = other is not pool and other.network == pool.network
-            if is_near and any(other.book.meets(*addresses) for addresses in ranges):
+            if is_near and any(other.free_list.meets(*addresses) for addresses in ranges):
                 pool.neighbours[other] = other.neighbours[pool] = None
-                for place in places:
-                    self._share(other, pool, place)
-                for place in other.places():
-                    self._share(pool, other, place)
+                for ip in ips:
+                    self._share(other, pool, ip)
+                for ip in other.ips():
+                    self._share(pool, other, ip)
         for other in before:
             self.call(other)
         for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
             self._again(claimant)  # it needs no free address
 
-    def places(self) -> dict[str, AddressSet]:
+    def ranges(self) -> dict[str, AddressSet]:
         """By network: all addresses of pools, and those of objects that are in no pool."""
         found: dict[str, dict[Family, list[Range]]] = {}
         for pool in self.all.values():
             spans = (*pool.offer.spans, *(pool.coming.spans if pool.coming else ()))
             ranges = [(span.family, addresses) for span in spans for addresses in span.ranges]
-            ranges += [use.place for use in pool.addresses.values()] if pool.outside else ()
+            ranges += [use.ip for use in pool.addresses.values()] if pool.outside else ()
             for family, addresses in ranges:
                 found.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
         return {
@@ -206,94 +208,94 @@ class Pools:
             for network, families in found.items()
         }
 
-    def use(self, pool: Pool, holder: Holder, use: Use) -> None:
+    def use(self, pool: ClaimPool, holder: Holder, use: UsedAddress) -> None:
         """Notes that an object has an address of a pool."""
         self.free(pool, holder)
         pool.addresses[holder] = use
-        pool.outside += pool.book.span_of(use.place) is None
-        self._hold(pool, use.place)
-        self._used[pool.network, use.place] += 1
+        pool.outside += pool.free_list.span_of(use.ip) is None
+        self._hold(pool, use.ip)
+        self._used[pool.network, use.ip] += 1
         self._counted(pool)
 
-    def free(self, pool: Pool, holder: Holder) -> None:
+    def free(self, pool: ClaimPool, holder: Holder) -> None:
         """Notes that an address object is gone, and calls claims that can get the address."""
         use = pool.addresses.pop(holder, None)
         if use is None:
             return
-        pool.outside -= pool.book.span_of(use.place) is None
-        self._unuse(pool.network, use.place)
-        self._release(pool, use.place)
+        pool.outside -= pool.free_list.span_of(use.ip) is None
+        self._unuse(pool.network, use.ip)
+        self._release(pool, use.ip)
         self._counted(pool)
 
-    def _unuse(self, network: str, place: AddressRange) -> None:
-        self._used[network, place] -= 1
-        if not self._used[network, place]:
-            del self._used[network, place]
+    def _unuse(self, network: str, ip: AddressRange) -> None:
+        self._used[network, ip] -= 1
+        if not self._used[network, ip]:
+            del self._used[network, ip]
 
-    def next(self, pool: Pool, avoid: AddressSet | None = None) -> AddressRange | None:
+    def next(self, pool: ClaimPool, avoid: AddressSet | None = None) -> AddressRange | None:
         """The next free address of a pool, which no object of another pool has, and not one of `avoid`."""
-        while (place := pool.book.next(avoid)) is not None and (pool.network, place) in self._used:
-            self.block(pool, place)  # the other pool no longer contains it
-        return place
+        while (ip := pool.free_list.next(avoid)) is not None and (pool.network, ip) in self._used:
+            self.block(pool, ip)  # the other pool no longer contains it
+        return ip
 
-    def take(self, pool: Pool, claimant: Claimant, place: AddressRange) -> None:
+    def take(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> None:
         """Keeps an address for a claim until `settle`."""
-        pool.taking[claimant] = place
-        self._hold(pool, place)
+        pool.taking[claimant] = ip
+        self._hold(pool, ip)
 
-    def settle(self, pool: Pool, claimant: Claimant) -> None:
+    def settle(self, pool: ClaimPool, claimant: Claimant) -> None:
         """Ends `take`. If no object has the address by now, others can get it."""
-        place = pool.taking.pop(claimant, None)
-        if place is not None:
-            self._release(pool, place)
+        ip = pool.taking.pop(claimant, None)
+        if ip is not None:
+            self._release(pool, ip)
 
-    def block(self, pool: Pool, place: AddressRange) -> None:
+    def block(self, pool: ClaimPool, ip: AddressRange) -> None:
         """Marks an address as in use elsewhere. `next` skips it until `unblock`."""
-        if place not in pool.blocked:
-            pool.book.hold(place)
-            pool.blocked[place] = None
+        if ip not in pool.blocked:
+            pool.free_list.hold(ip)
+            pool.blocked[ip] = None
 
     def unblock(self) -> None:
         """Tries the addresses again that somebody else than a claim had."""
         for pool in tuple(self.all.values()):
-            for place in [place for place in pool.blocked if (pool.network, place) not in self._used]:
-                del pool.blocked[place]
-                pool.book.release(place)
-                self.wake((pool.key, place))
+            for ip in [ip for ip in pool.blocked if (pool.network, ip) not in self._used]:
+                del pool.blocked[ip]
+                pool.free_list.release(ip)
+                self.wake((pool.key, ip))
                 self.call(pool)
 
-    def _hold(self, pool: Pool, place: AddressRange) -> None:
+    def _hold(self, pool: ClaimPool, ip: AddressRange) -> None:
         """Holds an address in the book of a pool, and in those of its neighbours."""
-        pool.book.hold(place)
+        pool.free_list.hold(ip)
         for other in pool.neighbours:
-            self._share(other, pool, place)
+            self._share(other, pool, ip)
 
-    def _release(self, pool: Pool, place: AddressRange) -> None:
+    def _release(self, pool: ClaimPool, ip: AddressRange) -> None:
         """Ends `_hold`, and calls claims that can get the address."""
-        pool.book.release(place)
+        pool.free_list.release(ip)
         for other in pool.neighbours:
-            self._unshare(other, pool, place)
-        self.wake((pool.key, place))
+            self._unshare(other, pool, ip)
+        self.wake((pool.key, ip))
         for changed in (pool, *pool.neighbours):
             self.call(changed)
 
-    def _share(self, pool: Pool, user: Pool, place: AddressRange) -> None:
+    def _share(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
         """Notes in a pool that a neighbour uses an address."""
-        if pool.book.meets(*place):
-            pool.book.hold(place)
+        if pool.free_list.meets(*ip):
+            pool.free_list.hold(ip)
             pool.shared[user] += 1
             self._counted(pool)
 
-    def _unshare(self, pool: Pool, user: Pool, place: AddressRange) -> None:
-        if pool.book.meets(*place):
-            pool.book.release(place)
+    def _unshare(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
+        if pool.free_list.meets(*ip):
+            pool.free_list.release(ip)
             pool.shared[user] -= 1
             if not pool.shared[user]:
                 del pool.shared[user]
             self._counted(pool)
-            self.wake((pool.key, place))
+            self.wake((pool.key, ip))
 
-    def join(self, pool: Pool, age: Age) -> None:
+    def join(self, pool: ClaimPool, age: Age) -> None:
         """Puts a claim into the line of a pool. The caller tries the claim soon."""
         if self._lines.get(age.claimant, pool) is not pool:  # it was created anew for another pool
             self.leave(age.claimant)
@@ -306,25 +308,25 @@ class Pools:
             pool.line.leave(claimant)
             self.call(pool)
 
-    def has_turn(self, pool: Pool, claimant: Claimant, place: AddressRange) -> bool:
+    def has_turn(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> bool:
         """Whether older claims leave a free address to this one. Those of neighbours can need it, too."""
         age = pool.line.ages.get(claimant)
         if age is None:
             return False  # it was deleted just now
-        rivals = (pool, *(other for other in pool.neighbours if other.offers(place)))
+        rivals = (pool, *(other for other in pool.neighbours if other.offers(ip)))
         return (
-            sum(min(rival.line.before(age, rival.taking), rival.book.free) for rival in rivals)
-            < pool.book.free
+            sum(min(rival.line.before(age, rival.taking), rival.free_list.free) for rival in rivals)
+            < pool.free_list.free
         )
 
-    def sleep(self, pool: Pool, claimant: Claimant) -> None:
+    def sleep(self, pool: ClaimPool, claimant: Claimant) -> None:
         """Tries a claim in the line again as soon as older ones leave it a free address."""
         pool.line.sleep(claimant)
         self.call(pool)
 
-    def call(self, pool: Pool) -> None:
+    def call(self, pool: ClaimPool) -> None:
         """Tries those claims in the line again for which the pool has free addresses."""
-        while pool.is_open and (claimant := pool.line.wake(pool.book.free, pool.taking)):
+        while pool.is_open and (claimant := pool.line.wake(pool.free_list.free, pool.taking)):
             self._again(claimant)
 
     def wait(self, claimant: Claimant, topic: Hashable) -> None:
@@ -337,7 +339,7 @@ class Pools:
             self._again(claimant)
 
 
-def _state(pool: Pool) -> tuple[object, ...]:
+def _state(pool: ClaimPool) -> tuple[object, ...]:
     """What claims can wait for. Counts in the status of the object are not part of it."""
     if pool.item is None:
         return ()

@@ -19,14 +19,14 @@ from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.addresses import Addresses
 from weaveipam.controller.machine_claims.contract import (
     CLUSTER_LABEL,
-    Failure,
-    Problem,
+    ClaimFailure,
+    ClaimProblem,
     is_moved,
     is_paused,
     key_for,
     label_of,
 )
-from weaveipam.controller.machine_claims.pools import Pool
+from weaveipam.controller.machine_claims.pools import ClaimPool
 from weaveipam.controller.machine_claims.queue import Age, Claimant
 from weaveipam.controller.machine_claims.shared import Shared
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError, key_of
@@ -44,9 +44,13 @@ POOL_S = 2.0
 """Seconds until a claim says that its pool is missing or not ready. People often create both together."""
 TURN_S = 1.0
 """Seconds until a claim looks again whether older claims have taken the free addresses."""
-_AGAIN_S = {Problem.FAILED: SOON_S, Problem.NAME_TAKEN: LATER_S, Problem.OBJECT_REFUSED: LATER_S}
-_NO_POOL = (Problem.POOL_MISSING, Problem.POOL_NOT_READY)
-_IN_LINE = (Problem.EXHAUSTED, Problem.FAILED)
+_AGAIN_S = {
+    ClaimProblem.FAILED: SOON_S,
+    ClaimProblem.NAME_TAKEN: LATER_S,
+    ClaimProblem.OBJECT_REFUSED: LATER_S,
+}
+_NO_POOL = (ClaimProblem.POOL_MISSING, ClaimProblem.POOL_NOT_READY)
+_IN_LINE = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
 """A claim keeps its turn while it has one of these problems."""
 _OF_KUBERNETES = ("foregroundDeletion", "orphan")
 """Finalizers that wait for the address object itself."""
@@ -127,7 +131,7 @@ class Engine:
             self._shared.pools.leave(claimant)
             raise
 
-    async def _is_stopped(self, claimant: Claimant, claim: Object, pool: Pool) -> bool:
+    async def _is_stopped(self, claimant: Claimant, claim: Object, pool: ClaimPool) -> bool:
         """Whether a claim must be left alone for now. It is called again when that may have changed."""
         if is_paused(claim):
             return True
@@ -149,7 +153,7 @@ class Engine:
             return True
         return False
 
-    async def _serve(self, claimant: Claimant, claim: Object, pool: Pool) -> float | None:
+    async def _serve(self, claimant: Claimant, claim: Object, pool: ClaimPool) -> float | None:
         """Gives a claim its address, or writes why it has none."""
         client, kind = self._shared.client, self._form.claims
         finalizer = pool.form.claim_finalizers[self._form.name]
@@ -162,9 +166,9 @@ class Engine:
             outcome = await self._allocate(claimant, claim, pool)
             if outcome is None:
                 return TURN_S
-            if not isinstance(outcome, Failure) or outcome.problem not in _IN_LINE:
+            if not isinstance(outcome, ClaimFailure) or outcome.problem not in _IN_LINE:
                 self._shared.pools.leave(claimant)
-            if isinstance(outcome, Failure):
+            if isinstance(outcome, ClaimFailure):
                 if outcome.problem in _NO_POOL:
                     now = time.monotonic()
                     since = self._poolless.setdefault(claimant, now)
@@ -190,26 +194,28 @@ class Engine:
         """
         status, before = self._form.served(claim, address), claim.get("status") or {}
         if any(before.get(key) != value for key, value in status.items() if key != "conditions"):
-            place = self._addresses.place_of(address)
+            ip = self._addresses.ip_of(address)
             try:
                 await self._addresses.confirm(address, claim)
             except TakenError as error:
-                message = f"the claim's {self._form.addresses.name} has {place}, but {error}. "
-                await self._tell(claim, Failure(Problem.IN_USE, message + "Create the claim anew"))
+                message = f"the claim's {self._form.addresses.name} has {ip}, but {error}. "
+                await self._tell(claim, ClaimFailure(ClaimProblem.IN_USE, message + "Create the claim anew"))
                 return LATER_S
             if not await self._shared.still_leads():
                 raise RepeatError
         self.claims.wrote(await write_status(self._shared.client, self._form.claims, claim, status))
         return None
 
-    async def _tell(self, claim: Object, failure: Failure) -> None:
+    async def _tell(self, claim: Object, failure: ClaimFailure) -> None:
         """Writes why a claim has no address."""
         client, kind = self._shared.client, self._form.claims
         claim = self.claims.wrote(await write_status(client, kind, claim, self._form.failed(claim, failure)))
         reason = "".join(part.capitalize() for part in failure.problem.name.split("_"))
         await self._shared.recorder.record(kind, claim, Event(reason, failure.message))
 
-    async def _allocate(self, claimant: Claimant, claim: Object, pool: Pool) -> Object | Failure | None:
+    async def _allocate(
+        self, claimant: Claimant, claim: Object, pool: ClaimPool
+    ) -> Object | ClaimFailure | None:
         """
         Allocates an address and creates its object. After a failure, the claim waits for a change.
 
@@ -217,7 +223,7 @@ class Engine:
         """
         pools = self._shared.pools
         wanted = refusals.wanted(self._form, claim, pool)
-        if isinstance(wanted, Failure):
+        if isinstance(wanted, ClaimFailure):
             pools.wait(claimant, pool.key)
             return wanted
         if wanted:
@@ -228,62 +234,66 @@ class Engine:
         began = time.monotonic()
         while time.monotonic() < began + TRIES_S:
             away = self._shared.allocations.away_in(pool.network)
-            next_place = wanted or pools.next(pool, away.places)
-            if next_place is None and pool.book.free:
-                return Failure(Problem.FAILED, f"no free address of {pool.key.name} can be had: {away.why}")
-            if next_place is None:
+            next_ip = wanted or pools.next(pool, away.ranges)
+            if next_ip is None and pool.free_list.free:
+                return ClaimFailure(
+                    ClaimProblem.FAILED, f"no free address of {pool.key.name} can be had: {away.why}"
+                )
+            if next_ip is None:
                 pools.sleep(pool, claimant)
                 return refusals.exhausted(pool)
-            if wanted and pool.book.is_held(wanted):
+            if wanted and pool.free_list.is_held(wanted):
                 pools.wait(claimant, (pool.key, wanted))
                 pools.wait(claimant, pool.key)  # it may keep another address for the claim later
                 return refusals.in_use(pool, wanted)
-            if not wanted and not pools.has_turn(pool, claimant, next_place):
+            if not wanted and not pools.has_turn(pool, claimant, next_ip):
                 return None
-            if address := await self._take(claimant, claim, pool, next_place, is_choice=not wanted):
+            if address := await self._take(claimant, claim, pool, next_ip, is_choice=not wanted):
                 return address
         raise RepeatError
 
     async def _left_over(
-        self, claimant: Claimant, pool: Pool, wanted: AddressRange | None
+        self, claimant: Claimant, pool: ClaimPool, wanted: AddressRange | None
     ) -> AddressRange | None:
         """The address of an earlier try that did not create the object. It is released if it does not fit."""
         key = key_for(*claimant)
         if held := self._shared.allocations.held.get(key):
-            is_free = pool.book.span_of(held.place) and not pool.book.is_held(held.place)
-            if is_free and held.is_at(wanted or held.place, pool.network):
-                return held.place
+            is_free = pool.free_list.span_of(held.ip) and not pool.free_list.is_held(held.ip)
+            if is_free and held.is_at(wanted or held.ip, pool.network):
+                return held.ip
             await self._shared.allocations.release(key)
         return None
 
     async def _take(
-        self, claimant: Claimant, claim: Object, pool: Pool, place: AddressRange, *, is_choice: bool
-    ) -> Object | Failure | None:
+        self, claimant: Claimant, claim: Object, pool: ClaimPool, ip: AddressRange, *, is_choice: bool
+    ) -> Object | ClaimFailure | None:
         """Tries to get one address. Returns None if another one is worth trying."""
         pools = self._shared.pools
-        pools.take(pool, claimant, place)
+        pools.take(pool, claimant, ip)
         try:
             key = key_for(self._form.name, claimant.key)
-            await self._shared.allocations.allocate(key, place, network=pool.network)
-            address = await self._addresses.create(claim, pool, place)
+            await self._shared.allocations.allocate(key, ip, network=pool.network)
+            address = await self._addresses.create(claim, pool, ip)
         except TakenError:
-            pools.block(pool, place)
+            pools.block(pool, ip)
             return None
         except RefusedError as error:
             if is_choice and isinstance(error, AwayError):
                 return None
-            return Failure(Problem.FAILED, f"the daemon cannot allocate {place}: {error}")
+            return ClaimFailure(ClaimProblem.FAILED, f"the daemon cannot allocate {ip}: {error}")
         except (InvalidError, ForbiddenError) as error:
-            return Failure(Problem.FAILED if _NEW_KIND in str(error) else Problem.OBJECT_REFUSED, str(error))
+            return ClaimFailure(
+                ClaimProblem.FAILED if _NEW_KIND in str(error) else ClaimProblem.OBJECT_REFUSED, str(error)
+            )
         finally:
             pools.settle(pool, claimant)
         if address is None:
-            name = pool.form.address_name(pool.item, claim, place) if pool.item else ""
+            name = pool.form.address_name(pool.item, claim, ip) if pool.item else ""
             message = f"another claim has the {self._form.addresses.name} {name}. Delete that object"
-            return Failure(Problem.NAME_TAKEN, f"{message}, so that this claim can get {place}")
+            return ClaimFailure(ClaimProblem.NAME_TAKEN, f"{message}, so that this claim can get {ip}")
         return address
 
-    async def _end(self, claim: Object, pool: Pool) -> float | None:
+    async def _end(self, claim: Object, pool: ClaimPool) -> float | None:
         """Frees the address of a deleted claim, and lets the claim go."""
         about = claim["metadata"]
         own = pool.form.claim_finalizers[self._form.name]
@@ -301,7 +311,7 @@ class Engine:
                 await write_finalizer(self._shared.client, self._form.claims, claim, own, is_there=False)
         return None
 
-    async def _free(self, key: Key, pool: Pool) -> bool:
+    async def _free(self, key: Key, pool: ClaimPool) -> bool:
         """
         Deletes the address object of a claim, and then releases the address.
 
@@ -309,7 +319,7 @@ class Engine:
         """
         claimant, item = Claimant(self._form.name, key), self._addresses.of(key)
         if held := self._shared.allocations.held.get(key_for(*claimant)):
-            self._shared.pools.take(pool, claimant, held.place)  # until the daemon has released it
+            self._shared.pools.take(pool, claimant, held.ip)  # until the daemon has released it
         try:
             if item is not None and not await self._addresses.delete(item, pool.form):
                 return False

@@ -8,9 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaveipam.controller.free_list import AddressRange, Book
-from weaveipam.controller.machine_claims.contract import ClaimFormat, Failure, Offer, PoolFormat, Problem
-from weaveipam.controller.machine_claims.pools import Pool
+from weaveipam.controller.free_list import AddressRange, FreeList
+from weaveipam.controller.machine_claims.contract import (
+    ClaimFailure,
+    ClaimFormat,
+    ClaimProblem,
+    Offer,
+    PoolFormat,
+)
+from weaveipam.controller.machine_claims.pools import ClaimPool
 from weaveipam.controller.machine_claims.spaces import ANNOTATION
 from weaveipam.kube.client import Object
 
@@ -37,52 +43,54 @@ def requested(form: ClaimFormat, claim: Object) -> AddressRange | None:
         raise ValueError(f"the claim asks for an invalid address: {error}") from None
 
 
-def wanted(form: ClaimFormat, claim: Object, pool: Pool) -> AddressRange | Failure | None:
+def wanted(form: ClaimFormat, claim: Object, pool: ClaimPool) -> AddressRange | ClaimFailure | None:
     """The address that a claim must get. None: any."""
     name = f"{pool.key.kind} {pool.key.name}"
     if pool.item is None:
-        return Failure(Problem.POOL_MISSING, f"there is no {name}. Create it")
+        return ClaimFailure(ClaimProblem.POOL_MISSING, f"there is no {name}. Create it")
     if not pool.is_open:
-        return Failure(Problem.POOL_NOT_READY, pool.error or f"{name} is being deleted")
+        return ClaimFailure(ClaimProblem.POOL_NOT_READY, pool.error or f"{name} is being deleted")
     kept = pool.offer.kept.get(claim["metadata"]["name"])
     try:
         asked = requested(form, claim)
     except ValueError as error:
-        return Failure(Problem.INVALID_REQUEST, str(error))
+        return ClaimFailure(ClaimProblem.INVALID_REQUEST, str(error))
     if kept and asked and kept != asked:
         message = f"the claim asks for {asked}, but {name} keeps {kept} for it"
-        return Failure(Problem.REQUEST_CONFLICT, message)
-    place = kept or asked
-    if place and pool.book.span_of(place) is None:
-        return Failure(Problem.OUT_OF_RANGE, f"{place} is not in {name}")
-    if place and not kept and pool.book.is_kept(place):
-        return Failure(Problem.IN_USE, f"{name} keeps {place} for another claim")
-    return place
+        return ClaimFailure(ClaimProblem.REQUEST_CONFLICT, message)
+    ip = kept or asked
+    if ip and pool.free_list.span_of(ip) is None:
+        return ClaimFailure(ClaimProblem.OUT_OF_RANGE, f"{ip} is not in {name}")
+    if ip and not kept and pool.free_list.is_kept(ip):
+        return ClaimFailure(ClaimProblem.IN_USE, f"{name} keeps {ip} for another claim")
+    return ip
 
 
-def exhausted(pool: Pool) -> Failure:
+def exhausted(pool: ClaimPool) -> ClaimFailure:
     """Why a pool has no free address."""
-    name, total = f"pool {pool.key.name}", pool.book.total
+    name, total = f"pool {pool.key.name}", pool.free_list.total
     reasons = [sharing(pool)] if pool.shared else []
     if pool.blocked:
         reasons.append(f"{_some(pool.blocked)} in use or excluded elsewhere, for example by pods")
-    if any(not pool.book.is_held(place) for place in pool.offer.kept.values()):
+    if any(not pool.free_list.is_held(ip) for ip in pool.offer.kept.values()):
         reasons.append("It keeps addresses for other claims")
     state = (
         f"{name} has no address for this claim" if reasons else f"{name} is full ({total} of {total} in use)"
     )
     sentences = (state, *reasons, "The claim gets an address as soon as one is free")
-    return Failure(Problem.EXHAUSTED, ". ".join(sentences))
+    return ClaimFailure(ClaimProblem.EXHAUSTED, ". ".join(sentences))
 
 
-def in_use(pool: Pool, place: AddressRange) -> Failure:
+def in_use(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     """Why a claim does not get the one address that it must get."""
-    users = [other for other in pool.shared if place in other.places()]
+    users = [other for other in pool.shared if ip in other.ips()]
     through = f" through {_pools(users)}" if users else ""
-    return Failure(Problem.IN_USE, f"{place} is in use{through}. The claim gets it as soon as it is free")
+    return ClaimFailure(
+        ClaimProblem.IN_USE, f"{ip} is in use{through}. The claim gets it as soon as it is free"
+    )
 
 
-def sharing(pool: Pool) -> str:
+def sharing(pool: ClaimPool) -> str:
     """The sentences for a pool whose addresses other pools use. At least one does."""
     return (
         f"Addresses of this pool are in use through {_pools(pool.shared)}. "
@@ -90,37 +98,37 @@ def sharing(pool: Pool) -> str:
     )
 
 
-def _pools(pools: Iterable[Pool]) -> str:
+def _pools(pools: Iterable[ClaimPool]) -> str:
     """The first of some pools, and how many others there are."""
     first, *others = sorted(pool.key for pool in pools)
     name = f"{first.kind} {'/'.join(filter(None, (first.namespace, first.name)))}"
     return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}" if others else name
 
 
-def outside(offer: Offer, places: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
+def outside(offer: Offer, ips: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
     """Those of some addresses that are not in a pool, sorted."""
-    book = Book(offer.spans, block=offer.block)
-    return tuple(sorted({place for place in places if book.span_of(place) is None}))
+    free_list = FreeList(offer.spans, block=offer.block)
+    return tuple(sorted({ip for ip in ips if free_list.span_of(ip) is None}))
 
 
-def missing(form: PoolFormat, item: Object, places: Iterable[AddressRange]) -> str:
+def missing(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """The sentence for addresses that are in use, but not in the pool. At least one."""
     name = _name_of(form, item)
-    return f"{_some(places)} in use, but not in {name}. Extend the pool, or delete the claims first"
+    return f"{_some(ips)} in use, but not in {name}. Extend the pool, or delete the claims first"
 
 
-def needed(form: PoolFormat, item: Object, places: Iterable[AddressRange]) -> str:
+def needed(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """The sentence for a deleted pool with addresses in use. At least one."""
-    return f"{_name_of(form, item)} cannot be deleted yet. {_some(places)} in use. Delete the claims first"
+    return f"{_name_of(form, item)} cannot be deleted yet. {_some(ips)} in use. Delete the claims first"
 
 
 def _name_of(form: PoolFormat, item: Object) -> str:
     return f"{form.kind.name} {item['metadata']['name']}"
 
 
-def _some(places: Iterable[AddressRange]) -> str:
+def _some(ips: Iterable[AddressRange]) -> str:
     """The first address, how many others there are, and the verb."""
-    first, *others = sorted(set(places))
+    first, *others = sorted(set(ips))
     if not others:
         return f"{first} is"
     return f"{first} and {len(others)} more address{'es' if len(others) > 1 else ''} are"

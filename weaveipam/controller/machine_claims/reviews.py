@@ -80,7 +80,7 @@ class Reviews:
         """The addresses of all objects that refer to a pool."""
         namespace = item["metadata"].get("namespace", "")
         wanted = form.key_of((namespace, item["metadata"]["name"]))
-        places = []
+        ips = []
         for name in form.claim_finalizers:
             for claims in _CLAIMS[name]:
                 try:
@@ -90,9 +90,9 @@ class Reviews:
                 for address in listing.items:
                     pool = claims.pool_of(address)
                     if (pool._replace(namespace="") if form.is_global else pool) == wanted:
-                        places += _place_of(form, claims, address)
+                        ips += _ip_of(form, claims, address)
                 break
-        return places
+        return ips
 
 
 def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decision:
@@ -106,7 +106,7 @@ def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decisio
     return ALLOWED
 
 
-def _place_of(form: PoolFormat, claims: ClaimFormat, address: Object) -> list[AddressRange]:
+def _ip_of(form: PoolFormat, claims: ClaimFormat, address: Object) -> list[AddressRange]:
     """The address of an object, if it has a valid one."""
     text, length = claims.address_of(address)
     try:

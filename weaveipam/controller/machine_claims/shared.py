@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from weaveipam.controller.allocations import Allocations
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
-from weaveipam.controller.machine_claims.pools import Pools
+from weaveipam.controller.machine_claims.pools import ClaimPools
 from weaveipam.controller.machine_claims.queue import Claimant
 from weaveipam.kube.client import Client
 
@@ -27,7 +27,7 @@ class Shared:
     recorder: EventRecorder
     log: Log
     allocations: Allocations
-    pools: Pools
+    pools: ClaimPools
     again: Callable[[Claimant], None]
     """Tries to serve a claim again."""
     still_leads: Callable[[], Awaitable[bool]] = always

@@ -9,7 +9,7 @@ from urllib.parse import quote
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.service import Service
-from weaveipam.controller.services.sources import Part, Source
+from weaveipam.controller.services.sources import AddressSource, Subrange
 from weaveipam.integrations.address_manager import SHARING_LABEL
 
 PREFIX = "service/"
@@ -18,14 +18,14 @@ SHARED = "shared:"
 SHARING_CHARACTERS_MAX = 100
 
 
-def key_for(service: Service, place: AddressRange) -> str:
+def key_for(service: Service, ip: AddressRange) -> str:
     """The key of an address at the daemons. Services that share it have the same key."""
     if not service.sharing_key:
-        return f"{PREFIX}{service.name}/{place.address}"
+        return f"{PREFIX}{service.name}/{ip.address}"
     text = quote(service.sharing_key, safe="")
     if len(text) > SHARING_CHARACTERS_MAX:
         text = hashlib.sha256(text.encode()).hexdigest()
-    return f"{PREFIX}{SHARED}{text}/{place.address}"
+    return f"{PREFIX}{SHARED}{text}/{ip.address}"
 
 
 def labels_for(service: Service) -> dict[str, str]:
@@ -35,7 +35,7 @@ def labels_for(service: Service) -> dict[str, str]:
     return {"namespace": service.key[0], "service": service.key[1]}
 
 
-class Ledger:
+class AddressTable:
     """An address is free unless a Service has it, a daemon has allocated it, or it is blocked or in use."""
 
     def __init__(self) -> None:
@@ -55,23 +55,23 @@ class Ledger:
         self._users: dict[AddressRange, dict[Key, Service]] = {}
         self._shared: dict[str, dict[AddressRange, int]] = {}
         """For each sharing key its addresses, each with its number of Services."""
-        self._parts: list[tuple[Source, Part]] = []
+        self._subranges: list[tuple[AddressSource, Subrange]] = []
         self._held: dict[AddressRange, bool] = {}
         """The addresses that are not free, and whether a Service has them."""
 
-    def use(self, sources: Iterable[Source]) -> None:
+    def use(self, sources: Iterable[AddressSource]) -> None:
         """Keeps the books of these sources from now on. New ones must have no holders yet."""
-        known = {part for _, part in self._parts}
-        self._parts = [(source, part) for source in sources for part in source.parts]
-        for part in (part for _, part in self._parts if part not in known):
-            for place, is_used in self._held.items():
-                if place in part:
-                    part.book.hold(place)
-                    part.used += is_used
+        known = {subrange for _, subrange in self._subranges}
+        self._subranges = [(source, subrange) for source in sources for subrange in source.subranges]
+        for subrange in (subrange for _, subrange in self._subranges if subrange not in known):
+            for ip, is_used in self._held.items():
+                if ip in subrange:
+                    subrange.free_list.hold(ip)
+                    subrange.used += is_used
 
-    def users(self, place: AddressRange) -> Mapping[Key, Service]:
+    def users(self, ip: AddressRange) -> Mapping[Key, Service]:
         """The Services that have an address, or are about to get it."""
-        return self._users.get(place, {})
+        return self._users.get(ip, {})
 
     def shared(self, sharing_key: str) -> Iterable[AddressRange]:
         """The addresses of the Services with a sharing key."""
@@ -92,8 +92,8 @@ class Ledger:
         """
         before, had = self.services.pop(key, None), self._offers.pop(key, ())
         offers = () if service is None else had if offers is None else offers
-        old = dict.fromkeys((*_places(before), *had)) if before else {}
-        new = dict.fromkeys((*_places(service), *offers)) if service else {}
+        old = dict.fromkeys((*_ips(before), *had)) if before else {}
+        new = dict.fromkeys((*_ips(service), *offers)) if service else {}
         if before:
             self._count(before, old, -1)
         if service and new:
@@ -102,78 +102,78 @@ class Ledger:
                 self._offers[key] = tuple(offers)
             self._count(service, new, 1)
         is_same = before and service and _sharing(before) == _sharing(service)
-        for place in {**old, **new}:
-            if not (is_same and place in old and place in new):
-                self._settle(place)
-                self.changed(("address", place))
+        for ip in {**old, **new}:
+            if not (is_same and ip in old and ip in new):
+                self._settle(ip)
+                self.changed(("address", ip))
                 for state in filter(None, (before, service)):
                     self.changed(("sharing", state.sharing_key))
 
-    def note_allocation(self, place: AddressRange, key: str | None) -> None:
+    def note_allocation(self, ip: AddressRange, key: str | None) -> None:
         """Notes the key that has an address at the daemons. None: it was released."""
         if key is None:
-            self.allocated.pop(place, None)
+            self.allocated.pop(ip, None)
         else:
-            self.allocated[place] = key
-        self._settle(place)
+            self.allocated[ip] = key
+        self._settle(ip)
 
-    def block(self, place: AddressRange, why: str) -> None:
+    def block(self, ip: AddressRange, why: str) -> None:
         """Keeps Services from an address until `unblock`."""
-        self.blocked[place] = why
-        self._settle(place)
+        self.blocked[ip] = why
+        self._settle(ip)
 
     def unblock(self) -> None:
         """Lets Services try the blocked addresses again."""
         blocked, self.blocked = self.blocked, {}
-        for place in blocked:
-            self._settle(place)
-            self.changed(("address", place))
+        for ip in blocked:
+            self._settle(ip)
+            self.changed(("address", ip))
 
     def note_in_use(self, roles: Mapping[AddressRange, str]) -> None:
         """Replaces `in_use`. A Service that has such an address keeps it."""
         before, self.in_use = self.in_use, roles
-        for place in before.keys() ^ roles.keys():
-            self._settle(place)
-            self.changed(("address", place))
+        for ip in before.keys() ^ roles.keys():
+            self._settle(ip)
+            self.changed(("address", ip))
 
-    def _count(self, service: Service, places: Iterable[AddressRange], step: int) -> None:
+    def _count(self, service: Service, ips: Iterable[AddressRange], step: int) -> None:
         sharing_key = service.sharing_key
-        for place in places:
+        for ip in ips:
             if step > 0:
-                self._users.setdefault(place, {})[service.key] = service
+                self._users.setdefault(ip, {})[service.key] = service
             else:
-                del self._users[place][service.key]
-                if not self._users[place]:
-                    del self._users[place]
+                del self._users[ip][service.key]
+                if not self._users[ip]:
+                    del self._users[ip]
             if sharing_key:
                 counts = self._shared.setdefault(sharing_key, {})
-                counts[place] = counts.get(place, 0) + step
-                if not counts[place]:
-                    del counts[place]
+                counts[ip] = counts.get(ip, 0) + step
+                if not counts[ip]:
+                    del counts[ip]
                 if not counts:
                     del self._shared[sharing_key]
 
-    def _settle(self, place: AddressRange) -> None:
+    def _settle(self, ip: AddressRange) -> None:
         """Makes the books agree with what is known about an address."""
-        is_used = place in self._users
-        if not is_used and place in self.allocated:
-            self.unused(place)
-        was_used = self._held.pop(place, None)
-        is_held = is_used or place in self.allocated or place in self.blocked or place in self.in_use
+        is_used = ip in self._users
+        if not is_used and ip in self.allocated:
+            self.unused(ip)
+        was_used = self._held.pop(ip, None)
+        is_held = is_used or ip in self.allocated or ip in self.blocked or ip in self.in_use
         if is_held:
-            self._held[place] = is_used
-        for source, part in self._parts:
-            if place in part:
-                part.used += is_used - bool(was_used)
+            self._held[ip] = is_used
+        for source, subrange in self._subranges:
+            if ip in subrange:
+                subrange.used += is_used - bool(was_used)
                 if is_held and was_used is None:
-                    part.book.hold(place)
+                    subrange.free_list.hold(ip)
                 elif not is_held and was_used is not None:
-                    part.book.release(place)
-                    self.changed(("free", str(source), place.family))
-                    self.changed(("free", str(source), place.family, part.text))
+                    subrange.free_list.release(ip)
+                    self.changed(("free", str(source), ip.family))
+                    self.changed(("free", str(source), ip.family, subrange.text))
 
 
-def _places(service: Service) -> tuple[AddressRange, ...]:
+def _ips(service: Service) -> tuple[AddressRange, ...]:
     """The addresses of a Service, and those that another controller has written in their place."""
     return (*service.addresses, *service.written) if service.is_replaced else service.addresses
 

@@ -11,7 +11,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.controller.allocations import Allocations, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.log import Log
-from weaveipam.controller.services.address_table import Ledger, key_for, labels_for
+from weaveipam.controller.services.address_table import AddressTable, key_for, labels_for
 from weaveipam.controller.services.service import Service
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
@@ -26,7 +26,7 @@ class Holdings:
 
     Args:
         allocations: Those of Services.
-        ledger: Gets the results.
+        table: Gets the results.
         log: Gets failures.
         still_leads: Asks whether no other controller has led since this one began.
     """
@@ -34,19 +34,19 @@ class Holdings:
     def __init__(
         self,
         allocations: Allocations,
-        ledger: Ledger,
+        table: AddressTable,
         log: Log,
         still_leads: Callable[[], Awaitable[bool]],
     ) -> None:
         self._allocations = allocations
-        self._ledger = ledger
+        self._table = table
         self._log = log
         self._still_leads = still_leads
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
         self._unused: asyncio.Queue[AddressRange] = asyncio.Queue()
         self._failed: dict[str, list[AddressRange]] = {}
         """Addresses that could not be released, by their daemon."""
-        ledger.unused = self._unused.put_nowait
+        table.unused = self._unused.put_nowait
 
     async def run(self) -> None:
         """Releases addresses that no Service has, until cancelled."""
@@ -55,68 +55,68 @@ class Holdings:
     def retry(self) -> None:
         """Tries the releases again that have failed."""
         failed, self._failed = self._failed, {}
-        for places in failed.values():
-            for place in places:
-                self._unused.put_nowait(place)
+        for ips in failed.values():
+            for ip in ips:
+                self._unused.put_nowait(ip)
 
     async def look(self) -> None:
         """Reads all allocations into the ledger. Raises as `Allocations`."""
         await self._allocations.look()
-        found = {held.place: key for key, held in self._allocations.held.items()}
-        for place in [place for place in self._ledger.allocated if place not in found]:
-            self._ledger.note_allocation(place, None)
-        for place, key in found.items():
-            if self._ledger.allocated.get(place) != key:
-                self._ledger.note_allocation(place, key)
+        found = {held.ip: key for key, held in self._allocations.held.items()}
+        for ip in [ip for ip in self._table.allocated if ip not in found]:
+            self._table.note_allocation(ip, None)
+        for ip, key in found.items():
+            if self._table.allocated.get(ip) != key:
+                self._table.note_allocation(ip, key)
 
-    def is_secure(self, place: AddressRange) -> bool:
+    def is_secure(self, ip: AddressRange) -> bool:
         """Whether a daemon has allocated an address for one of its Services."""
-        key = self._ledger.allocated.get(place)
-        return any(key == key_for(user, place) for user in self._ledger.users(place).values())
+        key = self._table.allocated.get(ip)
+        return any(key == key_for(user, ip) for user in self._table.users(ip).values())
 
-    async def secure(self, service: Service, place: AddressRange) -> None:
+    async def secure(self, service: Service, ip: AddressRange) -> None:
         """Allocates an address that the ledger has for a Service. Raises as `Allocations.allocate`."""
-        async with self._locks.setdefault(place, asyncio.Lock()):
-            if self.is_secure(place):
+        async with self._locks.setdefault(ip, asyncio.Lock()):
+            if self.is_secure(ip):
                 return
-            await self._release(place)  # an earlier Service had it, or the sharing key has changed
-            key = key_for(service, place)
+            await self._release(ip)  # an earlier Service had it, or the sharing key has changed
+            key = key_for(service, ip)
             try:
-                await self._allocations.allocate(key, place, labels_for(service))
+                await self._allocations.allocate(key, ip, labels_for(service))
             except TakenError:
-                if place not in service.addresses or not await self._is_allocated(key, place):
+                if ip not in service.addresses or not await self._is_allocated(key, ip):
                     raise
-            self._ledger.note_allocation(place, key)
+            self._table.note_allocation(ip, key)
 
-    async def _is_allocated(self, key: str, place: AddressRange) -> bool:
+    async def _is_allocated(self, key: str, ip: AddressRange) -> bool:
         """Whether another leader has allocated an address, at its own daemon."""
         with suppress(RefusedError):
             await self._allocations.find(key)
-        return self._allocations.has_only(key, place)
+        return self._allocations.has_only(key, ip)
 
-    async def _release(self, place: AddressRange) -> None:
-        if key := self._ledger.allocated.get(place):
+    async def _release(self, ip: AddressRange) -> None:
+        if key := self._table.allocated.get(ip):
             await self._allocations.release(key)
-            self._ledger.note_allocation(place, None)
+            self._table.note_allocation(ip, None)
 
     async def _release_all(self) -> None:
         while True:
-            place = await self._unused.get()
-            held = self._allocations.held.get(self._ledger.allocated.get(place, ""))
+            ip = await self._unused.get()
+            held = self._allocations.held.get(self._table.allocated.get(ip, ""))
             node = held.node if held else ""
-            if node in self._failed or not await self._release_unused(place):
-                self._failed.setdefault(node, []).append(place)
+            if node in self._failed or not await self._release_unused(ip):
+                self._failed.setdefault(node, []).append(ip)
 
-    async def _release_unused(self, place: AddressRange) -> bool:
+    async def _release_unused(self, ip: AddressRange) -> bool:
         """Releases an address unless it has a Service again. Returns False if this must be repeated."""
         try:
-            if self._ledger.users(place) or place not in self._ledger.allocated:
+            if self._table.users(ip) or ip not in self._table.allocated:
                 return True
             if not await self._still_leads():
                 return False
-            async with self._locks.setdefault(place, asyncio.Lock()):
-                if not self._ledger.users(place):
-                    await self._release(place)
+            async with self._locks.setdefault(ip, asyncio.Lock()):
+                if not self._table.users(ip):
+                    await self._release(ip)
         except DaemonError as error:
             self._log.daemon_failed(error)
             return False

@@ -9,10 +9,10 @@ from ring.address import Family, meeting, parse_cidr
 from weaveipam.controller.allocations import Away
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses
-from weaveipam.controller.services.address_table import Ledger
+from weaveipam.controller.services.address_table import AddressTable
 from weaveipam.controller.services.catalog import Catalog, WaitError
 from weaveipam.controller.services.service import ADDRESSES, ALLOCATED_FROM, MULTI_POOL, Service
-from weaveipam.controller.services.sources import Part, Source
+from weaveipam.controller.services.sources import AddressSource, Subrange
 from weaveipam.controller.services.waiting_list import NODES, RETRY
 from weaveipam.integrations.address_manager import Wanted
 from weaveipam.kube.events import Event
@@ -20,11 +20,11 @@ from weaveipam.kube.objects import Condition
 
 
 @dataclass(slots=True, kw_only=True)
-class World:
+class ClusterState:
     """All that a decision depends on."""
 
     catalog: Catalog = field(default_factory=Catalog)
-    ledger: Ledger = field(default_factory=Ledger)
+    table: AddressTable = field(default_factory=AddressTable)
     namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
     """The labels of each."""
     nodes: Collection[AddressRange] | None = None
@@ -32,18 +32,18 @@ class World:
     away: Away = field(default=Away({}))
     """Addresses that the daemons cannot allocate now."""
 
-    def is_away(self, place: AddressRange) -> bool:
+    def is_away(self, ip: AddressRange) -> bool:
         """Whether the daemons cannot allocate an address now."""
-        return bool(meeting(self.away.places.get(place.family, ()), place.addresses))
+        return bool(meeting(self.away.ranges.get(ip.family, ()), ip.addresses))
 
 
 @dataclass(slots=True, kw_only=True)
-class Plan:
+class ServicePlan:
     """What a Service should have now."""
 
-    addresses: dict[AddressRange, Source | None]
+    addresses: dict[AddressRange, AddressSource | None]
     """In their order. Without a source, an address is in no group or pool any more."""
-    ask: tuple[Source, Wanted] | None = None
+    ask: tuple[AddressSource, Wanted] | None = None
     """What a manager must add. If it fails, the Service keeps what it has."""
     is_optional: bool = False
     """Whether the Service can do without `ask`."""
@@ -56,12 +56,12 @@ class Plan:
     conditions: list[Condition] = field(default_factory=list)
     """For the status, beside those about the addresses."""
 
-    def has(self, place: AddressRange, group: str) -> bool:
+    def has(self, ip: AddressRange, group: str) -> bool:
         """Whether the Service keeps an address, and no other manager than that of this group has given it."""
-        source = self.addresses.get(place)
-        return place in self.addresses and not (source and source.manager and source.name != group)
+        source = self.addresses.get(ip)
+        return ip in self.addresses and not (source and source.manager and source.name != group)
 
-    def fail(self, error: WaitError, has: dict[AddressRange, Source | None]) -> None:
+    def fail(self, error: WaitError, has: dict[AddressRange, AddressSource | None]) -> None:
         """Notes that the new addresses cannot be had, so that the Service keeps those that it has."""
         self.addresses = has
         if self.is_optional:
@@ -73,40 +73,40 @@ class Plan:
             self.topics += error.topics
 
 
-def homes(service: Service, catalog: Catalog) -> dict[AddressRange, Source | None]:
+def homes(service: Service, catalog: Catalog) -> dict[AddressRange, AddressSource | None]:
     """The addresses in the status of a Service, each with its source."""
-    managed = {place: catalog.groups.get(name) for place, name in service.managers.items()}
+    managed = {ip: catalog.groups.get(name) for ip, name in service.managers.items()}
     earlier = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))  # PureLB has asked a manager
     if earlier and service.has_home_record:
         earlier = None  # users can write the annotation
-    found: dict[AddressRange, Source | None] = {}
-    for place in service.addresses:
-        group = managed.get(place)
-        home = group if group and group.manager else catalog.home_of(place, service)
-        found[place] = home or (earlier if earlier and earlier.manager else None)
+    found: dict[AddressRange, AddressSource | None] = {}
+    for ip in service.addresses:
+        group = managed.get(ip)
+        home = group if group and group.manager else catalog.home_of(ip, service)
+        found[ip] = home or (earlier if earlier and earlier.manager else None)
     return found
 
 
-def decide(service: Service, world: World) -> Plan:
+def decide(service: Service, state: ClusterState) -> ServicePlan:
     """The plan for a Service of type LoadBalancer."""
-    return _Decision(service, world).make()
+    return _Decision(service, state).make()
 
 
 class _Decision:
-    def __init__(self, service: Service, world: World) -> None:
+    def __init__(self, service: Service, state: ClusterState) -> None:
         self._service = service
-        self._world = world
-        self._ledger = world.ledger
-        self._plan = Plan(addresses={})
+        self._state = state
+        self._table = state.table
+        self._plan = ServicePlan(addresses={})
         self._families = service.families
 
-    def make(self) -> Plan:
+    def make(self) -> ServicePlan:
         service, plan = self._service, self._plan
         has = {
-            place: source
-            for place, source in homes(service, self._world.catalog).items()
-            if place.family in (self._families or Family)
-            and not shared_addresses.must_leave(service, place, self._ledger)
+            ip: source
+            for ip, source in homes(service, self._state.catalog).items()
+            if ip.family in (self._families or Family)
+            and not shared_addresses.must_leave(service, ip, self._table)
         }
         plan.addresses = dict(has)
         try:
@@ -120,23 +120,23 @@ class _Decision:
         plan.addresses = in_order(plan.addresses, service)
         return plan
 
-    def _exactly(self, has: Mapping[AddressRange, Source | None]) -> None:
+    def _exactly(self, has: Mapping[AddressRange, AddressSource | None]) -> None:
         """For a Service that names its addresses."""
         service, plan = self._service, self._plan
         keeps = bool(has) and not service.asks_anew
-        if keeps and set(self._families) <= {place.family for place in has}:
+        if keeps and set(self._families) <= {ip.family for ip in has}:
             return
         asked = self._asked()
         if keeps:
-            asked = [place for place in asked if place.family not in {had.family for had in has}]
+            asked = [ip for ip in asked if ip.family not in {had.family for had in has}]
         else:
-            plan.addresses = {place: has[place] for place in asked if place in has}
-        missing = {place: self._world.catalog.home_of(place, service) for place in asked if place not in has}
-        for place, source in missing.items():
+            plan.addresses = {ip: has[ip] for ip in asked if ip in has}
+        missing = {ip: self._state.catalog.home_of(ip, service) for ip in asked if ip not in has}
+        for ip, source in missing.items():
             if source:
-                self._check(place, self._world.catalog.permitted(source, service))
-                plan.addresses[place] = source
-        if homeless := [place for place, source in missing.items() if source is None]:
+                self._check(ip, self._state.catalog.permitted(source, service))
+                plan.addresses[ip] = source
+        if homeless := [ip for ip, source in missing.items() if source is None]:
             self._ask(self._manager_for(homeless[0]), addresses=homeless)
         if missing and service.asks_in_spec:
             message = f"spec.loadBalancerIP is deprecated. Use the annotation {ADDRESSES[0]}"
@@ -148,16 +148,16 @@ class _Decision:
     def _asked(self) -> list[AddressRange]:
         """The addresses that it names, of its families."""
         try:
-            places = [*dict.fromkeys(map(AddressRange.of, self._service.asked))]
+            ips = [*dict.fromkeys(map(AddressRange.of, self._service.asked))]
         except ValueError as error:
             message = f"{error}. Write addresses, separated by commas: 192.0.2.9,2001:db8::9"
             raise WaitError("InvalidAddress", message) from None
-        if usable := [place for place in places if place.family in (self._families or Family)]:
+        if usable := [ip for ip in ips if ip.family in (self._families or Family)]:
             return usable
-        message = f"the Service has no family IPv{places[0].family:d} for {places[0]}. Change spec.ipFamilies"
+        message = f"the Service has no family IPv{ips[0].family:d} for {ips[0]}. Change spec.ipFamilies"
         raise WaitError("WrongFamily", message)
 
-    def _manager_for(self, place: AddressRange) -> Source:
+    def _manager_for(self, ip: AddressRange) -> AddressSource:
         """The group to ask for an address that is in no range."""
         try:
             first = self._candidates()[0]
@@ -167,32 +167,30 @@ class _Decision:
         else:
             if first.manager:
                 return first
-        message = (
-            f"{place} is in no group, and in no pool for Services. Add it to one, or ask for another one"
-        )
+        message = f"{ip} is in no group, and in no pool for Services. Add it to one, or ask for another one"
         raise WaitError("AddressNotInPool", message)
 
-    def _check(self, place: AddressRange, source: Source) -> None:
+    def _check(self, ip: AddressRange, source: AddressSource) -> None:
         """Raises WaitError unless the Service can have an address."""
-        self._world.catalog.check_address(place, self._service)
+        self._state.catalog.check_address(ip, self._service)
         if source.is_disabled:
             raise WaitError("PoolDisabled", f"{source} is disabled. Enable it, or ask for another address")
-        if role := self._ledger.in_use.get(place):
-            raise WaitError("AddressInUse", f"{place} is {role}. Ask for another address", ("address", place))
-        if why := self._ledger.blocked.get(place):
-            raise WaitError("AddressInUse", f"{place} cannot be allocated: {why}", ("address", place))
-        shared_addresses.check(self._service, place, self._ledger)
-        if self._world.is_away(place) and place not in self._ledger.allocated:
+        if role := self._table.in_use.get(ip):
+            raise WaitError("AddressInUse", f"{ip} is {role}. Ask for another address", ("address", ip))
+        if why := self._table.blocked.get(ip):
+            raise WaitError("AddressInUse", f"{ip} cannot be allocated: {why}", ("address", ip))
+        shared_addresses.check(self._service, ip, self._table)
+        if self._state.is_away(ip) and ip not in self._table.allocated:
             raise self._not_ready(RETRY)
-        bound = shared_addresses.bound(self._service, place.family, [source], self._ledger)
-        if bound and not self._ledger.users(place).keys() - {self._service.key}:
+        bound = shared_addresses.bound(self._service, ip.family, [source], self._table)
+        if bound and not self._table.users(ip).keys() - {self._service.key}:
             key = self._service.sharing_key
             message = (
                 f"the sharing key {key!r} has {bound[0]} already. Ask for this address, or change the key"
             )
             raise WaitError("SharingConflict", message, ("sharing", key))
 
-    def _any(self, has: Mapping[AddressRange, Source | None]) -> None:
+    def _any(self, has: Mapping[AddressRange, AddressSource | None]) -> None:
         """For a Service that names no address."""
         service, plan = self._service, self._plan
         home = next(iter(has.values()), None)
@@ -200,7 +198,7 @@ class _Decision:
             return
         # A Service that has addresses stays in its group, also if that is no longer the default.
         stays = home and home.kind == "group" and not service.asks_anew
-        sources = [self._world.catalog.permitted(home, service)] if home and stays else self._candidates()
+        sources = [self._state.catalog.permitted(home, service)] if home and stays else self._candidates()
         is_multi = self._is_multi(sources[0])
         if service.asks_anew:
             plan.addresses = self._still_right(has, sources, is_multi=is_multi)
@@ -216,11 +214,11 @@ class _Decision:
         elif not plan.addresses:
             self._add_one(service.any_family, sources)
 
-    def _candidates(self) -> Sequence[Source]:
-        labels = self._world.namespaces.get(self._service.key[0])
-        return self._world.catalog.candidates(self._service, labels, self._plan.notes)
+    def _candidates(self) -> Sequence[AddressSource]:
+        labels = self._state.namespaces.get(self._service.key[0])
+        return self._state.catalog.candidates(self._service, labels, self._plan.notes)
 
-    def _is_multi(self, source: Source) -> bool:
+    def _is_multi(self, source: AddressSource) -> bool:
         wanted = self._service.switch(MULTI_POOL)
         return source.is_multi if wanted is None else wanted
 
@@ -229,38 +227,42 @@ class _Decision:
 
     def _lacking(self) -> list[Family]:
         """The families that still need an address."""
-        present = {place.family for place in self._plan.addresses}
+        present = {ip.family for ip in self._plan.addresses}
         if not self._families:
             return [] if present else [self._service.any_family[0]]
         return [family for family in self._families if family not in present]
 
     def _still_right(
-        self, has: Mapping[AddressRange, Source | None], sources: Sequence[Source], *, is_multi: bool
-    ) -> dict[AddressRange, Source | None]:
+        self,
+        has: Mapping[AddressRange, AddressSource | None],
+        sources: Sequence[AddressSource],
+        *,
+        is_multi: bool,
+    ) -> dict[AddressRange, AddressSource | None]:
         """The addresses that the Service could also get with its present annotations."""
-        kept: dict[AddressRange, Source | None] = {}
-        for place, source in has.items():
-            is_first = is_multi or all(other.family is not place.family for other in kept)
-            bound = shared_addresses.bound(self._service, place.family, sources, self._ledger)
-            if source in sources and is_first and (not bound or place in bound):
-                kept[place] = source
+        kept: dict[AddressRange, AddressSource | None] = {}
+        for ip, source in has.items():
+            is_first = is_multi or all(other.family is not ip.family for other in kept)
+            bound = shared_addresses.bound(self._service, ip.family, sources, self._table)
+            if source in sources and is_first and (not bound or ip in bound):
+                kept[ip] = source
         return kept
 
     def _ask(
-        self, source: Source, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()
+        self, source: AddressSource, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()
     ) -> None:
         service = self._service
-        if shared := shared_addresses.bound_by_manager(service, families, source, self._ledger):
+        if shared := shared_addresses.bound_by_manager(service, families, source, self._table):
             addresses, families = shared, ()  # the next plan asks for the other family
-        for place in addresses:
-            shared_addresses.check(service, place, self._ledger)
-        texts = [place.address for place in addresses]
+        for ip in addresses:
+            shared_addresses.check(service, ip, self._table)
+        texts = [ip.address for ip in addresses]
         wanted = Wanted(
             service=service.name, sharing_key=service.sharing_key, addresses=texts, families=families
         )
         self._plan.ask = (source, wanted)
 
-    def _add_family(self, family: Family, sources: Sequence[Source]) -> None:
+    def _add_family(self, family: Family, sources: Sequence[AddressSource]) -> None:
         try:
             self._add_one([family], sources)
         except WaitError as error:
@@ -268,24 +270,24 @@ class _Decision:
                 raise
             self._plan.topics += error.topics
 
-    def _add_one(self, families: Sequence[Family], sources: Sequence[Source]) -> None:
+    def _add_one(self, families: Sequence[Family], sources: Sequence[AddressSource]) -> None:
         """Adds one address, of the first family that has one."""
         for family in families:
-            bound = shared_addresses.bound(self._service, family, sources, self._ledger)
+            bound = shared_addresses.bound(self._service, family, sources, self._table)
             for source in sources:
-                parts = [part for part in source.parts if part.family is family]
-                if bound and source.part_of(bound[0]):
-                    self._world.catalog.check_address(bound[0], self._service)
-                    shared_addresses.check(self._service, bound[0], self._ledger)
+                subranges = [subrange for subrange in source.subranges if subrange.family is family]
+                if bound and source.subrange_of(bound[0]):
+                    self._state.catalog.check_address(bound[0], self._service)
+                    shared_addresses.check(self._service, bound[0], self._table)
                     self._plan.addresses[bound[0]] = source
                     return
                 if source.is_balanced and not self._service.sharing_key:
-                    parts.sort(key=lambda part: part.used)
-                if not bound and self._take(source, parts):
+                    subranges.sort(key=lambda subrange: subrange.used)
+                if not bound and self._take(source, subranges):
                     return
         raise self._no_address(families, sources)
 
-    def _from_each(self, sources: Sequence[Source]) -> None:
+    def _from_each(self, sources: Sequence[AddressSource]) -> None:
         """Adds an address of each range that has one."""
         families = self._families or self._service.any_family[:1]
         for source in sources:
@@ -293,79 +295,81 @@ class _Decision:
             if problem := problem or ("another address manager" if source.manager else ""):
                 message = f"multiPool cannot be used with {problem}. Set the annotation {MULTI_POOL} to false"
                 raise WaitError("InvalidMultiPool", message)
-            for part in (part for part in source.parts if part.family in families):
-                if not any(place in part for place in self._plan.addresses):
-                    if source.mode == "local" and not self._has_node(part):
+            for subrange in (subrange for subrange in source.subranges if subrange.family in families):
+                if not any(ip in subrange for ip in self._plan.addresses):
+                    if source.mode == "local" and not self._has_node(subrange):
                         self._plan.topics.append(NODES)
-                    elif not self._take(source, [part]):
-                        self._plan.topics.append(("free", str(source), part.family, part.text))
+                    elif not self._take(source, [subrange]):
+                        self._plan.topics.append(("free", str(source), subrange.family, subrange.text))
         if not self._plan.addresses and NODES in self._plan.topics:
             message = f"no node that is ready has an address in a subnet of {sources[0]}. Check its subnets"
             raise WaitError("NoNode", message)
         if not self._plan.addresses:
             raise self._no_address(families, sources)
 
-    def _has_node(self, part: Part) -> bool:
-        if self._world.nodes is None:
+    def _has_node(self, subrange: Subrange) -> bool:
+        if self._state.nodes is None:
             raise WaitError("Starting", "the controller reads the nodes", NODES, is_warning=False)
-        if not part.subnet:
+        if not subrange.subnet:
             return True
-        family, subnet, _ = parse_cidr(part.subnet)
-        return any(it.family is family and it.addresses.meet(subnet) for it in self._world.nodes)
+        family, subnet, _ = parse_cidr(subrange.subnet)
+        return any(it.family is family and it.addresses.meet(subnet) for it in self._state.nodes)
 
-    def _take(self, source: Source, parts: Sequence[Part]) -> bool:
+    def _take(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
         """Adds the next address of some parts. Returns whether they have one."""
         if source.is_disabled:
             return False
         key = self._service.key
         offered = [
-            place
-            for place in self._ledger.offers(key)
-            if place not in self._ledger.blocked and place not in self._ledger.in_use
-            if self._ledger.users(place).keys() == {key}
+            ip
+            for ip in self._table.offers(key)
+            if ip not in self._table.blocked and ip not in self._table.in_use
+            if self._table.users(ip).keys() == {key}
         ]
-        found = [place for place in offered if any(place in part for part in parts)]
-        nexts = (part.book.next(self._world.away.places) for part in parts)
-        if place := next(iter(found), None) or next(filter(None, nexts), None):
-            self._plan.addresses[place] = source
-        return place is not None
+        found = [ip for ip in offered if any(ip in subrange for subrange in subranges)]
+        nexts = (subrange.free_list.next(self._state.away.ranges) for subrange in subranges)
+        if ip := next(iter(found), None) or next(filter(None, nexts), None):
+            self._plan.addresses[ip] = source
+        return ip is not None
 
-    def _no_address(self, families: Sequence[Family], sources: Sequence[Source]) -> WaitError:
+    def _no_address(self, families: Sequence[Family], sources: Sequence[AddressSource]) -> WaitError:
         names = ", ".join(map(str, sources))
         what = " or ".join(f"IPv{family:d}" for family in families)
-        parts = [(it, part) for it in sources for part in it.parts if part.family in families]
-        if not parts:
+        subranges = [
+            (it, subrange) for it in sources for subrange in it.subranges if subrange.family in families
+        ]
+        if not subranges:
             return WaitError(
                 "WrongFamily", f"{names} has no {what} range. Add one, or change spec.ipFamilies"
             )
-        if all(source.is_disabled for source, _ in parts):
+        if all(source.is_disabled for source, _ in subranges):
             return WaitError("PoolDisabled", f"{names} is disabled. Enable it, or use another pool")
-        topics: list[Hashable] = [("free", str(source), part.family) for source, part in parts]
+        topics: list[Hashable] = [("free", str(source), subrange.family) for source, subrange in subranges]
         if self._service.sharing_key:
             topics.append(("sharing", self._service.sharing_key))
-        if any(part.book.free for source, part in parts if not source.is_disabled):
+        if any(subrange.free_list.free for source, subrange in subranges if not source.is_disabled):
             return self._not_ready(*topics)
-        what = " or ".join(dict.fromkeys(f"IPv{part.family:d}" for _, part in parts))
+        what = " or ".join(dict.fromkeys(f"IPv{subrange.family:d}" for _, subrange in subranges))
         roles = (
-            f": {place} is {role}"
-            for place, role in self._ledger.in_use.items()
-            if any(place in part for _, part in parts)
+            f": {ip} is {role}"
+            for ip, role in self._table.in_use.items()
+            if any(ip in subrange for _, subrange in subranges)
         )
         message = f"{names} has no free {what} address{next(roles, '')}. Add a range, or delete a Service"
         return WaitError("Exhausted", message, *topics)
 
     def _not_ready(self, *topics: Hashable) -> WaitError:
-        why = self._world.away.why
+        why = self._state.away.why
         message = why or "the daemons are adding the addresses of the group"
         return WaitError("DaemonsNotReady", message, *topics, is_warning=bool(why))
 
 
 def in_order(
-    addresses: Mapping[AddressRange, Source | None], service: Service
-) -> dict[AddressRange, Source | None]:
+    addresses: Mapping[AddressRange, AddressSource | None], service: Service
+) -> dict[AddressRange, AddressSource | None]:
     """Sorted by the families of a Service. If it has these addresses already, their order stays."""
-    places: Iterable[AddressRange] = service.addresses
-    if addresses.keys() != set(places):
+    ips: Iterable[AddressRange] = service.addresses
+    if addresses.keys() != set(ips):
         families = (*service.families, *Family)
-        places = sorted(addresses, key=lambda place: families.index(place.family))
-    return {place: addresses[place] for place in places}
+        ips = sorted(addresses, key=lambda ip: families.index(ip.family))
+    return {ip: addresses[ip] for ip in ips}

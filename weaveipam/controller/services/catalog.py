@@ -10,7 +10,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.controller.reconciler import Key, key_of
 from weaveipam.controller.services.service import POOLS, Service
-from weaveipam.controller.services.sources import Source, of_group
+from weaveipam.controller.services.sources import AddressSource, of_group
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL
@@ -47,7 +47,7 @@ class Catalog:
     def __init__(
         self,
         groups: Iterable[Object] = (),
-        pools: Iterable[Source] = (),
+        pools: Iterable[AddressSource] = (),
         announcers: tuple[Announcers, ...] = (),
     ) -> None:
         """
@@ -58,13 +58,13 @@ class Catalog:
             pools: Those that serve Services.
             announcers: Of all groups.
         """
-        self.groups: dict[str, Source] = {}
-        self.outcomes: dict[Key, Source | str] = {}
+        self.groups: dict[str, AddressSource] = {}
+        self.outcomes: dict[Key, AddressSource | str] = {}
         """For each ServiceGroup its source, or what is wrong with it."""
         self.pools = {pool.name: pool for pool in pools}
-        self.named: dict[str, Source] = {}
+        self.named: dict[str, AddressSource] = {}
         """Other pools. They only serve Services that name them."""
-        self._bound: dict[str, list[Source]] = {}
+        self._bound: dict[str, list[AddressSource]] = {}
         """The groups that list a namespace."""
         for item in sorted(groups, key=lambda item: (item["metadata"]["creationTimestamp"], key_of(item))):
             try:
@@ -76,39 +76,41 @@ class Catalog:
         self._fenced = {name for name, bound in self._bound.items() if any(it.enforces for it in bound)}
         self._confined = {group.name for name in self._fenced for group in self._bound[name]}
 
-    def _add(self, group: Source) -> Source:
+    def _add(self, group: AddressSource) -> AddressSource:
         if group.name in self.groups:
             raise ValueError(f"another namespace has an older group {group.name}. Rename one of them")
         for other in self.groups.values():
-            for part, theirs in ((part, theirs) for part in group.parts for theirs in other.parts):
-                if part.family is theirs.family and meeting(theirs.ranges, part.ranges[0]):
-                    raise ValueError(f"{part.text} overlaps {theirs.text} of {other}. Change one of them")
+            for subrange, theirs in (
+                (subrange, theirs) for subrange in group.subranges for theirs in other.subranges
+            ):
+                if subrange.family is theirs.family and meeting(theirs.ranges, subrange.ranges[0]):
+                    raise ValueError(f"{subrange.text} overlaps {theirs.text} of {other}. Change one of them")
         self.groups[group.name] = group
         for namespace in group.namespaces:
             self._bound.setdefault(namespace, []).append(group)
         return group
 
-    def sources(self) -> list[Source]:
+    def sources(self) -> list[AddressSource]:
         """All of them, groups first."""
         return [*self.groups.values(), *self.pools.values(), *self.named.values()]
 
-    def places(self) -> AddressSet:
+    def group_ranges(self) -> AddressSet:
         """The addresses of all groups."""
-        parts = [part for group in self.groups.values() for part in group.parts]
+        subranges = [subrange for group in self.groups.values() for subrange in group.subranges]
         return {
-            family: union(part.ranges[0] for part in parts if part.family is family)
-            for family in {part.family for part in parts}
+            family: union(subrange.ranges[0] for subrange in subranges if subrange.family is family)
+            for family in {subrange.family for subrange in subranges}
         }
 
-    def home_of(self, place: AddressRange, service: Service) -> Source | None:
+    def home_of(self, ip: AddressRange, service: Service) -> AddressSource | None:
         """The source that has an address, among those that a Service names or that serve Services."""
         named = [source for name in service.names if (source := self._find(name, service))]
         sources = (*named, *self.groups.values(), *self.pools.values())
-        return next((source for source in sources if source.part_of(place)), None)
+        return next((source for source in sources if source.subrange_of(ip)), None)
 
     def candidates(
         self, service: Service, namespace: Mapping[str, str] | None, notes: list[Event]
-    ) -> Sequence[Source]:
+    ) -> Sequence[AddressSource]:
         """
         The sources for a Service, in the order in which they are tried: one group, or some pools.
 
@@ -138,7 +140,7 @@ class Catalog:
             )
         return sorted(pools, key=lambda pool: (not any(pool.selectors), pool.name))
 
-    def permitted(self, source: Source, service: Service) -> Source:
+    def permitted(self, source: AddressSource, service: Service) -> AddressSource:
         """Returns the source. Raises WaitError if `enforceNamespaces` keeps the Service from it."""
         namespace = service.key[0]
         if namespace in source.namespaces:
@@ -151,18 +153,18 @@ class Catalog:
             raise WaitError("NamespaceDenied", message)
         return source
 
-    def check_address(self, place: AddressRange, service: Service) -> None:
+    def check_address(self, ip: AddressRange, service: Service) -> None:
         """As `permitted`, for the group that has an address, which a pool may have too."""
         for name in self._confined:
-            if self.groups[name].part_of(place):
+            if self.groups[name].subrange_of(ip):
                 self.permitted(self.groups[name], service)
 
-    def _find(self, name: str, service: Service) -> Source | None:
+    def _find(self, name: str, service: Service) -> AddressSource | None:
         if service.names_group:
             return self.groups.get(name) or self.pools.get(name)
         return self.pools.get(name) or self.named.get(name)
 
-    def _named(self, name: str, service: Service) -> Source:
+    def _named(self, name: str, service: Service) -> AddressSource:
         if source := self._find(name, service):
             return source
         if service.names_group:
@@ -183,7 +185,7 @@ class Catalog:
         whys = [why for key, why in self.outcomes.items() if key[1] == name and isinstance(why, str)]
         return f" that can be used ({whys[0]})" if whys else ""
 
-    def _of_namespace(self, namespace: str, notes: list[Event]) -> Source | None:
+    def _of_namespace(self, namespace: str, notes: list[Event]) -> AddressSource | None:
         bound = self._bound.get(namespace, [])
         chosen = bound if len(bound) == 1 else [group for group in bound if group.is_namespace_default]
         if len(chosen) == 1:
@@ -197,7 +199,7 @@ class Catalog:
         return None
 
 
-def _selects(pool: Source, service: Service, namespace: Mapping[str, str] | None) -> bool:
+def _selects(pool: AddressSource, service: Service, namespace: Mapping[str, str] | None) -> bool:
     of_namespace, of_service = pool.selectors
     if not _parsed(of_service).matches(service.about.get("labels", {})):
         return False

@@ -22,17 +22,17 @@ from weaveipam.controller.pools.spec import AddressSet, places_of, texts_of
 from weaveipam.controller.services.access import Access
 from weaveipam.controller.services.address_table import PREFIX
 from weaveipam.controller.services.allocations import Holdings
-from weaveipam.controller.services.assignment import World
+from weaveipam.controller.services.assignment import ClusterState
 from weaveipam.controller.services.catalog import Catalog
-from weaveipam.controller.services.external import Context, Link
-from weaveipam.controller.services.external_clients import Connections
+from weaveipam.controller.services.external import Context, ExternalGroup
+from weaveipam.controller.services.external_clients import ManagerClients
 from weaveipam.controller.services.groups import GROUPS, NAMESPACES_KEY, SETTINGS, VERSIONS, Groups
 from weaveipam.controller.services.namespaces_and_nodes import follow_namespaces, follow_nodes
 from weaveipam.controller.services.node_agents import AGENTS, announcers_of
 from weaveipam.controller.services.outages import OUTAGE_S
 from weaveipam.controller.services.reconciler import Engine, Parts
 from weaveipam.controller.services.service import MULTI_POOL, Service
-from weaveipam.controller.services.sources import Source, of_pool
+from weaveipam.controller.services.sources import AddressSource, of_pool
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import CONFIG_MAPS, ForbiddenError, Kind, NotFoundError, Object
@@ -101,24 +101,24 @@ class Serving:
         self._access = access
         self._has_groups = setup.groups is not None
         self._announcers = setup.announcers
-        self._world = world = World()
+        self._state = state = ClusterState()
         self._pools = ClusterPools(daemon)
-        self._sources: dict[str, Source | None] = {}
+        self._sources: dict[str, AddressSource | None] = {}
         """Of the pools that were looked at. None: it cannot serve Services."""
         self._allocations = Allocations(daemon, "services", self._wanted, keys_name_addresses=True)
         self._uncovered = Away({})
         self._must_cover = asyncio.Event()
-        self._holdings = Holdings(self._allocations, world.ledger, log, still_leads)
-        self._connections = Connections(client, namespace)
-        self._links: dict[str, Link] = {}
+        self._holdings = Holdings(self._allocations, state.table, log, still_leads)
+        self._connections = ManagerClients(client, namespace)
+        self._externals: dict[str, ExternalGroup] = {}
         self._engine = Engine(
             Parts(
                 client=client,
                 recorder=recorder,
                 log=log,
-                world=world,
+                state=state,
                 holdings=self._holdings,
-                links=self._links,
+                externals=self._externals,
                 prepare=self._prepare,
                 serves_classless=setup.serves_classless,
                 outage_s=outage_s,
@@ -128,8 +128,8 @@ class Serving:
             access,
             setup.groups or GROUPS,
             namespaces=setup.namespaces,
-            world=world,
-            links=self._links,
+            state=state,
+            externals=self._externals,
             changed=self._read_groups,
         )
         self._specs: object = None
@@ -152,13 +152,13 @@ class Serving:
                 self._groups.ready.set()
                 for work in (self._holdings.run, self._cover, self._poll, self._repeat, self._compare):
                     self._tasks.create_task(work())
-                access, services = self._access, self._world.ledger.services
+                access, services = self._access, self._state.table.services
                 self._tasks.create_task(self._engine.outages.follow(access.daemon, access.log, services))
         finally:
             await self._connections.close()
 
     def _wanted(self) -> AddressSet:
-        return self._world.catalog.places()
+        return self._state.catalog.group_ranges()
 
     async def _begin(self) -> None:
         await self._holdings.look()
@@ -166,13 +166,11 @@ class Serving:
         await self._read_pools()
         self._read_groups()
         # An earlier leader may be about to write these addresses. So they go to no other Service.
-        for place, key in list(self._world.ledger.allocated.items()):
+        for ip, key in list(self._state.table.allocated.items()):
             namespace, _, rest = key.removeprefix(PREFIX).partition("/")
             service = self._engine.find((namespace, rest.partition("/")[0]))
-            if service and not self._world.ledger.users(place):
-                self._world.ledger.note(
-                    service.key, service, [*self._world.ledger.offers(service.key), place]
-                )
+            if service and not self._state.table.users(ip):
+                self._state.table.note(service.key, service, [*self._state.table.offers(service.key), ip])
 
     def _read_groups(self) -> None:
         items = self._groups.items()
@@ -195,9 +193,9 @@ class Serving:
         """In IPVS mode, kube-proxy would put the address of a gateway on all nodes, and cut them off."""
         answer = await asyncio.to_thread(self._access.daemon.ask, "GET", "/v1/announcements")
         roles = answer.get("in_use", {})  # earlier releases do not have it
-        self._world.ledger.note_in_use({AddressRange.of(text): role for text, role in roles.items()})
+        self._state.table.note_in_use({AddressRange.of(text): role for text, role in roles.items()})
 
-    def _source_of(self, name: str) -> Source | None:
+    def _source_of(self, name: str) -> AddressSource | None:
         table = self._pools.tables.get(name)
         if table is not None and name not in self._sources:
             is_usable = table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK
@@ -210,18 +208,18 @@ class Serving:
         names = [name for name, table in self._pools.tables.items() if table.get("services")]
         catalog = Catalog(self._groups.items(), filter(None, map(self._source_of, names)), self._announcers)
         catalog.named = {name: it for name, it in self._sources.items() if it and name not in catalog.pools}
-        self._world.catalog = catalog
-        self._world.ledger.use(catalog.sources())
+        self._state.catalog = catalog
+        self._state.table.use(catalog.sources())
         self._link(catalog)
         self._engine.waiting.wake_all()
-        for key in self._world.ledger.services:
+        for key in self._state.table.services:
             self._engine.objects.again(key)
 
     def _link(self, catalog: Catalog) -> None:
         """Connects to the managers of groups. Those of deleted groups stay, for releases."""
         engine, access = self._engine, self._access
         context = Context(
-            self._world.ledger,
+            self._state.table,
             engine.waiting,
             access.log,
             self._connections.connect,
@@ -229,34 +227,34 @@ class Serving:
             engine.find,
             engine.objects.again,
         )
-        for link in self._links.values():
-            link.is_retired = True
+        for external in self._externals.values():
+            external.is_retired = True
         for name, group in catalog.groups.items():
             if group.manager:
-                if name not in self._links:
-                    self._links[name] = Link(name, group.manager, context)
-                    self._tasks.create_task(self._links[name].run())
-                self._links[name].use(group.manager)
+                if name not in self._externals:
+                    self._externals[name] = ExternalGroup(name, group.manager, context)
+                    self._tasks.create_task(self._externals[name].run())
+                self._externals[name].use(group.manager)
 
     def _prepare(self, service: Service) -> None:
         """Completes the world for a Service. Namespaces and nodes are watched once they are needed."""
-        world, catalog = self._world, self._world.catalog
+        state, catalog = self._state, self._state.catalog
         for name in () if service.names_group else service.names:
             if name not in self._sources and (source := self._source_of(name)):
                 catalog.named[name] = source
-                world.ledger.use(catalog.sources())
+                state.table.use(catalog.sources())
         if any(pool.selectors[0] for pool in catalog.pools.values()):
             self._start(follow_namespaces)
         if service.switch(MULTI_POOL) or any(group.is_multi for group in catalog.groups.values()):
             self._start(follow_nodes)
         away = self._allocations.away
-        world.away = away._replace(places=_both(away, self._uncovered)) if away.places else self._uncovered
+        state.away = away._replace(ranges=_both(away, self._uncovered)) if away.ranges else self._uncovered
 
     def _start(self, follow: Callable[..., Coroutine[Any, Any, None]]) -> None:
         if follow not in self._started:
             self._started.add(follow)
             access = self._access
-            self._tasks.create_task(follow(access.client, self._world, self._engine.waiting, access.log))
+            self._tasks.create_task(follow(access.client, self._state, self._engine.waiting, access.log))
 
     def _note_uncovered(self, why: str) -> None:
         before, self._uncovered = self._uncovered, Away(self._allocations.uncovered(), why)
@@ -267,7 +265,7 @@ class Serving:
 
     def _insecure(self) -> list[tuple[str, str]]:
         """The Services with an address that no daemon has allocated for them."""
-        services = self._world.ledger.services.values()
+        services = self._state.table.services.values()
         return [it.key for it in services if not all(map(self._holdings.is_secure, it.addresses))]
 
     async def _cover(self) -> None:
@@ -296,15 +294,15 @@ class Serving:
             is_behind = not await self._try(look)
 
     async def _repeat(self) -> None:
-        ledger, waiting = self._world.ledger, self._engine.waiting
+        table, waiting = self._state.table, self._engine.waiting
         calm_s = 0.0  # since the last address was blocked
         while True:
-            blocked = len(ledger.blocked)
+            blocked = len(table.blocked)
             await asyncio.sleep(RETRY_S)
-            calm_s = 0.0 if len(ledger.blocked) > blocked else calm_s + RETRY_S
-            is_needed = waiting.needs_addresses(ledger.blocked)
-            if calm_s >= (BLOCKED_S * len(ledger.blocked) if is_needed else COMPARE_S):
-                ledger.unblock()
+            calm_s = 0.0 if len(table.blocked) > blocked else calm_s + RETRY_S
+            is_needed = waiting.needs_addresses(table.blocked)
+            if calm_s >= (BLOCKED_S * len(table.blocked) if is_needed else COMPARE_S):
+                table.unblock()
             waiting.retry()
             self._holdings.retry()
 
@@ -332,4 +330,4 @@ class Serving:
 
 
 def _both(first: Away, second: Away) -> AddressSet:
-    return places_of([*texts_of(first.places), *texts_of(second.places)]) if second.places else first.places
+    return places_of([*texts_of(first.ranges), *texts_of(second.ranges)]) if second.ranges else first.ranges

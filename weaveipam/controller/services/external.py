@@ -16,10 +16,10 @@ from typing import NamedTuple
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key
-from weaveipam.controller.services.address_table import Ledger
+from weaveipam.controller.services.address_table import AddressTable
 from weaveipam.controller.services.catalog import WaitError
-from weaveipam.controller.services.service import ALLOCATED_FROM, Service, places_in
-from weaveipam.controller.services.sources import External, NetBox
+from weaveipam.controller.services.service import ALLOCATED_FROM, Service, parse_ips
+from weaveipam.controller.services.sources import GrpcSettings, NetBoxSettings
 from weaveipam.controller.services.waiting_list import Waiting
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.address_manager import (
@@ -48,20 +48,20 @@ class BusyError(Exception):
 class Context(NamedTuple):
     """What all links use."""
 
-    ledger: Ledger
+    table: AddressTable
     waiting: Waiting
     log: Log
-    connect: Callable[[NetBox | External], Awaitable[Manager]]
+    connect: Callable[[NetBoxSettings | GrpcSettings], Awaitable[Manager]]
     """Is called before each request, and returns the same manager for the same settings."""
     still_leads: Callable[[], Awaitable[bool]]
     find: Callable[[Key], Service | None]
     again: Callable[[Key], None]
 
 
-class Link:
+class ExternalGroup:
     """The manager of one group."""
 
-    def __init__(self, name: str, settings: NetBox | External, around: Context) -> None:
+    def __init__(self, name: str, settings: NetBoxSettings | GrpcSettings, around: Context) -> None:
         self.name = name
         self.settings = settings
         self.is_retired = False
@@ -84,9 +84,9 @@ class Link:
     @property
     def can_list(self) -> bool:
         """Whether a release that was missed can be made up for. Otherwise Services need a finalizer."""
-        return isinstance(self.settings, NetBox)
+        return isinstance(self.settings, NetBoxSettings)
 
-    def use(self, settings: NetBox | External) -> None:
+    def use(self, settings: NetBoxSettings | GrpcSettings) -> None:
         """Notes the present settings of the group."""
         self.is_retired = False
         if settings != self.settings:
@@ -94,9 +94,9 @@ class Link:
             self._retry_at = self._compare_at = self._count_at = 0.0
             self._work.set()
 
-    def owe(self, key: Key, places: Iterable[AddressRange] = ()) -> None:
+    def release_later(self, key: Key, ips: Iterable[AddressRange] = ()) -> None:
         """Releases these addresses of a Service soon. If it has none of this group left, releases all."""
-        self.backlog.setdefault(key, set()).update(places)
+        self.backlog.setdefault(key, set()).update(ips)
         self.cleared.discard(key)
         self._work.set()
 
@@ -123,7 +123,7 @@ class Link:
             async with self._asking() as manager:
                 await prepare()
                 self.cleared.discard(key)
-                places = list(places_in(await manager.allocate(wanted)))
+                ips = list(parse_ips(await manager.allocate(wanted)))
         except AbsentError as error:
             raise WaitError("ManagerFailed", str(error), *self.topics) from None
         except ManagerError as error:
@@ -132,7 +132,7 @@ class Link:
                 reason, str(error), ("full", self.name, *wanted.addresses, *wanted.families)
             ) from None
         self._count_soon()
-        return places
+        return ips
 
     @asynccontextmanager
     async def _asking(self) -> AsyncIterator[Manager]:
@@ -196,50 +196,50 @@ class Link:
         async with self._asking() as manager:
             for name, texts in (await manager.holders()).items():
                 namespace, _, service = name.partition("/")
-                if extra := set(places_in(texts)) - set(self._has((namespace, service))):
-                    self.owe((namespace, service), extra)
+                if extra := set(parse_ips(texts)) - set(self._has((namespace, service))):
+                    self.release_later((namespace, service), extra)
         self._compare_at = time.monotonic() + COMPARE_S
 
     def _has(self, key: Key) -> Collection[AddressRange]:
         service = self._around.find(key)
-        return (*service.addresses, *self._around.ledger.offers(key)) if service else ()
+        return (*service.addresses, *self._around.table.offers(key)) if service else ()
 
     async def _release(self, key: Key) -> None:
-        places = self.backlog.pop(key)
+        ips = self.backlog.pop(key)
         try:
             async with self._asking() as manager:
-                await self._send(manager, key, places)
+                await self._send(manager, key, ips)
         except (ManagerError, ApiError, ConfigError):
-            self.backlog.setdefault(key, set()).update(places)  # at the end, so that it stops no others
+            self.backlog.setdefault(key, set()).update(ips)  # at the end, so that it stops no others
             raise
         self._count_soon()
         self._around.waiting.retry(("full", self.name))
-        if places:
-            message = f"released {', '.join(sorted(map(str, places)))} in group {self.name}"
+        if ips:
+            message = f"released {', '.join(sorted(map(str, ips)))} in group {self.name}"
             self._around.log.found(Event("AddressReleased", message, False), f"Service {'/'.join(key)}")
         if key not in self.backlog and (service := self._around.find(key)) and service.has_finalizer:
             self.cleared.add(key)
             self._around.again(key)
 
-    async def _send(self, manager: Manager, key: Key, places: Collection[AddressRange]) -> None:
+    async def _send(self, manager: Manager, key: Key, ips: Collection[AddressRange]) -> None:
         if not await self._around.still_leads():
             raise ApiError("another controller leads")
-        name, ledger, service = "/".join(key), self._around.ledger, self._around.find(key)
+        name, table, service = "/".join(key), self._around.table, self._around.find(key)
         if self.can_list:
             # Never all at once: the Service may now have the address from another group of the same tenant.
             # NetBox does not know which Services have an address that PureLB gave.
-            listed = places_in((await manager.holders()).get(name, ()))
-            places = {*listed, *(place for place in places if not ledger.users(place))}
-        elif not ledger.offers(key) and not (service and self.given(service)):
+            listed = parse_ips((await manager.holders()).get(name, ()))
+            ips = {*listed, *(ip for ip in ips if not table.users(ip))}
+        elif not table.offers(key) and not (service and self.given(service)):
             await manager.release(name)
             return
-        for place in places:
-            if place not in self._has(key):
-                await manager.release(name, place.address)
+        for ip in ips:
+            if ip not in self._has(key):
+                await manager.release(name, ip.address)
 
     def given(self, service: Service) -> list[AddressRange]:
         """The addresses in the status of a Service that come from this manager."""
         managed = service.managed
         if not managed and service.annotations.get(ALLOCATED_FROM) == self.name:
             return list(service.addresses)  # PureLB has asked for them
-        return [place for place in service.addresses if place in managed.get(self.name, ())]
+        return [ip for ip in service.addresses if ip in managed.get(self.name, ())]

@@ -7,7 +7,7 @@ import json
 import os
 from contextlib import suppress
 
-from weaveipam.controller.services.sources import External, NetBox
+from weaveipam.controller.services.sources import GrpcSettings, NetBoxSettings
 from weaveipam.integrations.address_manager import AbsentError, Manager, ManagerError
 from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
 
@@ -16,24 +16,28 @@ SECRET, SECRET_KEY = "netbox-client", "user-token"
 VARIABLE = "NETBOX_USER_TOKEN"
 
 
-class Connections:
+class ManagerClients:
     """One client for each manager."""
 
     def __init__(self, client: Client, namespace: str) -> None:
         """`namespace` is that of the controller."""
         self._client = client
         self._namespace = namespace
-        self._managers: dict[NetBox | External, Manager] = {}
+        self._managers: dict[NetBoxSettings | GrpcSettings, Manager] = {}
         self._tokens: dict[str, str] = {}
         """By namespace."""
 
-    async def connect(self, settings: NetBox | External) -> Manager:
+    async def connect(self, settings: NetBoxSettings | GrpcSettings) -> Manager:
         """The client for a manager, with the present token. Raises AbsentError if there can be none."""
-        if isinstance(settings, NetBox):
+        if isinstance(settings, NetBoxSettings):
             self._tokens[settings.namespace] = await self._token(settings.namespace)
         if settings not in self._managers:
             try:
-                made = await self._netbox(settings) if isinstance(settings, NetBox) else _external(settings)
+                made = (
+                    await self._netbox(settings)
+                    if isinstance(settings, NetBoxSettings)
+                    else _external(settings)
+                )
             except ManagerError as error:
                 raise AbsentError(str(error)) from None
             self._managers.setdefault(settings, made)
@@ -44,7 +48,7 @@ class Connections:
         for manager in self._managers.values():
             await manager.close()
 
-    async def _netbox(self, settings: NetBox) -> Manager:
+    async def _netbox(self, settings: NetBoxSettings) -> Manager:
         from weaveipam.integrations.netbox.reserved import ReservedAddresses  # noqa: PLC0415 - few clusters need it
 
         # It differs between clusters that use one tenant, and stays if weaveipam is installed again.
@@ -74,7 +78,7 @@ class Connections:
         return token
 
 
-def _external(settings: External) -> Manager:
+def _external(settings: GrpcSettings) -> Manager:
     try:
         from weaveipam.integrations.grpc.external import ExternalManager  # noqa: PLC0415 - it needs an extra
     except ImportError:

@@ -11,9 +11,9 @@ from ring.address import Family
 from weaveipam.controller.pools.spec import INTEGER_MAX
 from weaveipam.controller.reconciler import Key, Reconciler
 from weaveipam.controller.services.access import Access
-from weaveipam.controller.services.assignment import World
-from weaveipam.controller.services.external import Link
-from weaveipam.controller.services.sources import External, Source
+from weaveipam.controller.services.assignment import ClusterState
+from weaveipam.controller.services.external import ExternalGroup
+from weaveipam.controller.services.sources import AddressSource, GrpcSettings
 from weaveipam.kube.client import Kind, NotFoundError, Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition, with_conditions, write_status
@@ -33,8 +33,8 @@ class Groups:
         access: To the API server.
         kind: In the version to use.
         namespaces: Only their groups count.
-        world: Has the sources of the groups.
-        links: To the managers of groups, by name.
+        state: Has the sources of the groups.
+        externals: To the managers of groups, by name.
         changed: Is called when `items` may be different.
     """
 
@@ -44,8 +44,8 @@ class Groups:
         kind: Kind,
         *,
         namespaces: Collection[str],
-        world: World,
-        links: Mapping[str, Link],
+        state: ClusterState,
+        externals: Mapping[str, ExternalGroup],
         changed: Callable[[], None],
     ) -> None:
         self.objects = Reconciler(access.client, kind, self._handle, access.log)
@@ -55,8 +55,8 @@ class Groups:
         self._kind = kind
         self._recorder = access.recorder
         self._namespaces = namespaces
-        self._world = world
-        self._links = links
+        self._state = state
+        self._externals = externals
         self._changed = changed
         self._written: dict[Key, object] = {}
         """The last status of each, so that one that an older definition cannot store is not repeated."""
@@ -87,7 +87,7 @@ class Groups:
 
     def _status(self, key: Key) -> tuple[dict[str, Any], Condition]:
         unused = {"allocatedIPv4": 0, "allocatedIPv6": 0}
-        source = self._world.catalog.outcomes.get(key)
+        source = self._state.catalog.outcomes.get(key)
         if source is None:
             message = (
                 f"only groups in the namespaces {', '.join(self._namespaces)} count. "
@@ -102,25 +102,32 @@ class Groups:
         ready = Condition("Ready", True, "Parsed", "Services can get addresses")
         if source.manager is None:
             return fields | _counts(source), ready
-        link = self._links[source.name]
-        if why := link.trouble or link.complaint:
+        external = self._externals[source.name]
+        if why := external.trouble or external.complaint:
             ready = Condition("Ready", False, "ManagerFailed", why)
-        return fields | _managed_counts(link), ready
+        return fields | _managed_counts(external), ready
 
 
-def _counts(source: Source) -> dict[str, Any]:
-    fields: dict[str, Any] = {"ipam": "Cluster", "addresses": [part.text for part in source.parts]}
+def _counts(source: AddressSource) -> dict[str, Any]:
+    fields: dict[str, Any] = {
+        "ipam": "Cluster",
+        "addresses": [subrange.text for subrange in source.subranges],
+    }
     for family in Family:
-        parts = [part for part in source.parts if part.family is family]
-        fields[f"allocatedIPv{family:d}"] = sum(part.used for part in parts)
-        fields[f"availableIPv{family:d}"] = min(sum(part.book.free for part in parts), INTEGER_MAX)
+        subranges = [subrange for subrange in source.subranges if subrange.family is family]
+        fields[f"allocatedIPv{family:d}"] = sum(subrange.used for subrange in subranges)
+        fields[f"availableIPv{family:d}"] = min(
+            sum(subrange.free_list.free for subrange in subranges), INTEGER_MAX
+        )
     return fields
 
 
-def _managed_counts(link: Link) -> dict[str, Any]:
-    name = link.settings.provider or "External" if isinstance(link.settings, External) else "NetBox"
-    fields: dict[str, Any] = {"ipam": name, "pendingReleases": len(link.backlog)}
-    if usage := link.usage:
+def _managed_counts(external: ExternalGroup) -> dict[str, Any]:
+    name = (
+        external.settings.provider or "External" if isinstance(external.settings, GrpcSettings) else "NetBox"
+    )
+    fields: dict[str, Any] = {"ipam": name, "pendingReleases": len(external.backlog)}
+    if usage := external.usage:
         fields["addresses"] = list(usage.ranges)
         for family in Family:
             used = usage.used.get(family, 0)

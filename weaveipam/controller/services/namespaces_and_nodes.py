@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.log import Log
-from weaveipam.controller.services.assignment import World
-from weaveipam.controller.services.service import places_in
+from weaveipam.controller.services.assignment import ClusterState
+from weaveipam.controller.services.service import parse_ips
 from weaveipam.controller.services.waiting_list import NODES as NODES_TOPIC
 from weaveipam.controller.services.waiting_list import Waiting
 from weaveipam.kube.client import NAMESPACES, NODES, Client, Object
@@ -16,20 +16,20 @@ MORE_ADDRESSES = "weaveipam.io/more-addresses"
 """An annotation of Nodes: their addresses on other interfaces, separated by commas."""
 
 
-async def follow_namespaces(client: Client, world: World, waiting: Waiting, log: Log) -> None:
-    """Keeps `world.namespaces` up to date, until cancelled."""
+async def follow_namespaces(client: Client, state: ClusterState, waiting: Waiting, log: Log) -> None:
+    """Keeps `state.namespaces` up to date, until cancelled."""
     async for changes in follow(client, NAMESPACES, keep=_labelled, failed=log.api_failed):
         if changes.version:
-            world.namespaces.clear()
+            state.namespaces.clear()
         for item in changes.deleted:
-            world.namespaces.pop(item["metadata"]["name"], None)
+            state.namespaces.pop(item["metadata"]["name"], None)
         for item in changes.items:
-            world.namespaces[item["metadata"]["name"]] = item["metadata"]["labels"] or {}
+            state.namespaces[item["metadata"]["name"]] = item["metadata"]["labels"] or {}
             waiting.wake(("namespace", item["metadata"]["name"]))
 
 
-async def follow_nodes(client: Client, world: World, waiting: Waiting, log: Log) -> None:
-    """Keeps `world.nodes` up to date, until cancelled."""
+async def follow_nodes(client: Client, state: ClusterState, waiting: Waiting, log: Log) -> None:
+    """Keeps `state.nodes` up to date, until cancelled."""
     nodes: dict[str, tuple[AddressRange, ...]] = {}
     async for changes in follow(client, NODES, keep=_addressed, failed=log.api_failed):
         if changes.version:
@@ -39,7 +39,7 @@ async def follow_nodes(client: Client, world: World, waiting: Waiting, log: Log)
             nodes |= news
             for item in changes.deleted:
                 nodes.pop(item["metadata"]["name"], None)
-            world.nodes = [place for places in nodes.values() for place in places]
+            state.nodes = [ip for ips in nodes.values() for ip in ips]
             waiting.wake(NODES_TOPIC)
 
 
@@ -53,4 +53,4 @@ def _addressed(item: Object) -> Object:
     texts = [entry["address"] for entry in (item.get("status") or {}).get("addresses") or ()]
     texts += (text.strip() for text in (about.get("annotations") or {}).get(MORE_ADDRESSES, "").split(","))
     is_ready = condition_of(item, "Ready").get("status") == "True"
-    return {"metadata": {"name": about["name"]}, "addresses": places_in(texts) if is_ready else ()}
+    return {"metadata": {"name": about["name"]}, "addresses": parse_ips(texts) if is_ready else ()}

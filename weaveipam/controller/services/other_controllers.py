@@ -34,7 +34,7 @@ class Verdict(NamedTuple):
     """Says that two controllers serve it. Empty: they do not."""
     pauses: bool = False
     """Whether the status keeps the addresses of the other controller for now."""
-    again_s: float | None = None
+    after_s: float | None = None
     """Seconds until the verdict changes by itself."""
 
 
@@ -62,11 +62,11 @@ class Contests:
         PureLB, MetalLB or an earlier release has then served it in between. Once in a while this is accepted.
         """
         written = service.without_record()
-        new = [place for place in written.addresses if place not in service.addresses]
+        new = [ip for ip in written.addresses if ip not in service.addresses]
         return (
             service.key not in self._contests
             and bool(new)
-            and all(catalog.home_of(place, service) or place in written.managers for place in new)
+            and all(catalog.home_of(ip, service) or ip in written.managers for ip in new)
         )
 
     def wrote(self, key: Key, now: float) -> None:
@@ -82,14 +82,14 @@ class Contests:
         if service.is_replaced:
             # A status that is emptied once proves nothing: the API server does so if the type changes.
             if contest is None and not _foreign(service):
-                return Verdict(again_s=CALM_S)
+                return Verdict(after_s=CALM_S)
             contest = self._contests.setdefault(service.key, _Contest(now, 0.0))
             if _foreign(service) or not contest.message:
                 contest.message = _message(service)
             left_s = contest.written_at + contest.pause_s - now
             return Verdict(contest.message, left_s > 0, left_s if left_s > 0 else CALM_S)
         if contest and (left_s := contest.written_at + CALM_S - now) > 0:
-            return Verdict(contest.message, again_s=left_s)
+            return Verdict(contest.message, after_s=left_s)
         self.forget(service.key)
         return Verdict()
 
@@ -106,13 +106,13 @@ def overtaken(service: Service) -> Event:
 
 def _foreign(service: Service) -> list[str]:
     """The addresses and host names in the status that this controller has not given."""
-    own = {place.address for place in service.addresses}
+    own = {ip.address for ip in service.addresses}
     texts = (entry.get("ip") or entry.get("hostname", "") for entry in service.ingress)
     return [text for text in texts if text and text not in own]
 
 
 def _message(service: Service) -> str:
-    own, foreign = ", ".join(place.address for place in service.addresses), _foreign(service)
+    own, foreign = ", ".join(ip.address for ip in service.addresses), _foreign(service)
     other = f"another one ({service.writer})" if foreign and service.writer else "another one"
     shown = ", ".join(foreign[:SHOWN_MAX]) + (" and more" if foreign[SHOWN_MAX:] else "")
     return (

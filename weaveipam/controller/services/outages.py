@@ -16,7 +16,7 @@ from weaveipam.client.blocking import Client as Daemon
 from weaveipam.client.errors import DaemonError
 from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key
-from weaveipam.controller.services.assignment import Plan
+from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.daemon.http.announcements import is_outage
 from weaveipam.kube.events import Event
@@ -75,7 +75,7 @@ class Outages:
         """Forgets a Service that is gone, or no longer served."""
         self._marked.discard(key)
 
-    def complete(self, service: Service, plan: Plan) -> None:
+    def complete(self, service: Service, plan: ServicePlan) -> None:
         """Adds the condition and the events of a Service to its plan."""
         said = condition_of(service.item, NOT_ANNOUNCED)
         event = self._event(plan, said)
@@ -87,7 +87,7 @@ class Outages:
             self._marked.discard(service.key)
             plan.notes.append(Event("OutageEnded", f"no longer true: {said['message']}", is_warning=False))
 
-    def _event(self, plan: Plan, said: Mapping[str, Any]) -> Event | None:
+    def _event(self, plan: ServicePlan, said: Mapping[str, Any]) -> Event | None:
         if self._entries is None:  # an earlier leader may have written the condition
             return Event(said["reason"], said["message"]) if said and plan.addresses else None
         entries = list(self._of(plan, self._entries))
@@ -97,5 +97,5 @@ class Outages:
         return Event(entries[0]["reason"], "; ".join(sentences))
 
     @staticmethod
-    def _of(plan: Plan, entries: Mapping[str, Entry]) -> Iterator[Entry]:
-        return (entries[place.address] for place in plan.addresses if place.address in entries)
+    def _of(plan: ServicePlan, entries: Mapping[str, Entry]) -> Iterator[Entry]:
+        return (entries[ip.address] for ip in plan.addresses if ip.address in entries)

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.services.assignment import Plan
+from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import (
     ALLOCATED_BY,
     ALLOCATED_FOR,
@@ -44,7 +44,7 @@ _OF_PURELB_NODES = "purelb.io/announcing"
 """These annotations name the node of PureLB that announced an address. Nobody updates them any more."""
 
 
-def metadata_change(service: Service, plan: Plan) -> Object:
+def metadata_change(service: Service, plan: ServicePlan) -> Object:
     """The merge patch for the labels and annotations. It is empty if they are right."""
     notes = {
         key: text
@@ -69,7 +69,7 @@ def erased(before: Service, now: Service) -> dict[str, str]:
     return {key: text for key, text in before.annotations.items() if key in {*_OF_ADDRESSES, MANAGED}}
 
 
-def _annotations(service: Service, plan: Plan) -> dict[str, str]:
+def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
     before = service.annotations
     entries = _announced(service, plan)
     names = ", ".join(dict.fromkeys(source.name for source in plan.addresses.values() if source))
@@ -84,7 +84,7 @@ def _annotations(service: Service, plan: Plan) -> dict[str, str]:
     return {key: text for key, text in notes.items() if text}
 
 
-def _announced(service: Service, plan: Plan) -> list[Announced]:
+def _announced(service: Service, plan: ServicePlan) -> list[Announced]:
     """An address whose group is gone is announced as before."""
     before = (
         {entry.address: entry for entry in announced_by(service.item)}
@@ -92,19 +92,19 @@ def _announced(service: Service, plan: Plan) -> list[Announced]:
         else {}
     )
     return [
-        source.announced(place) if source else before.get(place.address, Announced(place.address, "auto"))
-        for place, source in plan.addresses.items()
+        source.announced(ip) if source else before.get(ip.address, Announced(ip.address, "auto"))
+        for ip, source in plan.addresses.items()
     ]
 
 
-def status_change(service: Service, plan: Plan, *, is_served: bool) -> Object:
+def status_change(service: Service, plan: ServicePlan, *, is_served: bool) -> Object:
     """
     The merge patch for the status. It is empty if that is right.
 
     A Service that is no longer served loses our conditions.
     """
     change: Object = {}
-    texts = [place.address for place in plan.addresses]
+    texts = [ip.address for ip in plan.addresses]
     if texts != [entry.get("ip") for entry in service.ingress]:
         change["loadBalancer"] = {"ingress": [{"ip": text, "ipMode": "VIP"} for text in texts] or None}
     wanted = {condition.type: condition for condition in _conditions(service, plan)} if is_served else {}
@@ -120,9 +120,9 @@ def status_change(service: Service, plan: Plan, *, is_served: bool) -> Object:
     return change
 
 
-def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
+def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
     """The conditions of a Service. Users can read them, but cannot change them."""
-    texts = ", ".join(place.address for place in plan.addresses)
+    texts = ", ".join(ip.address for ip in plan.addresses)
     reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {texts}")
     yield Condition(CONDITION, plan.wait is None, reason, message)
     if plan.addresses:
@@ -131,16 +131,16 @@ def _conditions(service: Service, plan: Plan) -> Iterator[Condition]:
         yield Condition(ANNOUNCERS, True, "Assigned", json.dumps(announcers, separators=(",", ":")))
     managers = service.managers
     managed: dict[str, list[AddressRange]] = {}
-    for place, source in plan.addresses.items():
-        if name := source.name if source and source.manager else managers.get(place):
-            managed.setdefault(name, []).append(place)
+    for ip, source in plan.addresses.items():
+        if name := source.name if source and source.manager else managers.get(ip):
+            managed.setdefault(name, []).append(ip)
     if text := _managed_text(managed):
         yield Condition(MANAGED_RECORD, True, "Assigned", text)
     yield from plan.conditions
 
 
 def _managed_text(managed: Mapping[str, Sequence[AddressRange]]) -> str | None:
-    groups = {name: [place.address for place in sorted(places)] for name, places in sorted(managed.items())}
+    groups = {name: [ip.address for ip in sorted(ips)] for name, ips in sorted(managed.items())}
     return json.dumps(groups, separators=(",", ":")) if groups else None
 
 
@@ -169,13 +169,11 @@ def was_assigned(service: Service) -> bool:
     return condition_of(service.item, CONDITION).get("status") == "True"
 
 
-def events(before: Service, plan: Plan) -> Iterator[Event]:
+def events(before: Service, plan: ServicePlan) -> Iterator[Event]:
     """The events for a plan that was carried out. Their reasons are those of PureLB."""
-    if lost := [str(place) for place in before.addresses if place not in plan.addresses]:
+    if lost := [str(ip) for ip in before.addresses if ip not in plan.addresses]:
         yield Event("AddressReleased", f"released {', '.join(lost)}", is_warning=False)
-    new = [
-        f"{place} from {source}" for place, source in plan.addresses.items() if place not in before.addresses
-    ]
+    new = [f"{ip} from {source}" for ip, source in plan.addresses.items() if ip not in before.addresses]
     if new:
         yield Event("AddressAssigned", f"assigned {', '.join(new)}", is_warning=False)
     if plan.wait and plan.wait.is_warning:

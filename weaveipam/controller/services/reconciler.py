@@ -15,9 +15,9 @@ from weaveipam.controller.log import Log
 from weaveipam.controller.reconciler import Key, Reconciler, RepeatError, key_of
 from weaveipam.controller.services import other_controllers, patches, shared_addresses
 from weaveipam.controller.services.allocations import Holdings
-from weaveipam.controller.services.assignment import Plan, World, decide, homes, in_order
+from weaveipam.controller.services.assignment import ClusterState, ServicePlan, decide, homes, in_order
 from weaveipam.controller.services.catalog import WaitError
-from weaveipam.controller.services.external import BusyError, Link
+from weaveipam.controller.services.external import BusyError, ExternalGroup
 from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.service import CLASSES, CONTESTED, Service, reduced
 from weaveipam.controller.services.waiting_list import CATALOG, RETRY, Waiting
@@ -40,12 +40,12 @@ class Parts:
     client: Client
     recorder: EventRecorder
     log: Log
-    world: World
+    state: ClusterState
     holdings: Holdings
-    links: Mapping[str, Link]
+    externals: Mapping[str, ExternalGroup]
     """By the names of their groups."""
     prepare: Callable[[Service], None]
-    """Completes `world` for a decision about a Service."""
+    """Completes `state` for a decision about a Service."""
     serves_classless: bool
     """Whether Services without `loadBalancerClass` are served."""
     outage_s: float
@@ -71,37 +71,37 @@ class Engine:
         self.ready = asyncio.Event()
         """Must be set when the world is known."""
         self._parts = parts
-        self._world = parts.world
-        self._ledger = parts.world.ledger
-        self._ledger.changed = self.waiting.wake
+        self._state = parts.state
+        self._table = parts.state.table
+        self._table.changed = self.waiting.wake
         self._complete: dict[Key, Service] = {}
         """The state of Services before another program removed our annotations."""
         self._contests = other_controllers.Contests()
 
     def find(self, key: Key) -> Service | None:
         """A Service as it was last seen."""
-        item, noted = self.objects.objects.get(key), self._ledger.services.get(key)
+        item, noted = self.objects.objects.get(key), self._table.services.get(key)
         if item is None:
             return None
         return noted if noted and noted.item is item else Service(item)
 
     def _see(self, key: Key, offers: Sequence[AddressRange] | None = None) -> None:
         """Notes a Service at once, so that no other one gets its addresses."""
-        before, now = self._ledger.services.get(key), self.find(key)
+        before, now = self._table.services.get(key), self.find(key)
         if before and (lost := set(before.addresses) - set(now.addresses if now else ())):
-            for link in self._parts.links.values():
-                if owed := lost.intersection(link.given(before)):
-                    link.owe(key, owed)
+            for external in self._parts.externals.values():
+                if owed := lost.intersection(external.given(before)):
+                    external.release_later(key, owed)
         if before and now and patches.erased(before, now):
             self._complete[key] = before
-        self._ledger.note(key, now, offers)
+        self._table.note(key, now, offers)
 
     def _forget(self, item: Object) -> None:
         for name in Service(item).managed:
-            if link := self._parts.links.get(name):
-                link.cleared.discard(key_of(item))
-                if link.can_list or Service(item).has_finalizer:
-                    link.owe(key_of(item))
+            if external := self._parts.externals.get(name):
+                external.cleared.discard(key_of(item))
+                if external.can_list or Service(item).has_finalizer:
+                    external.release_later(key_of(item))
 
     async def _handle(self, key: Key) -> float | None:
         await self.ready.wait()
@@ -142,7 +142,7 @@ class Engine:
         if service.is_marked or service.is_replaced or not service.ingress or patches.was_assigned(service):
             return True
         # Another controller may have given addresses that are in no group or pool.
-        return any(homes(service, self._world.catalog).values())
+        return any(homes(service, self._state.catalog).values())
 
     @staticmethod
     def _was_served(service: Service) -> bool:
@@ -154,7 +154,7 @@ class Engine:
 
     async def _leave(self, service: Service) -> Sequence[Hashable]:
         """Returns what it waits for."""
-        plan = Plan(addresses={})
+        plan = ServicePlan(addresses={})
         if _is_overtaken(service) and service.ingress:
             plan.notes.append(other_controllers.overtaken(service))
         keeps_ingress = service.is_replaced or _is_overtaken(service)
@@ -162,7 +162,7 @@ class Engine:
         return plan.topics
 
     async def _serve(self, service: Service) -> float | None:
-        if service.is_replaced and self._contests.accepts(service, self._world.catalog):
+        if service.is_replaced and self._contests.accepts(service, self._state.catalog):
             status = {"conditions": service.without_record().item["status"]["conditions"]}
             service = await self._write(service, {"status": status}, "status")
             self._contests.wrote(service.key, time.monotonic())
@@ -188,15 +188,15 @@ class Engine:
         self.waiting.wait(service.key, [*plan.topics, CATALOG] if plan.wait else plan.topics)
         if plan.ask and not plan.wait:
             self.objects.again(service.key)  # it may need more than one request
-        return min(filter(None, (await self._secure_old(service, plan), verdict.again_s)), default=None)
+        return min(filter(None, (await self._secure_old(service, plan), verdict.after_s)), default=None)
 
-    async def _obtain(self, service: Service) -> tuple[Service, Plan]:
+    async def _obtain(self, service: Service) -> tuple[Service, ServicePlan]:
         """Returns the Service, and a plan whose new addresses are allocated."""
-        blocked = len(self._ledger.blocked)
+        blocked = len(self._table.blocked)
         for _ in range(ATTEMPTS):
             self._parts.prepare(service)
-            plan = decide(service, self._world)
-            new = [place for place in plan.addresses if place not in service.addresses]
+            plan = decide(service, self._state)
+            new = [ip for ip in plan.addresses if ip not in service.addresses]
             self._see(service.key, new)
             try:
                 if not await self._secure_new(service, new):
@@ -205,9 +205,9 @@ class Engine:
                     service = await self._ask(service, plan, new)
             except WaitError as error:
                 service = self._marked(service)
-                plan.fail(error, homes(service, self._world.catalog))
+                plan.fail(error, homes(service, self._state.catalog))
             return service, plan
-        if len(self._ledger.blocked) > blocked:
+        if len(self._table.blocked) > blocked:
             self.objects.again(service.key)  # without a pause, because the next addresses may be free
         raise RepeatError
 
@@ -216,17 +216,15 @@ class Engine:
         now = self.find(service.key)
         return now if now and (now.spec, now.request) == (service.spec, service.request) else service
 
-    async def _secure_new(self, service: Service, places: Sequence[AddressRange]) -> bool:
+    async def _secure_new(self, service: Service, ips: Sequence[AddressRange]) -> bool:
         """Allocates addresses. Returns False if others must be chosen."""
-        for place in places:
-            if any(
-                place in other.addresses for other in shared_addresses.others(service, place, self._ledger)
-            ):
+        for ip in ips:
+            if any(ip in other.addresses for other in shared_addresses.others(service, ip, self._table)):
                 continue  # it is shared, so it is not free even if its daemon is away
             try:
-                await self._parts.holdings.secure(service, place)
+                await self._parts.holdings.secure(service, ip)
             except TakenError as error:
-                self._ledger.block(place, str(error))
+                self._table.block(ip, str(error))
                 return False
             except AwayError:
                 self._see(service.key, offers=())
@@ -235,34 +233,36 @@ class Engine:
                 raise WaitError("DaemonsNotReady", str(error).partition(": ")[2], RETRY) from None
         return True
 
-    async def _ask(self, service: Service, plan: Plan, offers: Sequence[AddressRange]) -> Service:
-        """Adds the addresses of a manager to the plan. Raises as `Link.allocate`."""
+    async def _ask(self, service: Service, plan: ServicePlan, offers: Sequence[AddressRange]) -> Service:
+        """Adds the addresses of a manager to the plan. Raises as `ExternalGroup.allocate`."""
         assert plan.ask is not None, "the caller has checked it"
         source, wanted = plan.ask
-        link = self._parts.links[source.name]
+        external = self._parts.externals[source.name]
 
         async def mark() -> None:
             nonlocal service
-            service = await self._mark(service, {source.name: link.given(service), **service.managed})
+            service = await self._mark(service, {source.name: external.given(service), **service.managed})
 
         try:
-            places = await link.allocate(service.key, wanted, mark)
+            ips = await external.allocate(service.key, wanted, mark)
         except BusyError:
-            self.waiting.add(service.key, link.topics)
+            self.waiting.add(service.key, external.topics)
             raise
         try:
-            for place in places:
-                shared_addresses.check(service, place, self._ledger)
+            for ip in ips:
+                shared_addresses.check(service, ip, self._table)
         except WaitError as error:
-            link.owe(service.key, places)
+            external.release_later(service.key, ips)
             message = f"the manager of {source} has given an address that is in use. {error}"
             raise WaitError(error.event.reason, message, *error.topics) from None
-        self._see(service.key, [*offers, *places])
-        plan.addresses = in_order({**plan.addresses, **dict.fromkeys(places, source)}, service)
+        self._see(service.key, [*offers, *ips])
+        plan.addresses = in_order({**plan.addresses, **dict.fromkeys(ips, source)}, service)
         managed = service.managed
-        return await self._mark(service, {**managed, link.name: [*{*managed[link.name], *places}]})
+        return await self._mark(service, {**managed, external.name: [*{*managed[external.name], *ips}]})
 
-    async def _finish(self, service: Service, plan: Plan, *, is_served: bool, keeps_ingress: bool) -> Service:
+    async def _finish(
+        self, service: Service, plan: ServicePlan, *, is_served: bool, keeps_ingress: bool
+    ) -> Service:
         """Writes a plan into the Service, and tells its user. It can leave the addresses in the status."""
         before = service
         about = patches.metadata_change(service, plan)
@@ -281,68 +281,70 @@ class Engine:
             await self._parts.recorder.record(SERVICES, service.item, event)
         return service
 
-    def _still_managed(self, service: Service, plan: Plan) -> dict[str, Sequence[AddressRange]]:
+    def _still_managed(self, service: Service, plan: ServicePlan) -> dict[str, Sequence[AddressRange]]:
         """The managers that have addresses for a Service. The others get releases."""
         managed: dict[str, Sequence[AddressRange]] = {}
         marks = service.managed
-        for place, source in plan.addresses.items():
-            if source and source.manager and place not in marks.get(source.name, ()):
-                marks[source.name] = (*marks.get(source.name, ()), place)
+        for ip, source in plan.addresses.items():
+            if source and source.manager and ip not in marks.get(source.name, ()):
+                marks[source.name] = (*marks.get(source.name, ()), ip)
         for name, marked in marks.items():
-            used = [place for place in marked if plan.has(place, name)]
+            used = [ip for ip in marked if plan.has(ip, name)]
             is_needed = bool(used) or bool(plan.ask and plan.ask[0].name == name)
-            link = self._parts.links.get(name)
+            external = self._parts.externals.get(name)
             if is_needed:
                 managed[name] = used
             if is_needed and len(used) == len(marked):
                 continue
-            if link is None:
+            if external is None:
                 message = f"group {name} is gone. Release the addresses of this Service in its manager"
                 plan.notes.append(Event("ReleaseFailed", message))
-            elif link.can_list:
-                link.owe(service.key)  # only addresses that were in the status are released by name
-            elif service.key not in link.cleared:
-                link.owe(service.key, set(marked) - set(used))
+            elif external.can_list:
+                external.release_later(
+                    service.key
+                )  # only addresses that were in the status are released by name
+            elif service.key not in external.cleared:
+                external.release_later(service.key, set(marked) - set(used))
                 managed[name] = marked
                 plan.topics.append(("trouble", name))
-                plan.notes += [Event("ReleaseFailed", link.trouble)] if link.trouble else []
+                plan.notes += [Event("ReleaseFailed", external.trouble)] if external.trouble else []
         return managed
 
     async def _mark(self, service: Service, managed: Mapping[str, Sequence[AddressRange]]) -> Service:
         """Stores which managers may have addresses for a Service."""
-        links = self._parts.links
+        externals = self._parts.externals
         finalizer = any(
-            not links[name].can_list if name in links else service.has_finalizer for name in managed
+            not externals[name].can_list if name in externals else service.has_finalizer for name in managed
         )
         change = patches.managed_change(service, managed, finalizer=finalizer)
         return await self._write(service, {"metadata": change}) if change else service
 
-    async def _share(self, service: Service, plan: Plan) -> None:
+    async def _share(self, service: Service, plan: ServicePlan) -> None:
         """Looks after a Service with a sharing key."""
-        events = list(shared_addresses.conflicts(service, self._ledger))
+        events = list(shared_addresses.conflicts(service, self._table))
         # Few Services must look again when others come and go, so that many can share one address.
         if events or shared_addresses.wants_local(service):
-            plan.topics += [("address", place) for place in service.addresses]
-        events += shared_addresses.local_rivals(service, self._ledger)
+            plan.topics += [("address", ip) for ip in service.addresses]
+        events += shared_addresses.local_rivals(service, self._table)
         for event in events:
             await self._parts.recorder.record(SERVICES, service.item, event)
 
-    async def _secure_old(self, service: Service, plan: Plan) -> float | None:
+    async def _secure_old(self, service: Service, plan: ServicePlan) -> float | None:
         """Allocates addresses that the daemons do not know. Returns when to try again, in seconds."""
-        again_s = None
-        for place, source in plan.addresses.items():
-            if source is None or source.manager or self._parts.holdings.is_secure(place):
+        after_s = None
+        for ip, source in plan.addresses.items():
+            if source is None or source.manager or self._parts.holdings.is_secure(ip):
                 continue
-            if self._world.is_away(place):
-                again_s = SECURE_S
+            if self._state.is_away(ip):
+                after_s = SECURE_S
                 continue
             try:
-                await self._parts.holdings.secure(service, place)
+                await self._parts.holdings.secure(service, ip)
             except TakenError as error:
-                event = Event("AddressInUse", f"somebody else has {place}, too: {error}")
+                event = Event("AddressInUse", f"somebody else has {ip}, too: {error}")
                 await self._parts.recorder.record(SERVICES, service.item, event)
-                again_s = SECURE_S
-        return again_s
+                after_s = SECURE_S
+        return after_s
 
     async def _write(self, service: Service, change: Object, part: str = "") -> Service:
         """Applies a merge patch, unless the Service has changed. Returns the result."""

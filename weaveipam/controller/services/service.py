@@ -94,9 +94,7 @@ class Service:
         self.spec: Object = item.get("spec") or {}
         self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
         written = self.written
-        given = (
-            places_in(entry.address for entry in service_status.recorded(item)) if self.is_balancer else ()
-        )
+        given = parse_ips(entry.address for entry in announced.recorded(item)) if self.is_balancer else ()
         self.is_replaced = bool(given) and (set(given) != set(written) or len(written) != len(self.ingress))
         """Whether the status has other addresses than this controller has given."""
         self.addresses = given if self.is_replaced else written
@@ -105,7 +103,7 @@ class Service:
     @property
     def written(self) -> tuple[AddressRange, ...]:
         """The addresses in the status."""
-        return places_in(entry.get("ip", "") for entry in self.ingress)
+        return parse_ips(entry.get("ip", "") for entry in self.ingress)
 
     @property
     def writer(self) -> str:
@@ -205,8 +203,8 @@ class Service:
     def managed(self) -> dict[str, tuple[AddressRange, ...]]:
         """The managers that may have addresses for it, by `MANAGED` and by its record in the status."""
         groups = _groups_in(self.annotations.get(MANAGED, "{}"))
-        for name, places in self._recorded_managers.items():
-            groups[name] = tuple(dict.fromkeys((*groups.get(name, ()), *places)))
+        for name, ips in self._recorded_managers.items():
+            groups[name] = tuple(dict.fromkeys((*groups.get(name, ()), *ips)))
         return groups
 
     @property
@@ -221,11 +219,11 @@ class Service:
 
         `MANAGED` only counts for addresses that an earlier release has given, because users can write it.
         """
-        found = {place: name for name, places in self._recorded_managers.items() for place in places}
+        found = {ip: name for name, ips in self._recorded_managers.items() for ip in ips}
         if marks := _groups_in(self.annotations.get(MANAGED, "{}")):
-            recorded = places_in(entry.address for entry in service_status.recorded(self.item))
-            found |= {place: name for name in marks for place in marks[name] if place not in recorded}
-        return {place: name for place, name in found.items() if place in self.addresses}
+            recorded = parse_ips(entry.address for entry in announced.recorded(self.item))
+            found |= {ip: name for name in marks for ip in marks[name] if ip not in recorded}
+        return {ip: name for ip, name in found.items() if ip in self.addresses}
 
     @property
     def has_home_record(self) -> bool:
@@ -240,7 +238,7 @@ class Service:
         return next((text for key in keys if (text := self.annotations.get(key, "").strip())), "")
 
 
-def places_in(texts: Iterable[str]) -> tuple[AddressRange, ...]:
+def parse_ips(texts: Iterable[str]) -> tuple[AddressRange, ...]:
     """The texts that are addresses, each once."""
     found: dict[AddressRange, None] = {}
     for text in texts:
@@ -251,7 +249,7 @@ def places_in(texts: Iterable[str]) -> tuple[AddressRange, ...]:
 
 def _groups_in(text: str) -> dict[str, tuple[AddressRange, ...]]:
     try:
-        return {group: places_in(texts) for group, texts in json.loads(text).items()}
+        return {group: parse_ips(texts) for group, texts in json.loads(text).items()}
     except (ValueError, TypeError, AttributeError, RecursionError):
         return {}  # somebody has changed it
 

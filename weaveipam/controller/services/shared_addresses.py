@@ -6,58 +6,60 @@ from collections.abc import Iterator, Sequence
 
 from ring.address import Family
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.services.address_table import Ledger, key_for
+from weaveipam.controller.services.address_table import AddressTable, key_for
 from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.service import ALLOW_LOCAL, SHARING, Service
-from weaveipam.controller.services.sources import Source
+from weaveipam.controller.services.sources import AddressSource
 from weaveipam.kube.events import Event
 
 
-def others(service: Service, place: AddressRange, ledger: Ledger) -> Iterator[Service]:
+def others(service: Service, ip: AddressRange, table: AddressTable) -> Iterator[Service]:
     """The other Services that have an address."""
-    return (other for other in ledger.users(place).values() if other.key != service.key)
+    return (other for other in table.users(ip).values() if other.key != service.key)
 
 
-def bound(service: Service, family: Family, sources: Sequence[Source], ledger: Ledger) -> list[AddressRange]:
+def bound(
+    service: Service, family: Family, sources: Sequence[AddressSource], table: AddressTable
+) -> list[AddressRange]:
     """The addresses in some sources that other Services have with the sharing key of this one."""
     key = service.sharing_key
     return [
-        place
-        for place in ledger.shared(key)
-        if place.family is family
-        and any(source.part_of(place) for source in sources)
-        and any(other.sharing_key == key for other in others(service, place, ledger))
+        ip
+        for ip in table.shared(key)
+        if ip.family is family
+        and any(source.subrange_of(ip) for source in sources)
+        and any(other.sharing_key == key for other in others(service, ip, table))
     ]
 
 
 def bound_by_manager(
-    service: Service, families: Sequence[Family], group: Source, ledger: Ledger
+    service: Service, families: Sequence[Family], group: AddressSource, table: AddressTable
 ) -> list[AddressRange]:
     """As `bound`, for a group with a manager: at most one address of each family."""
     found = {
-        place.family: place
-        for place in ledger.shared(service.sharing_key)
-        if place.family in families and any(group.name in it.managed for it in others(service, place, ledger))
+        ip.family: ip
+        for ip in table.shared(service.sharing_key)
+        if ip.family in families and any(group.name in it.managed for it in others(service, ip, table))
     }
     return list(found.values())
 
 
-def check(service: Service, place: AddressRange, ledger: Ledger) -> None:
+def check(service: Service, ip: AddressRange, table: AddressTable) -> None:
     """Raises WaitError if another Service has an address, and this one cannot have it, too."""
     key = service.sharing_key
-    for other in others(service, place, ledger):
+    for other in others(service, ip, table):
         if not key or other.sharing_key != key:
             message = (
-                f"Service {other.name} has {place}. Ask for another address, "
+                f"Service {other.name} has {ip}. Ask for another address, "
                 f"or give both Services the same annotation {SHARING[0]}"
             )
-            raise WaitError("AddressInUse", message, ("address", place))
+            raise WaitError("AddressInUse", message, ("address", ip))
         if ports := [port for port in service.ports if port in other.ports]:
-            message = f"Service {other.name} has port {ports[0]} of {place}. Use another port or sharing key"
-            raise WaitError("PortConflict", message, ("address", place))
+            message = f"Service {other.name} has port {ports[0]} of {ip}. Use another port or sharing key"
+            raise WaitError("PortConflict", message, ("address", ip))
 
 
-def must_leave(service: Service, place: AddressRange, ledger: Ledger) -> bool:
+def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:
     """
     Whether a Service loses an address that is in its status, because another one has the better right.
 
@@ -66,24 +68,24 @@ def must_leave(service: Service, place: AddressRange, ledger: Ledger) -> bool:
     key = service.sharing_key
     rivals = [
         other
-        for other in others(service, place, ledger)
+        for other in others(service, ip, table)
         if other.is_marked
-        and place in other.addresses
+        and ip in other.addresses
         and (service.asks_anew if other.sharing_key != key else not key)
     ]
 
     def right(user: Service) -> tuple[bool, bool, str, str]:
-        is_allocated = ledger.allocated.get(place) == key_for(user, place)
+        is_allocated = table.allocated.get(ip) == key_for(user, ip)
         return not is_allocated, user.asks_anew, user.about.get("creationTimestamp", ""), user.name
 
     return any(right(other) < right(service) for other in rivals)
 
 
-def conflicts(service: Service, ledger: Ledger) -> Iterator[Event]:
+def conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
     """What is wrong with sharing the addresses that a Service has and keeps."""
-    for place in service.addresses:
+    for ip in service.addresses:
         try:
-            check(service, place, ledger)
+            check(service, ip, table)
         except WaitError as error:
             yield error.event
 
@@ -93,12 +95,12 @@ def wants_local(service: Service) -> bool:
     return _is_local(service) and bool(service.sharing_key) and ALLOW_LOCAL not in service.annotations
 
 
-def local_rivals(service: Service, ledger: Ledger) -> Iterator[Event]:
+def local_rivals(service: Service, table: AddressTable) -> Iterator[Event]:
     """A warning if the node that answers for a shared address may have no pod of a Service that needs one."""
     rivals = (
         other
-        for place in (service.addresses if wants_local(service) else ())
-        for other in others(service, place, ledger)
+        for ip in (service.addresses if wants_local(service) else ())
+        for other in others(service, ip, table)
         if _is_local(other) and other.spec.get("selector") != service.spec.get("selector")
     )
     if rival := next(rivals, None):

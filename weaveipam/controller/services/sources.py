@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, TypeAlias, cast
 
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
-from weaveipam.controller.free_list import AddressRange, Book, Span
+from weaveipam.controller.free_list import AddressRange, FreeList, Span
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import Announced, Announcers
@@ -20,7 +20,7 @@ KINDS = ("local", "remote", "external", "netbox")
 SOCKET = "/var/run/purelb/ipam.sock"
 
 
-class Part:
+class Subrange:
     """One range of a source."""
 
     def __init__(
@@ -49,17 +49,17 @@ class Part:
         self.text = text
         self.subnet = subnet
         self.length = length
-        self.book = Book(
+        self.free_list = FreeList(
             [Span(family, ranges, family.bits)], kept=[AddressRange(family, each) for each in kept]
         )
         self.used = 0
         """How many addresses Services have."""
 
-    def __contains__(self, place: AddressRange) -> bool:
-        return place.family is self.family and bool(meeting(self.ranges, place.addresses))
+    def __contains__(self, ip: AddressRange) -> bool:
+        return ip.family is self.family and bool(meeting(self.ranges, ip.addresses))
 
 
-class NetBox(NamedTuple):
+class NetBoxSettings(NamedTuple):
     """The reserved addresses of a tenant in NetBox."""
 
     url: str
@@ -72,7 +72,7 @@ class NetBox(NamedTuple):
     """As JSON, so that the settings can be a key."""
 
 
-class External(NamedTuple):
+class GrpcSettings(NamedTuple):
     """A pool of a gRPC server."""
 
     socket: str
@@ -81,15 +81,15 @@ class External(NamedTuple):
 
 
 @dataclass(eq=False, slots=True, kw_only=True)
-class Source:
+class AddressSource:
     """A group or a pool."""
 
     kind: Literal["group", "pool"]
     name: str
     mode: Mode
-    parts: tuple[Part, ...] = ()
+    subranges: tuple[Subrange, ...] = ()
     """In the order in which they are used up. It is empty if a manager decides."""
-    manager: NetBox | External | None = None
+    manager: NetBoxSettings | GrpcSettings | None = None
     length: int | None = None
     """As in `Announced`, for the addresses of a manager."""
     skips_dad: bool = False
@@ -108,26 +108,26 @@ class Source:
     def __str__(self) -> str:
         return f"{self.kind} {self.name}"
 
-    def part_of(self, place: AddressRange) -> Part | None:
+    def subrange_of(self, ip: AddressRange) -> Subrange | None:
         """The first part that has an address."""
-        return next((part for part in self.parts if place in part), None)
+        return next((subrange for subrange in self.subranges if ip in subrange), None)
 
-    def announced(self, place: AddressRange) -> Announced:
+    def announced(self, ip: AddressRange) -> Announced:
         """How nodes announce one of its addresses."""
-        part = self.part_of(place)
-        length = part.length if part else self.length
+        subrange = self.subrange_of(ip)
+        length = subrange.length if subrange else self.length
         return Announced(
-            place.address,
+            ip.address,
             self.mode,
-            part.subnet if part else "",
-            length if length is not None and length <= place.family.bits else None,
-            self.skips_dad and place.family is Family.V6,
+            subrange.subnet if subrange else "",
+            length if length is not None and length <= ip.family.bits else None,
+            self.skips_dad and ip.family is Family.V6,
         )
 
 
-def of_pool(pool: Pool) -> Source:
+def of_pool(pool: Pool) -> AddressSource:
     """The source of a pool of the cluster."""
-    parts = []
+    subranges = []
     for entry in pool.ranges:
         family, text = entry.family, format_range(entry.family, entry.range)
         named = [Range(it.address, it.address + 1) for it in pool.preallocations if it.family is family]
@@ -138,18 +138,18 @@ def of_pool(pool: Pool) -> Source:
         # The length of a CIDR only says how large the pool is.
         is_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
         subnet = str(ipaddress.ip_network(f"{first}/{entry.prefix_length}", strict=False)) if is_known else ""
-        parts.append(Part(family, usable, text=text, subnet=subnet, kept=(*entry.reserved, *named)))
-    return Source(
+        subranges.append(Subrange(family, usable, text=text, subnet=subnet, kept=(*entry.reserved, *named)))
+    return AddressSource(
         kind="pool",
         name=pool.name,
         mode=cast("Mode", pool.services or "auto"),
-        parts=tuple(parts),
+        subranges=tuple(subranges),
         is_disabled=pool.disabled,
         selectors=(pool.namespace_selector, pool.pod_selector),
     )
 
 
-def of_group(item: Object) -> Source:
+def of_group(item: Object) -> AddressSource:
     """
     The source of a ServiceGroup of either version.
 
@@ -161,7 +161,7 @@ def of_group(item: Object) -> Source:
     if len(kinds) != 1:
         raise ValueError(f"spec has {' and '.join(kinds) or 'no addresses'}. Write one of {', '.join(KINDS)}")
     kind, settings = kinds[0], spec[kinds[0]]
-    source = Source(
+    source = AddressSource(
         kind="group",
         name=about["name"],
         mode=settings.get("announce") or cast("Mode", "auto" if kind == "netbox" else kind),
@@ -179,18 +179,20 @@ def of_group(item: Object) -> Source:
         if not url or not tenant:
             raise ValueError("netbox needs url and tenant. Write both")
         custom_fields = json.dumps(settings.get("customFields") or {}, sort_keys=True)
-        source.manager = NetBox(url, tenant, about["namespace"], settings.get("vrf"), custom_fields)
+        source.manager = NetBoxSettings(url, tenant, about["namespace"], settings.get("vrf"), custom_fields)
         source.length = _length(settings.get("aggregation"), Family.V6.bits)
     elif kind == "external":
-        source.manager = External(settings.get("socket") or SOCKET, source.name, settings.get("provider", ""))
+        source.manager = GrpcSettings(
+            settings.get("socket") or SOCKET, source.name, settings.get("provider", "")
+        )
     else:
-        source.parts = tuple(_parts(kind, settings, source.mode))
-        if not source.parts:
+        source.subranges = tuple(_subranges(kind, settings, source.mode))
+        if not source.subranges:
             raise ValueError(f"{kind} has no addresses. Add v4pools or v6pools")
     return source
 
 
-def _parts(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[Part]:
+def _subranges(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[Subrange]:
     """For each family the list, and then the single pool. The oldest form comes last."""
     entries = [
         (f"{kind}.v{family:d}pool", family, entry)
@@ -200,12 +202,12 @@ def _parts(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[Part]
     ]
     for where, family, entry in [*entries, *([(kind, None, settings)] if settings.get("pool") else ())]:
         try:
-            yield _part(entry, family, mode)
+            yield _subrange(entry, family, mode)
         except ValueError as error:
             raise ValueError(f"{where}: {error}") from None
 
 
-def _part(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> Part:
+def _subrange(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> Subrange:
     text = (entry.get("pool") or "").strip()
     family, addresses = _range(text)
     if expected not in {None, family}:
@@ -221,7 +223,7 @@ def _part(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> Part
     length = _length(entry.get("aggregation"), family.bits)
     if length is None and mode == "remote":
         length = subnet.prefixlen
-    return Part(family, (addresses,), text=text, subnet=str(subnet), length=length)
+    return Subrange(family, (addresses,), text=text, subnet=str(subnet), length=length)
 
 
 def _range(text: str) -> tuple[Family, Range]:

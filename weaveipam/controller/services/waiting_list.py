@@ -71,10 +71,10 @@ class Waiting:
             if isinstance(topic, tuple) and topic[: len(start)] == start and topic[0] in (*QUEUES, *RETRY):
                 self.wake(topic)
 
-    def needs_addresses(self, places: Iterable[Hashable]) -> bool:
+    def needs_addresses(self, ips: Iterable[Hashable]) -> bool:
         """Whether a Service waits for one of these addresses, or for any."""
         is_any = any(isinstance(topic, tuple) and topic[0] == "free" for topic in self._keys)
-        return is_any or any(("address", place) in self._keys for place in places)
+        return is_any or any(("address", ip) in self._keys for ip in ips)
 
     def wake_all(self) -> None:
         """Calls all Services that wait, those that have waited longest first."""

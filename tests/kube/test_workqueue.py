@@ -128,6 +128,38 @@ async def test_keys_take_turns_for_what_one_of_them_uses_up() -> None:
         assert not worked.queue.topics
 
 
+async def test_a_slow_call_does_not_lose_its_turn() -> None:
+    """Keys wait in the order in which their calls began."""
+    written = asyncio.Event()
+
+    async def reconcile(key: str) -> Result:
+        if key == "a":
+            await written.wait()
+        return Result(wait_for=[NEWS])
+
+    async with working(reconcile, workers=2) as worked:
+        worked.queue.add_all("abc")
+        await until(lambda: NEWS in worked.queue.topics)
+        written.set()
+        await worked.calls()
+        worked.queue.wake(NEWS)
+        assert worked.added[3:] == ["a", "b", "c"]
+
+
+async def test_a_key_can_keep_its_turn() -> None:
+    """A call that only interrupts its work stays the first of its topic."""
+    results = [Result(wait_for=[FREE]), Result(0, wait_for=None), *[Result(wait_for=[FREE])] * 2]
+
+    async def reconcile(_key: str) -> Result:
+        return results.pop()
+
+    async with working(reconcile) as worked:
+        worked.queue.add_all("ab")
+        assert await worked.calls() == "ab"
+        worked.queue.wake(FREE)
+        assert await worked.calls() == "aa"
+
+
 async def test_news_during_a_call_is_not_lost() -> None:
     """A call that decides to wait, and then writes a status, is repeated if the topic was woken meanwhile."""
     results = [DONE, Result(wait_for=[NEWS])]

@@ -11,6 +11,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable
 from functools import partial
+from itertools import count, takewhile
 from typing import Generic, NamedTuple, TypeVar
 
 from weaveipam.kube.client import ConflictError
@@ -36,7 +37,8 @@ class Result(NamedTuple):
     """When `reconcile` must be called again, besides after a change of its object."""
 
     after_s: float | None = None
-    wait_for: Collection[Topic] = ()
+    wait_for: Collection[Topic] | None = ()
+    """None: the key keeps its topics, and its position in them."""
 
 
 DONE = Result()
@@ -83,7 +85,9 @@ class WorkQueue(Generic[K]):
         """Keys in a call, each with the topics that were woken since the call began."""
         self._timers: dict[K, tuple[float, Timer]] = {}
         self._backoffs: dict[K, Backoff] = {}
-        self._waiting: dict[Topic, OrderedDict[K, None]] = {}
+        self._waiting: dict[Topic, OrderedDict[K, int]] = {}
+        """The keys of each topic, sorted by the number of the call in which they began to wait."""
+        self._numbers = count()
         self._topics: dict[K, Collection[Topic]] = {}
 
     @property
@@ -147,16 +151,17 @@ class WorkQueue(Generic[K]):
             key = await self._ready.get()
             await asyncio.sleep(0)  # many calls in a row may need no I/O, and other tasks must run too
             self._due.discard(key)
-            self._busy[key] = set()
+            self._busy[key], number = set(), next(self._numbers)
             result = await self._call(key)
             woken = self._busy.pop(key)
             if key in self._due:
                 self._ready.put_nowait(key)
             elif result.after_s is not None:
                 self.add_after(key, result.after_s)
-            self._wait(key, result.wait_for)
+            topics = self._topics.get(key, ()) if result.wait_for is None else result.wait_for
+            self._wait(key, topics, number)
             # The call may have decided to wait just before these were woken.
-            for topic in result.wait_for:
+            for topic in topics:
                 if topic in woken:
                     self.add(next(iter(self._waiting[topic])) if topic.in_turn else key)
 
@@ -171,18 +176,27 @@ class WorkQueue(Generic[K]):
             self._backoffs.pop(key, None)
             return result
         backoff = self._backoffs.setdefault(key, Backoff(FIRST_RETRY_S, self._longest_retry_s))
-        return Result(backoff.next_s(), self._topics.get(key, ()))
+        return Result(backoff.next_s(), wait_for=None)
 
-    def _wait(self, key: K, topics: Collection[Topic]) -> None:
+    def _wait(self, key: K, topics: Collection[Topic], number: int) -> None:
         """Replaces the topics of a key. It keeps its position in those that stay."""
         before, now = self._topics.pop(key, ()), dict.fromkeys(topics)
         if now:
             self._topics[key] = now
         for topic in now:
-            self._waiting.setdefault(topic, OrderedDict()).setdefault(key)
+            _insert(self._waiting.setdefault(topic, OrderedDict()), key, number)
         for topic in (topic for topic in before if topic not in now):
             del self._waiting[topic][key]
             if not self._waiting[topic]:
                 del self._waiting[topic]
             elif topic.in_turn:
                 self.add(next(iter(self._waiting[topic])))
+
+
+def _insert(keys: OrderedDict[K, int], key: K, number: int) -> None:
+    """Adds a key unless it is there. It comes before keys whose call began later, and was quicker."""
+    if key not in keys:
+        later = list(takewhile(lambda other: keys[other] > number, reversed(keys)))
+        keys[key] = number
+        for other in reversed(later):
+            keys.move_to_end(other)

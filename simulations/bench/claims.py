@@ -6,7 +6,7 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -17,15 +17,15 @@ from simulations.bench.daemons import alone, start
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.cluster_api import definitions
-from simulations.testbeds.installation import apply
-from weaveipam.client.blocking import Client as HttpClient
+from simulations.testbeds.installation import NAMESPACE, apply, define
+from weaveipam.client.asynchronous import Daemon
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
+from weaveipam.controller.machine_claims import controller
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
-from weaveipam.controller.machine_claims.controller import MachineClaims
+from weaveipam.controller.manager import Manager, in_background
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind
-from weaveipam.kube.objects import DEFINITIONS
 from weaveipam.kube.watch import follow
 from weaveipam.system.clock import Clock
 
@@ -78,10 +78,8 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
     """The seconds of a round, by the number of addresses in use."""
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(from_kubeconfig([kubeconfig])))
-        for definition in definitions("v1beta2"):
-            await client.create(DEFINITIONS, definition)
+        await define(client, *definitions("v1beta2"))
         await apply(client, MANIFEST)
-        await asyncio.sleep(2)  # until the API server offers the new kinds
         for pool, count in enumerate(in_use, 64):
             bench.tell(f"creating {count:,} addresses")
             spec = {"addresses": [NETWORKS.format(pool)], "prefix": 16}
@@ -89,9 +87,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
             await client.create(POOLS, {**about, "spec": spec}, SPACE)
             await for_each(range(count), partial(_hold, client, pool))
         log = Log(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
-        recorder = EventRecorder(client, SPACE, "bench", log, Clock())
-        running = asyncio.ensure_future(MachineClaims(client, HttpClient(socket), recorder, log).run())
-        stack.callback(running.cancel)
+        await lead(stack, controller.register, client, socket, log)
         await _round(client, 64, 1)  # the controller is ready
         bench.tell("claiming")
         taken: list[list[float]] = [[] for _ in in_use]
@@ -99,6 +95,19 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
             for pool, times in enumerate(taken, 64):
                 times.append(await _round(client, pool, COUNT))
         return [median(times) for times in taken]
+
+
+async def lead(
+    stack: AsyncExitStack, register: Callable[[Manager], None], client: Client, socket: str, log: Log
+) -> None:
+    """Runs a controller until the stack is closed."""
+    daemon, clock = await stack.enter_async_context(aclosing(Daemon(socket))), Clock()
+    recorder = EventRecorder(client, NAMESPACE, "bench", log, clock)
+    manager = Manager(
+        client=client, daemon=daemon, namespace=NAMESPACE, recorder=recorder, log=log, clock=clock
+    )
+    register(manager)
+    await stack.enter_async_context(in_background(manager.run()))
 
 
 async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:

@@ -11,22 +11,17 @@ from pathlib import Path
 from statistics import median
 
 from simulations.bench.bench import Bench
-from simulations.bench.claims import for_each
+from simulations.bench.claims import for_each, lead
 from simulations.bench.daemons import alone, start
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.testbeds.installation import NAMESPACE, apply
-from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import EventRecorder
+from simulations.testbeds.installation import apply
 from weaveipam.controller.log import Log
-from weaveipam.controller.machine_claims.shared import always
-from weaveipam.controller.services.access import Access
-from weaveipam.controller.services.controller import serve_services
+from weaveipam.controller.services import controller
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.service_status import LABEL, SERVICES
 from weaveipam.kube.watch import follow
-from weaveipam.system.clock import Clock
 
 MANIFEST = Path("deploy/services/controller-rights.yaml")
 IN_USE = (10, 2_000)
@@ -89,12 +84,7 @@ async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
     daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": ["198.18.0.0/16"], "services": "remote"})
     client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
     await apply(client, MANIFEST)
-    log = Log(lambda _: None)
-    recorder = EventRecorder(client, NAMESPACE, "bench", log, Clock())
-    access = Access(client, HttpClient(str(daemon.socket)), NAMESPACE, recorder, log, always)
-    running = asyncio.ensure_future(serve_services(access))
-    stack.push_async_callback(asyncio.wait, [running])
-    stack.callback(running.cancel)
+    await lead(stack, controller.register, client, str(daemon.socket), Log(lambda _: None))
     bench.tell(f"creating {count:,} Services")
     await for_each(range(count), lambda number: client.create(SERVICES, _service(f"old-{number}"), SPACE))
     served: set[str] = set()

@@ -15,8 +15,18 @@ from support.loopback import own_place
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Daemon]:
     """A cluster of one daemon with a pool for pods."""
+    yield from _alone(tmp_path)
+
+
+@pytest.fixture(scope="module")
+def module_daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    """As `daemon`, for all tests of a module."""
+    yield from _alone(tmp_path_factory.mktemp("daemon"))
+
+
+def _alone(folder: Path) -> Iterator[Daemon]:
     pools = ("pods=10.32.0.0/24",)
-    made = Daemon(DaemonPlan(name="n1", directory=tmp_path / "n1", place=own_place(), join=(), pools=pools))
+    made = Daemon(DaemonPlan(name="n1", directory=folder / "n1", place=own_place(), join=(), pools=pools))
     made.start()
     made.wait_ready()
     yield made

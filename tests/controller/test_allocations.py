@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.management import until
-from weaveipam.client.blocking import Client
+from weaveipam.client.asynchronous import Daemon as DaemonClient
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import (
     ANSWER_S,
@@ -18,11 +20,35 @@ from weaveipam.controller.allocations import (
     AwayError,
     TakenError,
 )
+from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.contract import claim_for, key_for
+from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools.spec import AddressSet, places_of, without
+from weaveipam.kube.access import Access
+from weaveipam.kube.client import Client
+from weaveipam.system.clock import Clock
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
+
+
+Factory = Callable[[Daemon, AddressSet], Allocations]
+
+
+@pytest.fixture
+async def allocations_at() -> AsyncIterator[Factory]:
+    """Returns the allocations of a new leader at a daemon, for some addresses of the default network."""
+
+    def create(daemon: Daemon, wanted: AddressSet) -> Allocations:
+        client, own, log = Client(Access("")), DaemonClient(str(daemon.socket)), Log(lambda _: None)
+        stack.push_async_callback(own.aclose)
+        recorder = EventRecorder(client, "", "test", log, Clock())
+        manager = Manager(client=client, daemon=own, namespace="", recorder=recorder, log=log, clock=Clock())
+        return Allocations(manager, "claims", lambda: {"default": wanted})
+
+    async with AsyncExitStack() as stack:
+        yield create
 
 
 def ranges(daemon: Daemon) -> dict[str, Any]:
@@ -31,16 +57,16 @@ def ranges(daemon: Daemon) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-async def test_allocations(daemon: Daemon) -> None:
+async def test_allocations(daemon: Daemon, allocations_at: Factory) -> None:
     """The pool follows the objects, and each address has one user."""
     wanted: AddressSet = {}
-    allocations = Allocations(Client(str(daemon.socket)), "claims", lambda: wanted)
-    await allocations.cover()
-    assert await allocations.look()
+    allocations = allocations_at(daemon, wanted)
+    await allocations.sync_pools()
+    assert await allocations.refresh()
     assert {"pods"} == ranges(daemon).keys()
 
     wanted |= places_of(["10.1.0.0/24", "10.32.0.128-10.32.1.5", "fd00::/56"])
-    await allocations.cover()
+    await allocations.sync_pools()
     assert ["10.1.0.0/24", "10.32.1.0-10.32.1.5", "fd00::/56"] == ranges(daemon)["claims"]
     for key, ip in zip(KEYS, ("10.1.0.0", "10.32.0.200", "fd00::"), strict=True):
         await allocations.allocate(key, AddressRange.of(ip, 64 if ":" in ip else None))
@@ -53,41 +79,41 @@ async def test_allocations(daemon: Daemon) -> None:
         await allocations.allocate(KEYS[0] + "x", AddressRange.of("10.9.0.9"))
 
     wanted.clear()
-    await allocations.cover()
+    await allocations.sync_pools()
     assert "claims" in ranges(daemon), "it is in use"
-    other = Allocations(Client(str(daemon.socket)), "claims", lambda: wanted)
-    await other.cover()
-    assert await other.look()
-    assert ["10.1.0.0", "10.32.0.200", "fd00::/64"] == [str(other.held[key].ip) for key in KEYS]
+    other = allocations_at(daemon, wanted)
+    await other.sync_pools()
+    assert await other.refresh()
+    assert ["10.1.0.0", "10.32.0.200", "fd00::/64"] == [str(other.by_key[key][0].ip) for key in KEYS]
     for key in (*KEYS, *KEYS):
         await other.release(key)
-    await other.cover()
+    await other.sync_pools()
     assert {"pods"} == ranges(daemon).keys()
 
 
 @pytest.mark.slow
-async def test_pools_of_others(daemon: Daemon) -> None:
+async def test_pools_of_others(daemon: Daemon, allocations_at: Factory) -> None:
     """Pools that only have the same names stay as they are."""
     daemon.ask("POST", "/v1/pools", {"name": "claims", "ranges": ["10.5.0.0/24"]})
     before = ranges(daemon)
-    allocations = Allocations(Client(str(daemon.socket)), "claims", lambda: places_of(["10.5.0.0-10.5.1.5"]))
+    allocations = allocations_at(daemon, places_of(["10.5.0.0-10.5.1.5"]))
     for _ in range(2):
-        await allocations.cover()
+        await allocations.sync_pools()
     await allocations.allocate(KEYS[0], AddressRange.of("10.5.0.9"))
 
     assert before | {"claims-2": ["10.5.1.0-10.5.1.5"]} == ranges(daemon)
 
 
 @pytest.mark.slow
-async def test_a_leader_on_another_host(pair: list[Daemon]) -> None:
+async def test_a_leader_on_another_host(pair: list[Daemon], allocations_at: Factory) -> None:
     """It can release what the last one has allocated, and gets no address whose owner is away."""
     wanted = places_of(["10.1.0.0/24"])
-    last, leader = (Allocations(Client(str(daemon.socket)), "claims", lambda: wanted) for daemon in pair)
-    await last.cover()
+    last, leader = (allocations_at(daemon, wanted) for daemon in pair)
+    await last.sync_pools()
     for key, ip in zip(KEYS[:2], ("10.1.0.1", "10.1.0.200"), strict=True):
         await last.allocate(key, AddressRange.of(ip))
-    await leader.cover()
-    assert await leader.look()
+    await leader.sync_pools()
+    assert await leader.refresh()
 
     await leader.allocate(KEYS[0], AddressRange.of("10.1.0.1"))
     await leader.release(KEYS[0])
@@ -97,8 +123,8 @@ async def test_a_leader_on_another_host(pair: list[Daemon]) -> None:
     pair[0].kill()
     with pytest.raises(RefusedError, match="a"):
         await leader.release(KEYS[1])
-    assert not await leader.look()
-    assert {"10.1.0.1", "10.1.0.200"} == {str(held.ip) for held in leader.held.values()}
+    assert not await leader.refresh()
+    assert {"10.1.0.1", "10.1.0.200"} == {str(held.ip) for (held,) in leader.by_key.values()}
 
 
 def test_keys() -> None:
@@ -107,11 +133,11 @@ def test_keys() -> None:
 
 
 @pytest.mark.slow
-async def test_allocations_while_a_daemon_is_away(pair: list[Daemon]) -> None:
+async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocations_at: Factory) -> None:
     """Keys whose daemon is away get other addresses. When it is back, each key keeps one."""
     wanted = places_of(["10.1.0.0/24"])
-    last, leader = (Allocations(Client(str(daemon.socket)), "claims", lambda: wanted) for daemon in pair)
-    await last.cover()
+    last, leader = (allocations_at(daemon, wanted) for daemon in pair)
+    await last.sync_pools()
     await last.allocate(KEYS[0], AddressRange.of("10.1.0.1"))
     pair[0].kill()
     await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 1)
@@ -119,7 +145,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon]) -> None:
     began = time.monotonic()
     with pytest.raises(AwayError, match="owned by a"):
         await leader.allocate(KEYS[1], AddressRange.of("10.1.0.2"))
-    assert not without(places_of(["10.1.0.0/26"]), leader.away.ranges)
+    assert not without(places_of(["10.1.0.0/26"]), leader.away().ranges)
     for _ in range(2):
         await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
     assert time.monotonic() - began < ANSWER_S, "nothing has waited for the daemon"
@@ -127,9 +153,9 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon]) -> None:
     pair[0].start()
     pair[0].wait_ready()
     await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 2)
-    assert await leader.look()
+    assert await leader.refresh()
     assert not leader.has_only(KEYS[0], AddressRange.of("10.1.0.200"))
     await leader.keep(KEYS[0], AddressRange.of("10.1.0.200"))
     await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
-    assert await last.look()
+    assert await last.refresh()
     assert last.has_only(KEYS[0], AddressRange.of("10.1.0.200"))

@@ -1,5 +1,5 @@
 """
-Which addresses of one pool object are free, and which one comes next.
+The free addresses of a pool or range, and the choice of the next one.
 
 Free ranges are stored, not single addresses. So the cost of an allocation depends neither on the size of the
 pool nor on how many addresses are held.
@@ -107,7 +107,7 @@ class FreeList:
         self._kept = {family: union(self._blocks_of(family, kept)) for family in Family}
         self._holders: Counter[AddressRange] = Counter()
         self._odd = 0
-        """How many held places are not exactly one block."""
+        """How many held addresses are not exactly one block."""
         self._spans: list[tuple[Span, Space]] = []
         self.total = 0
         """How many holders the pool has room for, including kept addresses."""
@@ -165,7 +165,7 @@ class FreeList:
         return bool(meeting(self._kept[ip.family], ip.addresses))
 
     def hold(self, ip: AddressRange) -> None:
-        """Notes one more holder. The address can be outside of the pool."""
+        """Adds a holder. The address can be outside of the pool."""
         self._holders[ip] += 1
         if self._holders[ip] == 1:
             self._odd += not self._is_block(ip)
@@ -174,7 +174,7 @@ class FreeList:
                     space.remove(self._outer(ip.addresses))
 
     def release(self, ip: AddressRange) -> None:
-        """Notes one holder less."""
+        """Removes a holder."""
         self._holders[ip] -= 1
         if self._holders[ip] > 0:
             return
@@ -191,7 +191,7 @@ class FreeList:
                     space.add(addresses)
 
     def _any(self, ranges: Sequence[Range], space: Space) -> Range | None:
-        """The first free block after a random place in some ranges."""
+        """The first free block after a random position in some ranges."""
         assert self._chance is not None, "the caller has checked it"
         number = self._chance.randrange(sum(addresses.size for addresses in ranges))
         for index, addresses in enumerate(ranges):

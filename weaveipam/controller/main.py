@@ -38,13 +38,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.blocking import Client as Blocking
 from weaveipam.controller import daemon_check, ipam_claims, network_policies
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serving
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
-from weaveipam.controller.machine_claims.controller import MachineClaims
+from weaveipam.controller.machine_claims import controller as machine_claims
 from weaveipam.controller.machine_claims.reviews import Reviews
 from weaveipam.controller.machine_claims.spaces import Separation
 from weaveipam.controller.manager import Manager, in_background
@@ -53,8 +52,7 @@ from weaveipam.controller.nodes import controller as nodes
 from weaveipam.controller.nodes import network_condition
 from weaveipam.controller.nodes.removal import GRACE_S
 from weaveipam.controller.pools import controller as pools
-from weaveipam.controller.services.access import Access as ServicesAccess
-from weaveipam.controller.services.controller import serve_services
+from weaveipam.controller.services import controller as services
 from weaveipam.controller.webhook import server as webhook
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import Access
@@ -118,13 +116,8 @@ async def _lead(manager: Manager, settings: Settings) -> None:
 
 def register(manager: Manager, settings: Settings) -> None:
     """Adds the controllers of a leader. They resign if their daemon does not serve for long."""
-    client, recorder, log, blocking = manager.client, manager.recorder, manager.log, Blocking(settings.socket)
-
-    machines = MachineClaims(client, blocking, recorder, log, manager.still_leads, settings.address_spaces)
-    manager.add("machines", lambda _: machines.run())
-
+    machine_claims.register(manager, settings.address_spaces)
     network_instances.register(manager, is_private=settings.only_claims)
-
     if settings.only_claims:
         daemon_check.register(manager)
     else:
@@ -132,6 +125,5 @@ def register(manager: Manager, settings: Settings) -> None:
         network_condition.register(manager)
         pools.register(manager)
         ipam_claims.register(manager)
-        access = ServicesAccess(client, blocking, settings.namespace, recorder, log, manager.still_leads)
-        manager.add("services", lambda _: serve_services(access))
+        services.register(manager)
         network_policies.register(manager)

@@ -8,17 +8,11 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
-from support.machine_claims import serving_claims
-from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
-from weaveipam.controller.machine_claims.controller import Contracts, Serving
-from weaveipam.controller.machine_claims.metal3 import ADDRESSES, CLAIMS, POOLS, Metal3Claims, Metal3Pool
-from weaveipam.controller.machine_claims.shared import always
-from weaveipam.controller.reconciler import Reconciler, key_of
+from support.machine_claims import ClaimCluster, install_claims, serving_claims
+from weaveipam.controller.machine_claims.metal3 import ADDRESSES, CLAIMS, POOLS
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
-from weaveipam.system.clock import Clock
+from weaveipam.kube.informer import key_of
 
 ADDRESS = "lan-10-9-0-1"
 
@@ -26,7 +20,7 @@ ADDRESS = "lan-10-9-0-1"
 class LateAnswer(Client):
     """The answer to a patch of an address object arrives just after the news that the object is gone."""
 
-    watched: Reconciler
+    cluster: ClaimCluster
     deleting: asyncio.Future[Object | None]
 
     async def patch(
@@ -37,7 +31,10 @@ class LateAnswer(Client):
         if kind != ADDRESSES or item["metadata"].get("finalizers"):
             return await super().patch(kind, name, change, namespace, part=part)
         self.deleting = asyncio.ensure_future(self.delete(kind, name, namespace))
-        while key_of(item) in self.watched.objects:  # noqa: ASYNC110 - goes on before the object's handler runs
+        assert self.cluster.leader is not None
+        informers = self.cluster.leader.manager.controllers["machines"].informers
+        (watched,) = (informer for informer in informers if informer.source.kind == ADDRESSES)
+        while key_of(item) in watched.objects:  # noqa: ASYNC110 - goes on before the object is reconciled
             await asyncio.sleep(0)
         return item
 
@@ -46,10 +43,10 @@ class LateAnswer(Client):
 async def test_an_object_that_is_deleted_during_a_patch_returns(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """The claim gets its object again, also if its own handler is the first to notice the deletion."""
-    own = tmp_path / "kubeconfig"
+    """The claim gets its object again, also if the answer to its patch comes after the deletion."""
+    own = await install_claims(any_kubeconfig, tmp_path / "kubeconfig", "metal3.yaml")
     async with (
-        serving_claims(any_kubeconfig, daemon, own, "metal3.yaml", "late") as cluster,
+        serving_claims(any_kubeconfig, daemon, own, "late") as cluster,
         LateAnswer(from_kubeconfig([any_kubeconfig])) as client,
     ):
         await cluster.make(POOLS, "lan", {"namePrefix": "lan", "pools": [{"subnet": "10.9.0.0/24"}]})
@@ -58,12 +55,8 @@ async def test_an_object_that_is_deleted_during_a_patch_returns(
         await cluster.stop()
         before = await cluster.change(ADDRESSES, ADDRESS, metadata={"finalizers": None})
 
-        log = Log(cluster.reports.append)
-        recorder = EventRecorder(client, "kube-system", "test", log, Clock())
-        found = Contracts([Metal3Claims()], [Metal3Pool()], None)
-        serving = Serving(client, HttpClient(str(daemon.socket)), recorder, log, found, always, "shared")
-        client.watched = serving._addresses["metal3"].objects
-        cluster.run(serving.run())
+        cluster._own, client.cluster = client, cluster
+        cluster.start()
 
         again = await cluster.until(
             ADDRESSES, ADDRESS, lambda item: item and item["metadata"]["uid"] != before["metadata"]["uid"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -108,13 +109,15 @@ def test_prefixes() -> None:
 
 def test_counts() -> None:
     """They have the names and limits of the original, and addresses outside of a prefix pool do not count."""
+    now = datetime(2026, 6, 1, tzinfo=UTC)
     counts = Counts(total=2**70, used=3, outside=1, holders=dict)
 
     assert {"total": COUNT_MAX, "free": COUNT_MAX, "used": 3, "outOfRange": 1} == ADDRESSES.status(
-        pool(), counts
+        pool(), counts, now
     )["ipAddresses"]
     assert (-2, 0) == tuple(
-        form.status(pool(), Counts(1, 3, 1, dict))["ipAddresses"]["free"] for form in (ADDRESSES, PREFIXES)
+        form.status(pool(), Counts(1, 3, 1, dict), now)["ipAddresses"]["free"]
+        for form in (ADDRESSES, PREFIXES)
     )
 
 

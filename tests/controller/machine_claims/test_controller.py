@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,13 +13,15 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
-from support.machine_claims import ClaimCluster, serving_claims
+from simulations.testbeds.installation import apply
+from support.machine_claims import ClaimCluster, install_claims, serving_claims
 from support.management import until
 from weaveipam.controller.allocations import MANAGED_BY
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.contract import MOVED
 from weaveipam.controller.machine_claims.controller import CLUSTERS
-from weaveipam.kube.client import Kind, NotFoundError, Object
+from weaveipam.controller.manager import LOOK_S
+from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.objects import DEFINITIONS, condition_of
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
@@ -65,42 +65,19 @@ async def says(cluster: ClaimCluster, pool: str, message: str) -> None:
     await cluster.until(POOLS, pool, lambda item: message in condition_of(item, "Ready").get("message", ""))
 
 
-@pytest.mark.slow
-async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path: Path) -> None:
-    """Claims get addresses, keep them, wait for them, and give them back."""
-    own = tmp_path / "kubeconfig"
-    async with serving_claims(any_kubeconfig, daemon, own, "cluster-api.yaml", "machines") as cluster:
-        for scene in (
-            machine_with_two_networks,
-            full_pool,
-            oldest_first,
-            certain_address,
-            foreign_users,
-            shared_addresses,
-            pauses,
-            grace,
-            wrong_pools,
-            blocks,
-            restarts,
-            lost_store,
-            objects_of_others,
-            daemon_away,
-            move,
-            moved_away,
-            old_version,
-            no_rights,
-        ):
-            async with cluster.scene(scene.__name__):
-                await scene(cluster)
-                assert not await cluster.items(ADDRESSES)
+@pytest.fixture(scope="module")
+def own(any_kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The controller's kubeconfig, after the installation."""
+    return asyncio.run(
+        install_claims(any_kubeconfig, tmp_path_factory.mktemp("own") / "kubeconfig", "cluster-api.yaml")
+    )
 
 
 @pytest.mark.nightly
-async def test_a_lost_node(any_kubeconfig: Path, pair: list[Daemon], tmp_path: Path) -> None:
+async def test_a_lost_node(any_kubeconfig: Path, pair: list[Daemon], own: Path) -> None:
     """The next leader serves claims from the addresses that remain, and the others when the node is back."""
     lost, left = pair
-    own = tmp_path / "kubeconfig"
-    async with serving_claims(any_kubeconfig, lost, own, "cluster-api.yaml", "lost-node") as cluster:
+    async with serving_claims(any_kubeconfig, lost, own, "lost-node") as cluster:
         await pool(cluster, "lan", addresses=["10.1.0.0/24"])
         await claim(cluster, "first", "lan")
         assert "10.1.0.1" == await served(cluster, "first")
@@ -239,9 +216,9 @@ async def pauses(cluster: ClaimCluster) -> None:
     resumed = {"annotations": {"cluster.x-k8s.io/paused": None}}
     await pool(cluster, "lan", addresses=["10.1.0.0/24"])
     await claim(cluster, "a", "lan", clusterName="prod")
-    await asyncio.to_thread(until, lambda: "until Cluster prod exists" in str(cluster.reports))
+    await cluster.eventually(lambda: "until Cluster prod exists" in str(cluster.reports))
     await cluster.make(CLUSTERS, "prod", {"paused": True})
-    await asyncio.sleep(0.3)
+    await cluster.settle()
     assert "finalizers" not in (await cluster.item(CLAIMS, "a"))["metadata"]
     await cluster.change(CLUSTERS, "prod", spec={"paused": False})
     await served(cluster, "a")
@@ -250,7 +227,7 @@ async def pauses(cluster: ClaimCluster) -> None:
     cluster.start()
     await claim(cluster, "b", "lan")
     await cluster.client.delete(CLAIMS, "a", cluster.namespace)
-    await asyncio.sleep(0.3)
+    await cluster.settle()
     assert "status" not in await cluster.item(CLAIMS, "b")
     assert await cluster.item(CLAIMS, "a")
     await cluster.client.delete(CLUSTERS, "prod", cluster.namespace)
@@ -263,12 +240,14 @@ async def pauses(cluster: ClaimCluster) -> None:
 
 async def grace(cluster: ClaimCluster) -> None:
     """An address is not used again at once, unless the pool is being deleted."""
-    await pool(cluster, "slow", addresses=["10.1.0.5"], addressReuseGracePeriodSeconds=2)
+    await pool(cluster, "slow", addresses=["10.1.0.5"], addressReuseGracePeriodSeconds=600)
     await claim(cluster, "a", "slow")
     await served(cluster, "a")
-    began = time.monotonic()
-    await cluster.delete(CLAIMS, "a")
-    assert time.monotonic() - began > 0.9  # the API server counts whole seconds
+    await cluster.client.delete(CLAIMS, "a", cluster.namespace)
+    await cluster.advance(300)
+    assert await cluster.item(CLAIMS, "a")
+    await cluster.advance(300)
+    await cluster.until(CLAIMS, "a", lambda item: not item)
     await cluster.change(POOLS, "slow", spec={"addressReuseGracePeriodSeconds": 3600})
     await claim(cluster, "b", "slow")
     await served(cluster, "b")
@@ -417,7 +396,7 @@ async def daemon_away(cluster: ClaimCluster) -> None:
     cluster.daemon.kill()
     await claim(cluster, "b", "lan")
     await cluster.client.delete(CLAIMS, "a", cluster.namespace)
-    await asyncio.sleep(0.3)
+    await cluster.settle()
     cluster.daemon.start()
     cluster.daemon.wait_ready()
     await served(cluster, "b")
@@ -458,14 +437,57 @@ async def offer_newest(cluster: ClaimCluster, names: Iterable[str], *, is_served
 async def no_rights(cluster: ClaimCluster) -> None:
     """Without the rights for claims, the controller leaves them alone, and logs nothing."""
     await cluster.stop()
-    for name in ("weaveipam-cluster-api", "weaveipam-metal3"):
-        with suppress(NotFoundError):  # later tests create them again
-            await cluster.client.delete(Kind("clusterrolebindings", "rbac.authorization.k8s.io"), name)
-    await cluster.until_listable(CLAIMS, is_listable=False)
-    before = len(cluster.reports)
-    cluster.start()
-    await claim(cluster, "a", "lan")
-    await asyncio.sleep(1)
-    assert before == len(cluster.reports)
-    assert "status" not in await cluster.item(CLAIMS, "a")
-    await cluster.delete(CLAIMS, "a")
+    await cluster.client.delete(
+        Kind("clusterrolebindings", "rbac.authorization.k8s.io"), "weaveipam-cluster-api"
+    )
+    try:
+        await cluster.until_listable(CLAIMS, is_listable=False)
+        before = len(cluster.reports)
+        await claim(cluster, "a", "lan")
+        async with cluster.managing() as run:
+            for _ in range(2):
+                await cluster.eventually(lambda: run.clock.timers)  # it waits for its next look
+                assert not run.manager.controllers
+                await run.advance(LOOK_S)
+        assert before == len(cluster.reports)
+        assert "status" not in await cluster.item(CLAIMS, "a")
+        await cluster.delete(CLAIMS, "a")
+    finally:
+        await apply(cluster.client, DEPLOY / "claims" / "cluster-api.yaml")
+        await cluster.until_listable(CLAIMS, is_listable=True)
+
+
+SCENES = (
+    machine_with_two_networks,
+    full_pool,
+    oldest_first,
+    certain_address,
+    foreign_users,
+    shared_addresses,
+    pauses,
+    grace,
+    wrong_pools,
+    blocks,
+    restarts,
+    lost_store,
+    objects_of_others,
+    daemon_away,
+    move,
+    moved_away,
+    old_version,
+    no_rights,
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scene", SCENES)
+async def test_the_life_of_claims(
+    any_kubeconfig: Path, module_daemon: Daemon, own: Path, scene: Callable[[ClaimCluster], Awaitable[None]]
+) -> None:
+    """Claims get addresses, keep them, wait for them, and give them back."""
+    async with (
+        serving_claims(any_kubeconfig, module_daemon, own, "machines") as cluster,
+        cluster.scene(CLAIMS, ADDRESSES, POOLS, PREFIX_POOLS, GLOBAL_POOLS, CLUSTERS),
+    ):
+        await scene(cluster)
+        assert not await cluster.items(ADDRESSES)

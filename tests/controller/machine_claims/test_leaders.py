@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -17,17 +16,17 @@ from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.installation import apply, define
 from support.loopback import own_place
+from support.machine_claims import Polling
+from support.manager import ManagerRun, managing
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
+from weaveipam.controller.machine_claims import controller
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
-from weaveipam.controller.machine_claims.controller import CLUSTERS, MachineClaims
+from weaveipam.controller.machine_claims.controller import CLUSTERS
+from weaveipam.controller.manager import Manager
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, Kind, NotFoundError, Object
 from weaveipam.kube.objects import condition_of
-from weaveipam.system.clock import Clock
 
 DEFINITION = Path(__file__).parents[3] / "deploy" / "claims" / "cluster-api.yaml"
 POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
@@ -72,9 +71,11 @@ class Scene:
         self.replaced = asyncio.Event()
         """Set when a controller learns that it no longer leads."""
         self.reports: list[Report] = []
-        self._running: dict[str, asyncio.Future[None]] = {}
+        self._running = AsyncExitStack()
+        self._run: ManagerRun | None = None
+        """Of the leader."""
 
-    def start(self, name: str, client: Client, daemon: Daemon) -> None:
+    async def start(self, name: str, client: Client, daemon: Daemon) -> None:
         """Starts a controller, which leads from now on."""
 
         async def still_leads() -> bool:
@@ -82,17 +83,18 @@ class Scene:
                 self.replaced.set()
             return self.leader == name
 
+        def register(manager: Manager) -> None:
+            manager.still_leads = still_leads
+            controller.register(manager)
+
         self.leader = name
-        log = Log(self.reports.append)
-        recorder = EventRecorder(client, "kube-system", name, log, Clock())
-        machines = MachineClaims(client, HttpClient(str(daemon.socket)), recorder, log, still_leads)
-        self._running[name] = asyncio.ensure_future(machines.run())
+        self._run = await self._running.enter_async_context(
+            managing(client, register, daemon.socket, self.reports)
+        )
 
     async def stop(self) -> None:
         """Stops all controllers."""
-        for running in self._running.values():
-            running.cancel()
-        await asyncio.wait(self._running.values())
+        await self._running.aclose()
 
     async def claim(self, name: str, **more: str) -> None:
         """Creates a claim."""
@@ -106,15 +108,14 @@ class Scene:
 
     async def until(self, kind: Kind, name: str, holds: Callable[[Object], Any]) -> Object:
         """Waits for a state of an object, which is empty if the object does not exist."""
-        ends = time.monotonic() + PATIENCE_S
+        polling = Polling(lambda: self._run)
         while True:
             item: Object = {}
             with suppress(NotFoundError):
                 item = await self.client.get(kind, name, SPACE)
             if holds(item):
                 return item
-            assert time.monotonic() < ends, (item, self.reports)
-            await asyncio.sleep(0.05)
+            await polling.pause(item, self.reports)
 
     async def served(self, name: str) -> str:
         """Waits until a claim has an address, and returns it."""
@@ -179,11 +180,11 @@ async def test_a_paused_leader_does_no_harm(api_server: ApiServer, daemons: tupl
 
 async def late_creation(scene: Scene, client: PausedClient, daemons: tuple[Daemon, Daemon]) -> None:
     """The next leader has given the address to another claim. The late object does not count."""
-    scene.start("first", client, daemons[0])
+    await scene.start("first", client, daemons[0])
     await scene.claim("a", clusterName="prod")
     await client.reached.wait()
     await scene.pause(is_paused=True)  # otherwise the next leader serves it first
-    scene.start("second", scene.client, daemons[1])
+    await scene.start("second", scene.client, daemons[1])
     await scene.claim("b")
     assert "10.1.0.5" == await scene.served("b")
     client.resumed.set()
@@ -202,13 +203,13 @@ async def late_creation(scene: Scene, client: PausedClient, daemons: tuple[Daemo
 
 async def late_deletion(scene: Scene, client: PausedClient, daemons: tuple[Daemon, Daemon]) -> None:
     """The claim was created anew since, and keeps its new address object."""
-    scene.start("third", client, daemons[0])
+    await scene.start("third", client, daemons[0])
     await asyncio.to_thread(
         daemons[0].wait, lambda: "10.1.0.6" in str(daemons[0].ask("GET", "/v1/allocations")), "restored"
     )
     await scene.client.delete(CLAIMS, "a", SPACE)
     await client.reached.wait()
-    scene.start("fourth", scene.client, daemons[1])
+    await scene.start("fourth", scene.client, daemons[1])
     await scene.until(CLAIMS, "a", lambda item: not item)
     await scene.claim("a")
     assert "10.1.0.6" == await scene.served("a")

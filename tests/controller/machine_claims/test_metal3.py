@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -215,14 +216,15 @@ def test_address_objects_belong_to_pool_and_claim() -> None:
 def test_the_status_changes_with_the_addresses() -> None:
     """`lastUpdated` is the time of the last change, at first that of the pool's creation."""
     item = pool({"subnet": "10.0.0.0/24"})
+    now = datetime(2026, 6, 1, tzinfo=UTC)
     one = Counts(255, 1, 0, lambda: {"claim": "10.0.0.1"})
-    empty = Metal3Pool().status(item, Counts(255, 0, 0, dict))
-    full = Metal3Pool().status({**item, "status": empty}, one)
+    empty = Metal3Pool().status(item, Counts(255, 0, 0, dict), now)
+    full = Metal3Pool().status({**item, "status": empty}, one, now)
 
     assert ({}, "2026-01-02T03:04:05Z") == (empty["indexes"], empty["lastUpdated"])
     assert {"claim": "10.0.0.1"} == full["indexes"]
     assert full["lastUpdated"] > empty["lastUpdated"]
-    assert full == Metal3Pool().status({**item, "status": full}, one)
+    assert full == Metal3Pool().status({**item, "status": full}, one, now + timedelta(hours=1))
 
 
 def test_a_claim_shows_its_address_or_the_reason() -> None:

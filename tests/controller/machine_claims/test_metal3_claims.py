@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply
-from support.machine_claims import DEPLOY, ClaimCluster, serving_claims
+from support.machine_claims import DEPLOY, ClaimCluster, install_claims, serving_claims
 from weaveipam.controller.machine_claims import cluster_api
 from weaveipam.controller.machine_claims.controller import CLUSTERS
 from weaveipam.controller.machine_claims.metal3 import ADDRESSES, CLAIMS, POOLS
@@ -50,33 +51,12 @@ async def refused(cluster: ClaimCluster, name: str, error: str) -> None:
     )
 
 
-@pytest.mark.slow
-async def test_the_life_of_claims(any_kubeconfig: Path, daemon: Daemon, tmp_path: Path) -> None:
-    """Claims of Metal3 and of Cluster API get addresses of the same pools, and give them back."""
-    own = tmp_path / "kubeconfig"
-    async with serving_claims(any_kubeconfig, daemon, own, "metal3.yaml", "metal") as cluster:
-        for scene in (
-            both_kinds_of_claims,
-            full_pool,
-            certain_addresses,
-            random_addresses,
-            same_prefix,
-            lost_address,
-            move_from_metal3,
-            pool_of_a_cluster,
-            wrong_settings,
-            deleted_while_waiting,
-            pre_allocated_while_waiting,
-            label_without_cluster,
-            refused_object,
-            restored_before_claims,
-        ):
-            async with cluster.scene(scene.__name__):
-                await scene(cluster)
-                for kind in (CLAIMS, cluster_api.CLAIMS, POOLS):
-                    names = [item["metadata"]["name"] for item in await cluster.items(kind)]
-                    await cluster.delete(kind, *names)
-                assert not await cluster.items(ADDRESSES)
+@pytest.fixture(scope="module")
+def own(any_kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The controller's kubeconfig, after the installation."""
+    return asyncio.run(
+        install_claims(any_kubeconfig, tmp_path_factory.mktemp("own") / "kubeconfig", "metal3.yaml")
+    )
 
 
 async def both_kinds_of_claims(cluster: ClaimCluster) -> None:
@@ -280,7 +260,7 @@ async def restored_before_claims(cluster: ClaimCluster) -> None:
     for name, address in (("a", "10.14.0.7"), ("gone", "10.14.0.8")):
         spec = {"address": address, "pool": reference, "claim": {**reference, "name": name}}
         await cluster.make(ADDRESSES, f"saved-{name}", spec, finalizers=["ipaddress.ipam.metal3.io"])
-    await asyncio.sleep(0.5)
+    await cluster.settle()
     await claim(cluster, "a", "saved")
     assert "10.14.0.7" == await served(cluster, "a")
     await pool(cluster, "saved", {"subnet": "10.14.0.0/24"})
@@ -297,6 +277,41 @@ async def wrong_settings(cluster: ClaimCluster) -> None:
     assert "10.7.1.1" == await served(cluster, "a")
     item = await cluster.until(POOLS, "odd", lambda item: condition_of(item, "Ready"))
     assert "pools[0]: end 10.7.0.1 is before start 10.7.0.9" in condition_of(item, "Ready")["message"]
+
+
+SCENES = (
+    both_kinds_of_claims,
+    full_pool,
+    certain_addresses,
+    random_addresses,
+    same_prefix,
+    lost_address,
+    move_from_metal3,
+    pool_of_a_cluster,
+    wrong_settings,
+    deleted_while_waiting,
+    pre_allocated_while_waiting,
+    label_without_cluster,
+    refused_object,
+    restored_before_claims,
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scene", SCENES)
+async def test_the_life_of_claims(
+    any_kubeconfig: Path, module_daemon: Daemon, own: Path, scene: Callable[[ClaimCluster], Awaitable[None]]
+) -> None:
+    """Claims of Metal3 and of Cluster API get addresses of the same pools, and give them back."""
+    async with (
+        serving_claims(any_kubeconfig, module_daemon, own, "metal") as cluster,
+        cluster.scene(CLAIMS, cluster_api.CLAIMS, ADDRESSES, cluster_api.ADDRESSES, POOLS, CLUSTERS),
+    ):
+        await scene(cluster)
+        for kind in (CLAIMS, cluster_api.CLAIMS, POOLS):
+            names = [item["metadata"]["name"] for item in await cluster.items(kind)]
+            await cluster.delete(kind, *names)
+        assert not await cluster.items(ADDRESSES)
 
 
 A_POOL: Object = {"namePrefix": "a", "pools": [{"subnet": "10.0.0.9/24"}]}

@@ -11,6 +11,7 @@ from weaveipam.controller.machine_claims.contract import PoolKey
 from weaveipam.controller.machine_claims.metal3 import Metal3Claims
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
 from weaveipam.controller.machine_claims.queue import Age, Claimant
+from weaveipam.kube.workqueue import Topic
 
 FORM = AddressPool("InClusterIPPool")
 
@@ -20,7 +21,15 @@ class RecordingPools:
 
     def __init__(self) -> None:
         self.called: list[str] = []
-        self.pools = ClaimPools([FORM], lambda claimant: self.called.append(claimant.key[1]), lambda _: None)
+        self.waiting: dict[Topic, str] = {}
+        """A claim for each topic. It is called when the topic is woken."""
+        self.pools = ClaimPools(
+            [FORM], lambda claimant: self.called.append(claimant.key[1]), self._wake, lambda _: None
+        )
+
+    def _wake(self, topic: Topic) -> None:
+        if topic in self.waiting:
+            self.called.append(self.waiting.pop(topic))
 
     def pool(
         self, name: str, *addresses: str, generation: int = 1, prefix: int = 24, **about: Any
@@ -159,7 +168,7 @@ def test_blocked_addresses_are_tried_again() -> None:
     recording.use(other, "a")
     recording.pools.take(pool, claim("c"), AddressRange.of("10.0.0.5"))
     recording.pools.block(pool, AddressRange.of("10.0.0.5"))
-    recording.pools.settle(pool, claim("c"))
+    recording.pools.end_take(pool, claim("c"))
 
     assert recording.pools.next(pool) is None
     recording.wait(pool, "c")
@@ -180,7 +189,7 @@ def test_a_changed_pool_keeps_what_is_in_use() -> None:
     assert (4, 1, 1) == pool.counts()[:3]
     assert {"a": "10.0.0.5"} == pool.counts().holders()
     assert AddressRange.of("10.0.0.7") == recording.pools.next(pool)
-    recording.pools.settle(pool, claim("b"))
+    recording.pools.end_take(pool, claim("b"))
     assert AddressRange.of("10.0.0.6") == recording.pools.next(pool)
 
 
@@ -188,7 +197,7 @@ def test_claims_wait_for_a_pool() -> None:
     """They are called when its settings change, and not when only its counts do."""
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5")
-    recording.pools.wait(claim("a"), pool.key)
+    recording.waiting[pool.topic] = "a"
     recording.pool("p", "10.0.0.5", resourceVersion="9")
 
     assert [] == recording.take_called()
@@ -208,14 +217,14 @@ def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]
         pool = recording.pool("p", "10.0.0.0/8", prefix=8)
         recording.use(pool, *map(str, range(held)))
         for number in range(held):
-            recording.pools.wait(claim(f"w{number}"), ("cluster", "default", "prod"))
+            recording.waiting[Topic("cluster", number)] = f"w{number}"
 
         def serve(recording: RecordingPools = recording, pool: ClaimPool = pool) -> None:
             ip = recording.pools.next(pool)
             assert ip is not None
             recording.pools.take(pool, claim("new"), ip)
             recording.use(pool, "new")
-            recording.pools.settle(pool, claim("new"))
+            recording.pools.end_take(pool, claim("new"))
             recording.free(pool, "new")
 
         serve()
@@ -229,7 +238,7 @@ def test_claims_are_called_when_settings_come_into_force_late() -> None:
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5")
     recording.pool("p", "10.0.0.5", generation=2)
-    recording.pools.wait(claim("a"), pool.key)
+    recording.waiting[pool.topic] = "a"
 
     recording.pool("p", "10.0.0.5-10.0.0.6", generation=2)
 

@@ -14,8 +14,7 @@ from hypothesis import strategies as st
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
-from support.machine_claims import ClaimCluster, serving_claims
-from support.management import until
+from support.machine_claims import ClaimCluster, install_claims, serving_claims
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.contract import PoolKey
@@ -93,7 +92,7 @@ class Sites:
             allocations = self.cluster.daemon.ask("GET", "/v1/allocations")
             return sorted((held["key"].split("/")[2], held["network"]) for held in allocations)
 
-        await asyncio.to_thread(until, lambda: found() == list(wanted))
+        await self.cluster.eventually(lambda: found() == list(wanted))
 
     async def clear(self) -> None:
         """Deletes all claims, pools and annotations."""
@@ -104,11 +103,18 @@ class Sites:
             await self.cluster.client.patch(NAMESPACES, site, naming(None))
 
 
+@pytest.fixture(scope="module")
+def own(any_kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The controller's kubeconfig, after the installation."""
+    return asyncio.run(
+        install_claims(any_kubeconfig, tmp_path_factory.mktemp("own") / "kubeconfig", "cluster-api.yaml")
+    )
+
+
 @pytest.fixture
-async def sites(api_server: ApiServer, daemon: Daemon, tmp_path: Path) -> AsyncIterator[Sites]:
+async def sites(api_server: ApiServer, daemon: Daemon, own: Path) -> AsyncIterator[Sites]:
     """Both sites with their pools, and a controller."""
-    own = tmp_path / "kubeconfig"
-    async with serving_claims(api_server.kubeconfig, daemon, own, "cluster-api.yaml", SITES[0]) as cluster:
+    async with serving_claims(api_server.kubeconfig, daemon, own, SITES[0]) as cluster:
         with suppress(ExistsError):
             await cluster.client.create(NAMESPACES, {"metadata": {"name": SITES[1]}})
         made = Sites(cluster)
@@ -141,7 +147,7 @@ async def test_an_annotation_separates_pools(sites: Sites) -> None:
     await sites.clear()
     await sites.allocated()
     daemon = sites.cluster.daemon
-    await asyncio.to_thread(until, lambda: len(daemon.ask("GET", "/v1/networks")) == 1)
+    await sites.cluster.eventually(lambda: len(daemon.ask("GET", "/v1/networks")) == 1)
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,8 +14,7 @@ from ring.address import parse_address, parse_range
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
-from support.machine_claims import ClaimCluster, serving_claims
-from support.patience import PATIENCE_S
+from support.machine_claims import ClaimCluster, install_claims, serving_claims
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.controller import CLUSTERS
 from weaveipam.kube.client import ExistsError, Kind, NotFoundError, Object
@@ -36,6 +34,14 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
     made.wait_ready()
     yield made
     made.close()
+
+
+@pytest.fixture(scope="module")
+def own(any_kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The controller's kubeconfig, after the installation."""
+    return asyncio.run(
+        install_claims(any_kubeconfig, tmp_path_factory.mktemp("own") / "kubeconfig", "cluster-api.yaml")
+    )
 
 
 class Workload:
@@ -79,12 +85,11 @@ class Workload:
     async def move(self) -> None:
         """Pauses the Cluster, replaces all objects as `clusterctl move` does, and resumes it."""
         cluster = self._cluster
-        ends = time.monotonic() + PATIENCE_S
+        polling = cluster.polling()
         while any("deletionTimestamp" in item["metadata"] for item in await cluster.items(CLAIMS)):
-            assert time.monotonic() < ends, "clusterctl moves nothing that is being deleted"
-            await asyncio.sleep(0.05)
+            await polling.pause("clusterctl moves nothing that is being deleted")
         await cluster.change(CLUSTERS, "prod", spec={"paused": True})
-        await asyncio.sleep(0.5)  # clusterctl waits until controllers have noticed, too
+        await cluster.settle()  # clusterctl waits until controllers have noticed, too
         moved = [(kind, item) for kind in (POOLS, CLAIMS, ADDRESSES) for item in await cluster.items(kind)]
         for kind, item in reversed(moved):
             name = item["metadata"]["name"]
@@ -121,10 +126,9 @@ def is_settled(workload: Workload, addresses: list[Object], keys: dict[str, str]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
-async def test_random_steps(api_server: ApiServer, daemon: Daemon, tmp_path: Path, seed: int) -> None:
+async def test_random_steps(api_server: ApiServer, daemon: Daemon, own: Path, seed: int) -> None:
     """No address is given twice, every claim is served that can be, and nothing is left behind."""
-    own = tmp_path / "kubeconfig"
-    async with serving_claims(api_server.kubeconfig, daemon, own, "cluster-api.yaml", f"w{seed}") as cluster:
+    async with serving_claims(api_server.kubeconfig, daemon, own, f"w{seed}") as cluster:
         await cluster.make(CLUSTERS, "prod", {"paused": False})
         for name, addresses in RANGES.items():
             await cluster.make(POOLS, name, {"addresses": [addresses], "prefix": 24})
@@ -143,8 +147,7 @@ async def test_random_steps(api_server: ApiServer, daemon: Daemon, tmp_path: Pat
 
 async def settle(cluster: ClaimCluster, workload: Workload) -> None:
     """Waits until everything is as it must be."""
-    ends = time.monotonic() + PATIENCE_S
+    polling = cluster.polling()
     while not is_settled(workload, addresses := await cluster.items(ADDRESSES), cluster.keys()):
         check(addresses)
-        assert time.monotonic() < ends, (workload.claims, addresses, cluster.keys(), cluster.reports[-5:])
-        await asyncio.sleep(0.1)
+        await polling.pause(workload.claims, addresses, cluster.keys(), cluster.reports[-5:])

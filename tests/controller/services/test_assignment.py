@@ -7,16 +7,20 @@ from typing import Any
 
 import pytest
 
+from ring.address import Family
+from support.manager import until
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.services import patches
-from weaveipam.controller.services.address_table import key_for
+from weaveipam.controller.manager import in_background
+from weaveipam.controller.services import patches, topics
+from weaveipam.controller.services.address_table import AddressTable, key_for
 from weaveipam.controller.services.assignment import ClusterState, ServicePlan, decide
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import Service, reduced
 from weaveipam.controller.services.sources import of_group, of_pool
-from weaveipam.controller.services.waiting_list import Waiting
 from weaveipam.kube.client import Object
+from weaveipam.kube.workqueue import DONE, Result, WorkQueue
+from weaveipam.system.clock import Clock
 
 V4, V6, BOTH = ["IPv4"], ["IPv6"], ["IPv4", "IPv6"]
 
@@ -41,7 +45,9 @@ class Cluster:
 
     def __init__(self, pools: Sequence[Object] = (), **groups: Object) -> None:
         self.state = ClusterState(
-            nodes=[AddressRange.of("10.1.0.200"), AddressRange.of("10.3.0.200")], namespaces={"shop": {}}
+            table=AddressTable(lambda _: None, lambda _: None),
+            nodes={"a": [AddressRange.of("10.1.0.200")], "b": [AddressRange.of("10.3.0.200")]},
+            namespaces={"shop": {}},
         )
         self.use(pools, **groups)
 
@@ -303,18 +309,23 @@ def test_a_key_fits_the_daemon() -> None:
     assert len(key_for(Service(reduced({"metadata": about})), AddressRange.of("10.1.0.1"))) < 100
 
 
-def test_a_free_address_calls_few_services() -> None:
+async def test_a_free_address_calls_few_services() -> None:
     """Of many Services that wait, only the first is called, and the next one when that has left."""
-    called: list[tuple[str, str]] = []
-    waiting, topic = Waiting(called.append), ("free", "group default", 4)
-    for number in range(1000):
-        waiting.wait(("shop", str(number)), [topic])
+    called: list[int] = []
+    topic = topics.free(of_group(group("default", ranges("10.1.0.0/32"))), Family.V4)
 
-    waiting.wake(topic)
-    waiting.wait(("shop", "0"), [])
-    waiting.wait(("shop", "1"), [topic])
+    async def reconcile(number: int) -> Result:
+        called.append(number)
+        return DONE if number == 0 and called[1:] else Result(wait_for=[topic])
 
-    assert called == [("shop", "0"), ("shop", "1")]
+    queue = WorkQueue(reconcile, Clock(), lambda _key, _error: None)
+    async with in_background(queue.run()):
+        queue.add_all(range(1000))
+        await until(lambda: queue.is_idle)
+        queue.wake(topic)
+        await until(lambda: queue.is_idle)
+
+    assert called[1000:] == [0, 1]
 
 
 def test_annotations_that_are_removed() -> None:

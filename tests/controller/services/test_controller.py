@@ -14,9 +14,9 @@ from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from weaveipam.cli.program import program
 from weaveipam.controller.allocations import MANAGED_BY
-from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import MANAGED, RE_EVALUATE
+from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import EVENTS, NAMESPACES, NODES
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import ANNOTATION, LABEL, SERVICES, Announced, announced_by, text_of

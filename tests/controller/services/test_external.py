@@ -16,8 +16,8 @@ from simulations.testbeds.netbox.database import ADDRESSES, TENANTS, VRFS
 from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
 from support.balancing import serving_services, v4
 from weaveipam.controller.services.external_clients import SECRETS
-from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.service import FINALIZER, MANAGED
+from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import EVENTS
 from weaveipam.kube.service_status import SERVICES
 

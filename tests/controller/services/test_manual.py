@@ -16,7 +16,7 @@ from support.balancing import offered, serving_services
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
 from weaveipam.controller.pools.spec import table_of
-from weaveipam.controller.services.groups import GROUPS
+from weaveipam.controller.services.settings import GROUPS
 from weaveipam.controller.services.sources import of_group
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
@@ -44,7 +44,7 @@ async def test_the_first_example(any_kubeconfig: Path, daemon: Daemon) -> None:
         process = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "weaveipam", *arguments, env=environment
         )
-        cluster.watch(process.wait())
+        cluster.run(process.wait())
         try:
             pool["spec"]["ranges"].append("192.0.2.230 - 192.0.2.239")  # as users of MetalLB write it
             await cluster.client.create(POOLS, pool)

@@ -9,8 +9,8 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import offered, serving_services, v4
-from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.node_agents import AGENTS, announcers_of
+from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.service_status import SERVICES, Announcers, announcers_in
 

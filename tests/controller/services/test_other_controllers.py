@@ -8,10 +8,10 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
-from weaveipam.controller.services.groups import GROUPS, SETTINGS
 from weaveipam.controller.services.other_controllers import CALM_S, LONGEST_S, REASON, Contests, Verdict
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import CONTESTED, Service, reduced
+from weaveipam.controller.services.settings import GROUPS, SETTINGS
 from weaveipam.kube.client import CONFIG_MAPS, Object
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import LABEL, RECORD, SERVICES, Announced, text_of

@@ -14,13 +14,13 @@ from support.balancing import serving_services
 from support.machine_claims import DEPLOY
 from weaveipam.client.blocking import Client as HttpClient
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.assignment import ServicePlan
-from weaveipam.controller.services.controller import serve_services
+from weaveipam.controller.services.controller import ANNOUNCEMENTS_S
 from weaveipam.controller.services.outages import OUTAGE_S, Outages
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import LABEL, SERVICES
 
@@ -114,8 +114,6 @@ async def test_a_pool_without_announcers(own_api_server: ApiServer, nodes: Annou
     pool = {"name": "lan", "ranges": [ADDRESS], "services": "local", "announcer_interfaces": ["eth9"]}
     daemon.ask("POST", "/v1/pools", pool)
     async with serving_services(own_api_server.kubeconfig, daemon, "outage") as cluster:
-        await cluster.stop()
-        cluster.watch(serve_services(cluster.access(), outage_s=0.6))
         await cluster.service("web", selector={"app": "web"})
         await cluster.served("web", ADDRESS)
         about = {"name": "web", "labels": {LABEL: "true", "kubernetes.io/service-name": "web"}}
@@ -127,6 +125,9 @@ async def test_a_pool_without_announcers(own_api_server: ApiServer, nodes: Annou
                 "message", ""
             )
 
+        await cluster.eventually(lambda: counted() == ["1.0"])
+        await cluster.advance(ANNOUNCEMENTS_S)
+        await cluster.advance(OUTAGE_S)
         item = await cluster.until(SERVICES, "web", says_why)
         assert (condition_of(item, CONDITION)["reason"], counted()) == ("Assigned", ["1.0"])
         assert f"no node announces {ADDRESS}" in await cluster.event("web", "NotAnnounced")

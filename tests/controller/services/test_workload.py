@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import combinations
 from pathlib import Path
 
@@ -14,11 +13,10 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
-from support.patience import PATIENCE_S
+from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.services.address_table import key_for
-from weaveipam.controller.services.controller import serve_services
-from weaveipam.controller.services.groups import GROUPS
 from weaveipam.controller.services.service import Service, reduced
+from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import ConflictError, ExistsError, NotFoundError, Object
 from weaveipam.kube.service_status import SERVICES, announced_by
 
@@ -80,8 +78,7 @@ async def test_no_address_is_leaked_or_doubled(any_kubeconfig: Path, daemon: Dae
         await cluster.make(GROUPS, "default", {"local": v4(RANGES[0])})
         await cluster.service("first")
         await cluster.served("first", "192.0.2.0")
-        second = asyncio.ensure_future(serve_services(cluster.access()) if seed % 2 else asyncio.sleep(0))
-        try:
+        async with cluster.managing() if seed % 2 else nullcontext():
             for _ in range(STEPS):
                 await change(cluster, chance)
                 await asyncio.sleep(chance.random() / 50)
@@ -89,17 +86,12 @@ async def test_no_address_is_leaked_or_doubled(any_kubeconfig: Path, daemon: Dae
                     await cluster.stop()
                     await change(cluster, chance)
                     cluster.start()
-        finally:
-            second.cancel()
-            await asyncio.wait([second])
         await cluster.change(GROUPS, "default", spec={"local": v4(RANGES[-1])})
-        ends = time.monotonic() + PATIENCE_S
-        compares_at = time.monotonic() + 1
+        polling, has_resynced = cluster.polling(), False
+        await cluster.settle()
         while found := list(problems(await cluster.items(SERVICES), cluster.keys())):
-            assert time.monotonic() < ends, (found, cluster.keys(), cluster.reports[-20:])
-            if time.monotonic() > compares_at and any("allocated" in text for text in found):
-                # A stopped leader's last request can arrive late. A start makes the comparison that finds it.
-                compares_at = ends
-                await cluster.stop()
-                cluster.start()
-            await asyncio.sleep(0.1)
+            await polling.pause(found, cluster.keys(), cluster.reports[-20:])
+            if not has_resynced and any("allocated" in text for text in found):
+                # A stopped leader's last request can arrive late. Only a resync finds it.
+                has_resynced = True
+                await cluster.advance(RESYNC_S)

@@ -1,10 +1,9 @@
-"""Runs the part of the controller that serves Services, on a real API server and with real daemons."""
+"""Runs the controller of Services, on a real API server and with real daemons."""
 
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -13,14 +12,10 @@ from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply, install_controller
 from support.machine_claims import DEPLOY, ClaimCluster
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
-from weaveipam.controller.machine_claims.shared import always
-from weaveipam.controller.services.access import Access
-from weaveipam.controller.services.controller import serve_services
-from weaveipam.controller.services.groups import GROUPS, SETTINGS
+from weaveipam.controller.manager import Manager
+from weaveipam.controller.services import controller
 from weaveipam.controller.services.patches import CONDITION
+from weaveipam.controller.services.settings import GROUPS, SETTINGS
 from weaveipam.core.protocol.effects import Level
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
@@ -35,7 +30,6 @@ from weaveipam.kube.client import (
 )
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import LABEL, SERVICES, announced_by
-from weaveipam.system.clock import Clock
 
 
 def addresses_of(item: Object) -> list[str]:
@@ -52,20 +46,9 @@ def v4(pool: str, **more: Any) -> Object:
 class ServiceCluster(ClaimCluster):
     """One namespace with Services and groups."""
 
-    def access(self, daemon: Daemon | None = None) -> Access:
-        """What a controller needs that always believes that it leads."""
-        log = Log(self.reports.append)
-        recorder = EventRecorder(self._own, "kube-system", "test", log, Clock())
-        http = HttpClient(str((daemon or self.daemon).socket))
-        return Access(self._own, http, "kube-system", recorder, log, always)
-
-    def start(self) -> None:
-        """Starts a controller."""
-        self.watch(serve_services(self.access()))
-
-    def watch(self, controller: Awaitable[Any]) -> None:
-        """Notes the controller that runs now."""
-        self._running = asyncio.ensure_future(controller)
+    def register(self, manager: Manager) -> None:
+        """Adds the controller of Services."""
+        controller.register(manager)
 
     async def give(self, name: str, *addresses: str) -> Object:
         """Gives a Service addresses, as another controller does."""
@@ -103,20 +86,12 @@ class ServiceCluster(ClaimCluster):
 
     async def event(self, name: str, reason: str) -> str:
         """Waits for an event of an object, and returns its message."""
-        ends = time.monotonic() + PATIENCE_S
+        polling = self.polling()
         while True:
             for event in await self.items(EVENTS):
                 if (event["involvedObject"]["name"], event["reason"]) == (name, reason):
                     return str(event["message"])
-            assert time.monotonic() < ends, self.reports
-            await asyncio.sleep(0.05)
-
-    async def eventually(self, holds: Callable[[], object]) -> None:
-        """Waits until something is true."""
-        ends = time.monotonic() + PATIENCE_S
-        while not holds():
-            assert time.monotonic() < ends, (self.keys(), self.reports)
-            await asyncio.sleep(0.05)
+            await polling.pause(self.reports)
 
     def keys(self) -> dict[str, str]:
         """The addresses of Services that the daemons have, by their keys."""
@@ -151,7 +126,6 @@ async def serving_services(
         await admin.patch(CONFIG_MAPS, SETTINGS, {"data": data}, "kube-system")
         with suppress(ExistsError):
             await admin.create(NAMESPACES, {"metadata": {"name": namespace}})
-        await offered(admin)
         for item in (await admin.listing(SERVICES)).items:  # earlier tests on this server have left them
             if item["spec"].get("type") == "LoadBalancer":
                 await admin.delete(SERVICES, item["metadata"]["name"], item["metadata"]["namespace"])

@@ -1,29 +1,54 @@
-"""Runs the part of the controller that serves claims, on a real API server and with a real daemon."""
+"""Runs the controller of claims, on a real API server and with a real daemon."""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply, define, install_controller
+from support.manager import ManagerRun, managing
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client as HttpClient
-from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.log import Log
-from weaveipam.controller.machine_claims.controller import MachineClaims
+from weaveipam.controller.machine_claims import controller
 from weaveipam.controller.machine_claims.spaces import Separation
+from weaveipam.controller.manager import Manager
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, Client, ExistsError, ForbiddenError, Kind, NotFoundError, Object
-from weaveipam.system.clock import Clock
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
+SKIP_S, SKIPPED_S_MAX = 2.0, 24.0
+"""Seconds by which one wait advances the controller's clock: at a time, and at most."""
+
+
+class Polling:
+    """
+    The pauses of one wait for a condition. They also skip the short timers of a controller that is idle.
+
+    So a test does not wait out retries and delayed writes, and still fails if only a resync would help.
+    """
+
+    def __init__(self, leader: Callable[[], ManagerRun | None]) -> None:
+        self._leader = leader
+        self._ends = time.monotonic() + PATIENCE_S
+        self._pauses = 0
+        self._skipped_s = 0.0
+
+    async def pause(self, *context: object) -> None:
+        """Returns after a moment. After `PATIENCE_S` it fails, and shows the context."""
+        assert time.monotonic() < self._ends, context
+        await asyncio.sleep(0.02)
+        self._pauses += 1
+        run = self._leader()
+        if run and run.is_idle() and self._pauses % 4 == 0 and self._skipped_s < SKIPPED_S_MAX:
+            await run.settle()  # no timer may overtake a change that the controller has not seen yet
+            run.clock.advance(SKIP_S)
+            self._skipped_s += SKIP_S
 
 
 class ClaimCluster:
@@ -34,20 +59,32 @@ class ClaimCluster:
         self.daemon = daemon
         self.namespace = namespace
         self.reports: list[Report] = []
+        self.leader: ManagerRun | None = None
+        """The manager of the last `start`, once it runs."""
         self._own = own
         self._running: asyncio.Future[None] | None = None
         self.separation: Separation = "shared"
         """For the next `start`."""
 
-    def start(self) -> None:
-        """Starts a controller that leads."""
-        log = Log(self.reports.append)
-        recorder = EventRecorder(self._own, "kube-system", "test", log, Clock())
-        daemon = HttpClient(str(self.daemon.socket))
-        claims = MachineClaims(self._own, daemon, recorder, log, separation=self.separation)
-        self.run(claims.run())
+    def register(self, manager: Manager) -> None:
+        """Adds the controller that is tested."""
+        controller.register(manager, self.separation)
 
-    def run(self, controller: Awaitable[None]) -> None:
+    def managing(self) -> AbstractAsyncContextManager[ManagerRun]:
+        """Runs a controller that always believes that it leads."""
+        return managing(self._own, self.register, self.daemon.socket, self.reports)
+
+    def start(self) -> None:
+        """As `managing`, until `stop`."""
+
+        async def lead() -> None:
+            async with self.managing() as self.leader:
+                await asyncio.wait([self.leader.task])
+                self.leader.task.result()
+
+        self.run(lead())
+
+    def run(self, controller: Awaitable[Any]) -> None:
         """Starts a controller that the test has made."""
         self._running = asyncio.ensure_future(controller)
 
@@ -56,6 +93,27 @@ class ClaimCluster:
         assert self._running is not None, "it was started"
         self._running.cancel()
         await asyncio.wait([self._running])
+        self.leader = None
+
+    def polling(self) -> Polling:
+        """For one wait."""
+        return Polling(lambda: self.leader)
+
+    async def eventually(self, holds: Callable[[], object]) -> None:
+        """Waits until something is true."""
+        polling = self.polling()
+        while not holds():
+            await polling.pause(self.reports)
+
+    async def advance(self, seconds: float) -> None:
+        """Waits until the controller has started, and lets time pass as `ManagerRun.advance`."""
+        await self.eventually(lambda: self.leader and self.leader.manager.controllers)
+        assert self.leader is not None
+        await self.leader.advance(seconds)
+
+    async def settle(self) -> None:
+        """Waits until the controller has handled all changes so far."""
+        await self.advance(0)
 
     def _space(self, kind: Kind) -> str | None:
         """The namespace of objects of a kind; None for objects of the whole cluster."""
@@ -84,13 +142,12 @@ class ClaimCluster:
 
     async def until(self, kind: Kind, name: str, holds: Callable[[Object], Any]) -> Object:
         """Waits for a state of an object, and returns it."""
-        ends = time.monotonic() + PATIENCE_S
+        polling = self.polling()
         while not holds(item := await self.item(kind, name)):
             assert self._running is not None, "it was started"
             if self._running.done():
                 self._running.result()  # raises why it has ended
-            assert time.monotonic() < ends, (item, self.reports)
-            await asyncio.sleep(0.05)
+            await polling.pause(item, self.reports)
         return item
 
     async def until_listable(self, kind: Kind, *, is_listable: bool) -> None:
@@ -113,19 +170,24 @@ class ClaimCluster:
 
     async def until_allocated(self, *addresses: str) -> None:
         """Waits until the daemon has these addresses for claims, and no others."""
-        ends = time.monotonic() + PATIENCE_S
+        polling = self.polling()
         while sorted((keys := self.keys()).values()) != sorted(addresses):
-            assert time.monotonic() < ends, (keys, self.reports)
-            await asyncio.sleep(0.05)
+            await polling.pause(keys, self.reports)
 
     @asynccontextmanager
-    async def scene(self, name: str) -> AsyncIterator[None]:
-        """One part of a long test, which must leave no allocation. A failure gets its name."""
+    async def scene(self, *kinds: Kind) -> AsyncIterator[None]:
+        """A test that must leave no allocation. If it fails, the objects of some kinds are deleted."""
         try:
+            await self.settle()
             yield
             await self.until_allocated()
-        except Exception as error:
-            error.add_note(f"in the scene {name}")
+        except Exception:
+            await self.stop()
+            for kind in kinds:
+                for name in [item["metadata"]["name"] for item in await self.items(kind)]:
+                    with suppress(NotFoundError):
+                        await self.change(kind, name, metadata={"finalizers": None})
+                        await self.client.delete(kind, name, self._space(kind))
             raise
 
     def keys(self) -> dict[str, str]:
@@ -137,33 +199,36 @@ class ClaimCluster:
         }
 
 
-@asynccontextmanager
-async def serving_claims(
-    kubeconfig: Path, daemon: Daemon, own: Path, manifest: str, namespace: str
-) -> AsyncIterator[ClaimCluster]:
+async def install_claims(kubeconfig: Path, own: Path, manifest: str) -> Path:
     """
-    Runs the controller with the rights of its own account.
+    Creates the definitions and rights for claims, and returns `own`.
 
     Args:
         kubeconfig: Of an administrator.
-        daemon: Allocates the addresses.
         own: Where the controller's kubeconfig is written.
         manifest: A file in `deploy/claims`.
-        namespace: Is created.
     """
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short
     async with Client(from_kubeconfig([kubeconfig])) as admin:
         own.write_text(await install_controller(admin, DEPLOY / "kubernetes", text))  # noqa: ASYNC240 - short
         await apply(admin, DEPLOY / "claims" / manifest)
         await define(admin, *definitions("v1beta2", "v1beta1"))
+    return own
+
+
+@asynccontextmanager
+async def serving_claims(
+    kubeconfig: Path, daemon: Daemon, own: Path, namespace: str
+) -> AsyncIterator[ClaimCluster]:
+    """Runs the controller with the result of `install_claims`, and creates a namespace."""
+    async with Client(from_kubeconfig([kubeconfig])) as admin, Client(from_kubeconfig([own])) as client:
         with suppress(ExistsError):
             await admin.create(NAMESPACES, {"metadata": {"name": namespace}})
-        async with Client(from_kubeconfig([own])) as client:
-            cluster = ClaimCluster(admin, client, daemon, namespace)
-            cluster.start()
-            try:
-                yield cluster
-            finally:
-                await cluster.stop()
+        cluster = ClaimCluster(admin, client, daemon, namespace)
+        cluster.start()
+        try:
+            yield cluster
+        finally:
+            await cluster.stop()
     failures = [report for report in cluster.reports if report.level is Level.ERROR]
     assert not failures

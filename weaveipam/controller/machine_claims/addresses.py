@@ -1,4 +1,4 @@
-"""The objects that say which address a claim has: IPAddresses."""
+"""Reconciles the objects that say which address a claim has: IPAddresses."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.allocations import TakenError
+from weaveipam.controller.allocations import Allocations, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for
-from weaveipam.controller.machine_claims.pools import ClaimPool, UsedAddress
+from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
 from weaveipam.controller.machine_claims.queue import Claimant
-from weaveipam.controller.machine_claims.shared import Shared
-from weaveipam.controller.reconciler import Key, Reconciler, RepeatError, key_of
+from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ExistsError, NotFoundError, Object
 from weaveipam.kube.events import Event
-from weaveipam.kube.objects import difference, write_finalizer
+from weaveipam.kube.informer import Key, Source, key_of
+from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 AT_ONCE = 8
 """How many addresses a new leader allocates at the same time, if the store of its daemon was lost."""
@@ -32,32 +32,26 @@ class _Noted(NamedTuple):
     use: UsedAddress
 
 
-class Addresses:
-    """
-    The address objects of one contract, and what they say about pools and claims.
+class AddressReconciler:
+    """Reconciles the address objects of one contract, and finds the one of a claim."""
 
-    Args:
-        shared: Pools and daemon.
-        form: How the objects are written.
-    """
-
-    def __init__(self, shared: Shared, form: ClaimFormat) -> None:
+    def __init__(
+        self, controller: Controller, form: ClaimFormat, pools: ClaimPools, allocations: Allocations
+    ) -> None:
         self.form = form
-        self.objects = Reconciler(
-            shared.client,
-            form.addresses,
-            self._handle,
-            shared.log,
-            at_once=4,
-            deleted=self._forget,
-        )
-        self.objects.seen = self._see
-        self._shared = shared
+        self.informer = controller.informer(Source(form.addresses))
+        self.queue = controller.queue(self._reconcile, workers=4)
+        self._client, self._recorder = controller.manager.client, controller.manager.recorder
+        self._pools = pools
+        self._allocations = allocations
         self._noted: dict[Key, _Noted] = {}
         self._of_claims: dict[Key, dict[Key, None]] = {}
         """The objects of each claim. There should be one."""
         self._gone: set[str] = set()
         """UIDs of objects that this controller has deleted, until this is seen."""
+        controller.watch(
+            self.informer, self._changed, lambda item: self._gone.discard(item["metadata"]["uid"])
+        )
 
     def of(self, claim: Key) -> Object | None:
         """
@@ -66,129 +60,108 @@ class Addresses:
         If a paused controller has created another one later, this is the one whose address is allocated,
         or else the oldest.
         """
-        for key in tuple(self._of_claims.get(claim, ())):
-            if key not in self.objects.objects:
-                self._see(key)  # it was deleted just now
         keys = tuple(self._of_claims.get(claim, ()))
         if len(keys) > 1:
-            held = self._shared.allocations.held.get(key_for(self.form.name, claim))
+            held = self._allocations.first(key_for(self.form.name, claim))
             keys = tuple(key for key in keys if held and self._noted[key].use.ip == held.ip) or keys
-        items = [self.objects.objects[key] for key in keys]
+        items = [self.informer.objects[key] for key in keys]
         return min(items, key=lambda item: item["metadata"]["creationTimestamp"], default=None)
 
     def has_object(self, claim: Key) -> bool:
-        """Whether a claim had an object when that was last noted. Unlike `of`, it calls no claim."""
+        """Whether a claim has an object."""
         return claim in self._of_claims
 
-    def note(self, key: Key) -> tuple[Key, ...]:
-        """
-        Notes the present state of an object. If an address is free now, claims that wait for it get it.
+    def _changed(self, key: Key) -> None:
+        self._note(key)
+        self.queue.add(key)
 
-        Returns the claims that have another address than before. Only the first call after a change returns
-        them, so the caller must have them tried again.
+    def _note(self, key: Key, writer: Key | None = None) -> None:
         """
-        item = self.objects.objects.get(key)
+        Notes the state of an object at once, so that no other claim gets its address.
+
+        Enqueues the claims that have another address than before, except the one that has written the object.
+        """
+        item = self.informer.objects.get(key)
         before, now = self._noted.pop(key, None), self._read(item) if item else None
         if now:
             self._noted[key] = now
         if now == before:
-            return ()
+            return
         holder = (self.form.name, key)
         if before:
             del self._of_claims[before.claim][key]
             if not self._of_claims[before.claim]:
                 del self._of_claims[before.claim]
             if not now or now.pool is not before.pool:
-                self._shared.pools.free(before.pool, holder)
+                self._pools.free(before.pool, holder)
         if now:
             self._of_claims.setdefault(now.claim, {})[key] = None
-            self._shared.pools.use(now.pool, holder, now.use)
-        return tuple(noted.claim for noted in (before, now) if noted)
-
-    def compare(self) -> None:
-        """Lets the handler look at objects whose address no daemon has allocated for the claim."""
-        for key in self._missing():
-            self.objects.again(key)
+            self._pools.use(now.pool, holder, now.use)
+        for noted in (before, now):
+            if noted and noted.claim != writer:
+                self._pools.enqueue(Claimant(self.form.name, noted.claim))
 
     def check(self, item: Object) -> None:
-        """As `compare`, for one object."""
+        """Enqueues an object unless its address is the one allocation of its claim."""
         if (noted := self._noted.get(key_of(item))) and not self._is_allocated(noted):
-            self.objects.again(key_of(item))
+            self.queue.add(key_of(item))
 
     async def restore(self) -> None:
         """
         Allocates the addresses of all objects that no daemon has allocated.
 
-        Raises UnreachableError if the daemon on this host does not answer. The handler tries again what is
-        refused.
+        Raises UnreachableError if the daemon on this host does not answer. Refusals are left to the queue.
         """
-        missing = self._missing()
+        missing = self.unallocated()
         for first in range(0, len(missing), AT_ONCE):
             keys = missing[first : first + AT_ONCE]
-            secured = (self._secure(self._noted[key]) for key in keys if key in self._noted)
-            for outcome in await asyncio.gather(*secured, return_exceptions=True):
+            attempts = (self._allocate(self._noted[key]) for key in keys if key in self._noted)
+            for outcome in await asyncio.gather(*attempts, return_exceptions=True):
                 if isinstance(outcome, BaseException) and not isinstance(outcome, TakenError | RefusedError):
                     raise outcome
 
-    def _missing(self) -> list[Key]:
+    def unallocated(self) -> list[Key]:
         """The objects whose address is not the one allocation of their claim."""
         return [key for key, noted in self._noted.items() if not self._is_allocated(noted)]
 
     def _is_allocated(self, noted: _Noted) -> bool:
         key = key_for(self.form.name, noted.claim)
-        return self._shared.allocations.has_only(key, noted.use.ip, noted.pool.network)
+        return self._allocations.has_only(key, noted.use.ip, noted.pool.network)
 
     def _read(self, item: Object) -> _Noted | None:
-        """What an object says. None: it is gone, or does not belong to a pool that this controller serves."""
-        pool = self._shared.pools.find(self.form.pool_of(item))
+        """The pool, claim and address of an object. None: it is gone, or another program serves its pool."""
+        pool = self._pools.find(self.form.pool_of(item))
         if pool is None or item["metadata"]["uid"] in self._gone:
             return None
-        address, length = self.form.address_of(item)
-        try:
-            ip = AddressRange.of(address, length if pool.form.gives_blocks else None)
-        except ValueError:
-            return None
-        claim = self.form.claim_of(item)
-        return _Noted(pool, claim, UsedAddress(ip, claim[1]))
+        ip, claim = self.form.ip_of(item, pool.form), self.form.claim_of(item)
+        return _Noted(pool, claim, UsedAddress(ip, claim[1])) if ip else None
 
-    def _see(self, key: Key) -> None:
-        """Notes an object at once, so that no other claim gets its address while many objects are created."""
-        for claim in self.note(key):
-            self._shared.again(Claimant(self.form.name, claim))
-
-    def _forget(self, item: Object) -> None:
-        self._gone.discard(item["metadata"]["uid"])
-
-    async def _handle(self, key: Key) -> float | None:
-        self._see(key)
-        await self._shared.ready.wait()
-        item, noted = self.objects.objects.get(key), self._noted.get(key)
+    async def _reconcile(self, key: Key) -> Result:
+        item, noted = self.informer.objects.get(key), self._noted.get(key)
         if item is None or noted is None:
-            return None
+            return DONE
         if "deletionTimestamp" in item["metadata"]:
-            self._shared.again(Claimant(self.form.name, noted.claim))  # it can go if there is no claim
-            return None
+            self._pools.enqueue(Claimant(self.form.name, noted.claim))  # it can go if there is no claim
+            return DONE
         if self.of(noted.claim) is not item:
-            return None  # the claim has another one, and this one ends with it
-        if noted.pool.shared and not self._is_allocated(noted):
-            # If a claim of another pool has the address, this one takes over at once after its deletion.
-            self._shared.pools.wait(Claimant(self.form.name, noted.claim), (noted.pool.key, noted.use.ip))
+            return DONE  # the claim has another one, and this one ends with it
         try:
-            await self._secure(noted)
+            await self._allocate(noted)
         except TakenError as error:
             event = Event("AddressInUse", f"somebody else has {noted.use.ip}, too: {error}")
-            await self._shared.recorder.record(self.form.addresses, item, event)
-            return TAKEN_S
-        return None
+            await self._recorder.record(self.form.addresses, item, event)
+            # If a claim of another pool has the address, this one takes over at once after its deletion.
+            return Result(TAKEN_S, [noted.pool.topic_of(noted.use.ip)])
+        return DONE
 
-    async def _secure(self, noted: _Noted) -> None:
+    async def _allocate(self, noted: _Noted) -> None:
         """
         Allocates the address of an object that was moved here, restored, or created by somebody else.
 
         Raises TakenError if somebody else has the address.
         """
         key = key_for(self.form.name, noted.claim)
-        await self._shared.allocations.keep(key, noted.use.ip, noted.pool.network)
+        await self._allocations.keep(key, noted.use.ip, noted.pool.network)
 
     async def confirm(self, item: Object, claim: Object) -> None:
         """
@@ -198,12 +171,11 @@ class Addresses:
 
         Raises:
             TakenError: somebody else has the address, and the duplicate would be a new one.
-            RepeatError: the object is gone.
+            RetryError: the object is gone.
         """
-        if (noted := self._noted.get(key_of(item))) is None:
-            raise RepeatError
+        noted = self._require(item)
         try:
-            await self._secure(noted)
+            await self._allocate(noted)
         except TakenError:
             is_new = (item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"]
             # No other program gives an address twice from one pool.
@@ -211,20 +183,23 @@ class Addresses:
                 raise
 
     def ip_of(self, item: Object) -> AddressRange:
-        """The address in an object. Raises RepeatError if the object is gone."""
+        """The address in an object. Raises RetryError if the object is gone."""
+        return self._require(item).use.ip
+
+    def _require(self, item: Object) -> _Noted:
         if (noted := self._noted.get(key_of(item))) is None:
-            raise RepeatError
-        return noted.use.ip
+            raise RetryError
+        return noted
 
     async def create(self, claim: Object, pool: ClaimPool, ip: AddressRange) -> Object | None:
         """
         Creates the object for an address of a claim, and returns it. If the claim has one, returns that.
 
-        Returns None if another claim has an object of this name. Raises RepeatError if it is gone already.
+        Returns None if another claim has an object of this name. Raises RetryError if it is gone already.
         """
         span = pool.free_list.span_of(ip)
         if span is None or pool.item is None:
-            raise RepeatError  # the pool was changed just now
+            raise RetryError  # the pool was changed just now
         about = claim["metadata"]
         new: Object = {
             "apiVersion": self.form.addresses.api_version,
@@ -237,35 +212,28 @@ class Addresses:
             },
             "spec": self.form.spec(claim, pool.key, ip, span),
         }
-        client = self._shared.client
         try:
-            item = await client.create(self.form.addresses, new, about["namespace"])
+            item = await self.informer.create(new, about["namespace"])
         except ExistsError:
-            item = await client.get(self.form.addresses, new["metadata"]["name"], about["namespace"])
+            item = await self._client.get(self.form.addresses, new["metadata"]["name"], about["namespace"])
             if self.form.claim_of(item) != key_of(claim):
                 return None
             if item["metadata"]["uid"] in self._gone:
-                raise RepeatError from None  # it is being deleted
+                raise RetryError from None  # it is being deleted
+            self.informer.wrote(item)
         return self._wrote(item)
 
     async def complete(self, item: Object, claim: Object, pool: ClaimPool) -> Object:
         """
         Adds the finalizer, owners and labels to an object that somebody else has created or moved.
 
-        Raises RepeatError if the object is gone.
+        Raises RetryError if the object is gone.
         """
-        about = item["metadata"]
-        change = difference(about, {**about, **self._metadata(claim, pool, about)})
-        if not change:
-            return item
-        change["resourceVersion"] = about["resourceVersion"]
-        changed = await self._shared.client.patch(
-            self.form.addresses, about["name"], {"metadata": change}, about["namespace"]
-        )
-        return self._wrote(changed)
+        wanted = self._metadata(claim, pool, item["metadata"])
+        return self._wrote(await self.informer.write_metadata(item, wanted))
 
     def _metadata(self, claim: Object, pool: ClaimPool, about: Object) -> dict[str, Any]:
-        """What the metadata of an object must contain, beside what it has."""
+        """The finalizers, owners and labels of an object, with ours added."""
         assert pool.item is not None, "the caller has checked it"
         finalizer = pool.form.address_finalizers[self.form.name]
         finalizers = about.get("finalizers") or []
@@ -284,13 +252,10 @@ class Addresses:
         }
 
     def _wrote(self, item: Object) -> Object:
-        """Notes an object that the handler of its claim has written. Raises RepeatError if it is gone."""
-        key = key_of(self.objects.wrote(item))
-        for claim in self.note(key):
-            if claim != self.form.claim_of(item):  # it had an object of this name
-                self._shared.again(Claimant(self.form.name, claim))
-        if key not in self.objects.objects:
-            raise RepeatError  # the watch was faster than the answer, so no further change calls the claim
+        """Notes an object that was written for its claim. Raises RetryError if it is gone."""
+        self._note(key_of(item), self.form.claim_of(item))
+        if key_of(item) not in self.informer.objects:
+            raise RetryError  # the watch was faster than the answer
         return item
 
     def is_own(self, item: Object, form: PoolFormat) -> bool:
@@ -308,26 +273,26 @@ class Addresses:
         item = self.of(claim)
         if item is not None:
             finalizer = self._noted[key_of(item)].pool.form.address_finalizers[self.form.name]
-            client, kind = self._shared.client, self.form.addresses
-            with suppress(NotFoundError, RepeatError):
-                self._wrote(await write_finalizer(client, kind, item, finalizer, is_there=False))
+            with suppress(NotFoundError):
+                await self.informer.write_finalizer(item, finalizer, is_there=False)
 
     async def delete(self, item: Object, form: PoolFormat) -> bool:
         """Deletes an object. Returns whether it is gone. Otherwise another program keeps it for now."""
         about = item["metadata"]
-        client, kind = self._shared.client, self.form.addresses
         left: Object | None = item
         with suppress(NotFoundError):
             if "deletionTimestamp" not in about:
                 # A controller that was paused must not delete what another one has created since.
-                left = await client.delete(kind, about["name"], about["namespace"], seen=item)
+                left = await self._client.delete(
+                    self.form.addresses, about["name"], about["namespace"], seen=item
+                )
             if left is not None:
                 finalizer = form.address_finalizers[self.form.name]
-                left = await write_finalizer(client, kind, left, finalizer, is_there=False)
+                left = await self.informer.write_finalizer(left, finalizer, is_there=False)
                 if left["metadata"].get("finalizers"):
                     return False
-        known = self.objects.objects.get(key_of(item))
+        known = self.informer.objects.get(key_of(item))
         if known and known["metadata"]["uid"] == about["uid"]:  # otherwise the deletion was seen already
             self._gone.add(about["uid"])
-        self.note(key_of(item))
+        self._note(key_of(item), self.form.claim_of(item))
         return True

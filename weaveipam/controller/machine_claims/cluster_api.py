@@ -7,6 +7,7 @@ All of them are in the API group `ipam.cluster.x-k8s.io`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from datetime import datetime
 from typing import Any
 
 from ring.address import (
@@ -29,8 +30,8 @@ from weaveipam.controller.machine_claims.contract import (
     PoolFormat,
     PoolKey,
 )
-from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, with_conditions
 
 GROUP = "ipam.cluster.x-k8s.io"
@@ -101,7 +102,7 @@ class ClusterApiClaims(ClaimFormat):
 
 
 class _ClusterApiPool(PoolFormat):
-    """What all pools of the in-cluster provider have in common."""
+    """The base of all pools of the in-cluster provider."""
 
     finalizer = f"{GROUP}/ProtectPool"
     unguarded = f"{GROUP}/skip-validate-delete-webhook"
@@ -113,7 +114,7 @@ class _ClusterApiPool(PoolFormat):
         self.address_finalizers = {ClusterApiClaims.name: f"{GROUP}/ProtectAddress"}
         self.is_global = kind.startswith("Global")
 
-    def status(self, item: Object, counts: Counts) -> dict[str, Any]:
+    def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:  # noqa: ARG002 - as in the base
         numbers = {
             "total": counts.total,
             "used": counts.used,

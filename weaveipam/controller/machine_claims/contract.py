@@ -1,5 +1,5 @@
 """
-What a contract says: how its objects are read and written.  `reconciler` does the rest, for all contracts.
+The interface for reading and writing the objects of a contract.  `reconciler` does the rest, for all of them.
 
 A contract has two parts. `ClaimFormat` is about claims and addresses, `PoolFormat` about pools. One kind of
 claims can use pools of several contracts, and one pool can serve several kinds of claims.
@@ -10,12 +10,14 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from weaveipam.controller.free_list import AddressRange, Span
-from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.informer import Key
+from weaveipam.kube.workqueue import Topic
 
 CLUSTER_LABEL = "cluster.x-k8s.io/cluster-name"
 PAUSED = "cluster.x-k8s.io/paused"
@@ -32,12 +34,12 @@ REQUESTED = "ipAddress"
 
 
 class PoolKey(NamedTuple):
-    """Which pool object a claim or an address refers to."""
+    """The reference of a claim or an address to a pool object."""
 
     group: str
     kind: str
     namespace: str
-    """That of the claim. The engine ignores it if the pool belongs to the whole cluster."""
+    """That of the claim. It is ignored if the pool belongs to the whole cluster."""
     name: str
 
 
@@ -65,16 +67,18 @@ class ClaimProblem(Enum):
 
 
 class ClaimFailure(NamedTuple):
-    """Why a claim has no address. The engine tries again when that may have changed."""
+    """Why a claim has no address."""
 
     problem: ClaimProblem
     message: str
     """A sentence for people."""
+    wait_for: Sequence[Topic] = ()
+    """Changes that can help."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offer:
-    """What a pool object says about its addresses."""
+    """The addresses that a pool object offers, and its settings for them."""
 
     spans: Sequence[Span]
     """In the order in which they are used up."""
@@ -85,9 +89,9 @@ class Offer:
     kept: Mapping[str, AddressRange] = field(default_factory=dict)
     """Addresses that only the claim with this name gets."""
     flaws: tuple[str, ...] = ()
-    """What is wrong with some of the settings. The pool works without them."""
+    """Sentences about wrong settings. The pool works without these settings."""
     notes: tuple[str, ...] = ()
-    """What may surprise the user, but is allowed."""
+    """Sentences about settings that may surprise the user, but are allowed."""
     grace_s: float = 0.0
     """Seconds from the deletion of a claim until another one can have its address."""
 
@@ -125,9 +129,13 @@ class ClaimFormat(ABC):
     def claim_of(self, address: Object) -> Key:
         """Namespace and name of the claim that an address belongs to. The claim may not exist."""
 
-    def address_of(self, address: Object) -> tuple[str, int]:
-        """The address itself and its prefix length, as they are written in the object."""
-        return address["spec"]["address"], address["spec"].get("prefix") or 0
+    def ip_of(self, address: Object, pool: PoolFormat) -> AddressRange | None:
+        """The address in an object, or its block if the pool gives blocks. None: it is invalid."""
+        spec = address["spec"]
+        try:
+            return AddressRange.of(spec["address"], (spec.get("prefix") or 0) if pool.gives_blocks else None)
+        except ValueError:
+            return None
 
     def requested(self, claim: Object) -> str:
         """The address that a claim asks for with an annotation; empty for any."""
@@ -185,7 +193,7 @@ class PoolFormat(ABC):
         """
 
     @abstractmethod
-    def status(self, item: Object, counts: Counts) -> dict[str, Any]:
+    def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:
         """The `status` of a pool object."""
 
     def cluster_of(self, item: Object) -> str:  # noqa: ARG002 - for other contracts

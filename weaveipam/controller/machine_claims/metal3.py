@@ -11,7 +11,7 @@ A pool also serves claims of Cluster API.  Differences from Metal3, which its us
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
@@ -27,8 +27,8 @@ from weaveipam.controller.machine_claims.contract import (
     PoolKey,
     owner,
 )
-from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.informer import Key
 
 GROUP, VERSION = "ipam.metal3.io", "v1alpha1"
 POOLS = Kind("ippools", GROUP, VERSION, "IPPool")
@@ -53,7 +53,7 @@ _MESSAGES = {
     ClaimProblem.FAILED: "Failed to create associated IPAddress object",
     ClaimProblem.OBJECT_REFUSED: "Failed to create associated IPAddress object",
 }
-"""What Metal3 writes. Programs of its users may look for it."""
+"""The messages of Metal3. Programs of its users may look for it."""
 
 
 class Metal3Claims(ClaimFormat):
@@ -125,18 +125,18 @@ class Metal3Pool(PoolFormat):
         is_random = spec.get("allocationStrategy") == "random"
         return Offer(spans=spans, is_random=is_random, kept=kept, flaws=tuple(problems), notes=tuple(notes))
 
-    def status(self, item: Object, counts: Counts) -> dict[str, Any]:
+    def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:
         """The addresses in use."""
         before = item.get("status") or {}
         indexes = dict(counts.holders())
         updated = before.get("lastUpdated") or item["metadata"]["creationTimestamp"]
         if indexes != (before.get("indexes") or {}):
-            updated = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+            updated = now.strftime("%Y-%m-%dT%H:%M:%SZ")
         return {"indexes": indexes, "lastUpdated": updated}
 
     def cluster_of(self, item: Object) -> str:
         """The Cluster in the same namespace."""
-        return str(item["spec"].get("clusterName") or "")
+        return str((item.get("spec") or {}).get("clusterName") or "")
 
     def metadata(self, item: Object, cluster: Mapping[str, Any] | None) -> dict[str, Any]:
         """The Cluster as an owner, so that `clusterctl move` moves the pool too."""
@@ -175,7 +175,7 @@ class _EmptyRangeError(ValueError):
 def _misplaced(
     spec: Mapping[str, Any], spans: Sequence[Span], kept: Mapping[str, AddressRange]
 ) -> Iterator[tuple[str, bool]]:
-    """What is wrong with pre-allocated addresses, and whether Metal3 accepts it."""
+    """A sentence for each wrong pre-allocated address, and whether Metal3 accepts it."""
     claims: dict[AddressRange, str] = {}
     for claim, ip in kept.items():
         text = f"preAllocations.{claim}: {ip.address}"

@@ -1,15 +1,14 @@
 """
 All pool objects, with the addresses that are in use, and the claims that wait for one.
 
-It is rebuilt from the objects when a controller begins to lead. It does no I/O: it calls a function for each
-claim that can be tried again.
+It is rebuilt from the objects when a controller begins to lead, and does no I/O.
 """
 
 from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Family, Range, union
@@ -17,9 +16,10 @@ from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
 from weaveipam.controller.machine_claims.queue import Age, Claimant, Line
 from weaveipam.controller.pools.spec import AddressSet
-from weaveipam.controller.reconciler import Key
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
+from weaveipam.kube.informer import Key
+from weaveipam.kube.workqueue import Topic
 
 Holder: TypeAlias = tuple[str, Key]
 """An address object: the name of the `ClaimFormat`, and the object's namespace and name."""
@@ -59,8 +59,14 @@ class ClaimPool:
         self.neighbours: dict[ClaimPool, None] = {}
         """The other pools of its address space that have some of its addresses."""
         self.shared: Counter[ClaimPool] = Counter()
-        """How many addresses of this pool each of them uses. The book holds these, too."""
+        """How many addresses of this pool each of them uses. The free list holds these, too."""
         self.line = Line()
+        self.topic = Topic("pool", key)
+        """The pool has other settings, or another state."""
+
+    def topic_of(self, ip: AddressRange) -> Topic:
+        """The topic for one of its addresses, which is woken when the address may be free."""
+        return Topic("address", (self.key, ip))
 
     @property
     def is_open(self) -> bool:
@@ -99,7 +105,8 @@ class ClaimPools:
     def __init__(
         self,
         forms: Iterable[PoolFormat],
-        again: Callable[[Claimant], None],
+        enqueue: Callable[[Claimant], None],
+        wake: Callable[[Topic], None],
         counted: Callable[[ClaimPool], None],
         chance: random.Random | None = None,
     ) -> None:
@@ -108,19 +115,20 @@ class ClaimPools:
 
         Args:
             forms: The kinds of pools.
-            again: Tries to serve a claim again.
+            enqueue: Has a claim reconciled soon.
+            wake: Gets the topics of each change.
             counted: Gets each pool whose counts have changed.
             chance: Chooses addresses of pools that want random ones.
         """
         self.all: dict[PoolKey, ClaimPool] = {}
         """They stay when their objects are deleted, because claims can refer to them."""
         self._forms = {(form.kind.group, form.kind.name): form for form in forms}
-        self._again = again
+        self.enqueue = enqueue
+        self._wake = wake
         self._counted = counted
         self._chance = chance or random.Random()
         self._used: Counter[tuple[str, AddressRange]] = Counter()
         """The addresses of all objects, each with its network."""
-        self._waiting: dict[Hashable, dict[Claimant, None]] = {}
         self._lines: dict[Claimant, ClaimPool] = {}
         """The pool in whose line each claim is."""
 
@@ -136,12 +144,12 @@ class ClaimPools:
 
     def note(self, pool: ClaimPool, item: Object | None, offer: Offer | None = None, error: str = "") -> None:
         """
-        Notes the present state of a pool object, and calls claims that may get an address now.
+        Notes the present state of a pool object, and enqueues claims that may get an address now.
 
         Args:
             pool: The pool.
             item: Its object; None if it is gone.
-            offer: What the object says, if that has changed.
+            offer: Its settings, if they have changed.
             error: Why the pool gives out no addresses; empty if it does.
         """
         before = _state(pool)
@@ -149,13 +157,13 @@ class ClaimPools:
         if item is None:
             offer = Offer(spans=())
             for claimant in tuple(pool.line.ages):
-                self._again(claimant)
+                self.enqueue(claimant)
         if offer is not None and offer != pool.offer:
-            self._open(pool, offer)
-            self.wake(pool.key)
+            self._rebuild(pool, offer)
+            self._wake(pool.topic)
         elif _state(pool) != before:
-            self.wake(pool.key)
-        self.call(pool)
+            self._wake(pool.topic)
+        self._advance_line(pool)
 
     def move(self, pool: ClaimPool, network: str) -> None:
         """Puts a pool with all its addresses into another address space."""
@@ -163,12 +171,12 @@ class ClaimPools:
             self._unuse(pool.network, use.ip)
             self._used[network, use.ip] += 1
         pool.network = network
-        self._open(pool, pool.offer)
-        self.wake(pool.key)
-        self.call(pool)
+        self._rebuild(pool, pool.offer)
+        self._wake(pool.topic)
+        self._advance_line(pool)
 
-    def _open(self, pool: ClaimPool, offer: Offer) -> None:
-        """Begins a new book for the settings of a pool."""
+    def _rebuild(self, pool: ClaimPool, offer: Offer) -> None:
+        """Makes a new free list for the settings of a pool."""
         ips, before = pool.ips(), pool.neighbours
         for other in before:
             del other.neighbours[pool]
@@ -190,9 +198,9 @@ class ClaimPools:
                 for ip in other.ips():
                     self._share(pool, other, ip)
         for other in before:
-            self.call(other)
+            self._advance_line(other)
         for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
-            self._again(claimant)  # it needs no free address
+            self.enqueue(claimant)  # it needs no free address
 
     def ranges(self) -> dict[str, AddressSet]:
         """By network: all addresses of pools, and those of objects that are in no pool."""
@@ -218,7 +226,7 @@ class ClaimPools:
         self._counted(pool)
 
     def free(self, pool: ClaimPool, holder: Holder) -> None:
-        """Notes that an address object is gone, and calls claims that can get the address."""
+        """Notes that an address object is gone, and enqueues claims that can get the address."""
         use = pool.addresses.pop(holder, None)
         if use is None:
             return
@@ -239,11 +247,11 @@ class ClaimPools:
         return ip
 
     def take(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> None:
-        """Keeps an address for a claim until `settle`."""
+        """Keeps an address for a claim until `end_take`."""
         pool.taking[claimant] = ip
         self._hold(pool, ip)
 
-    def settle(self, pool: ClaimPool, claimant: Claimant) -> None:
+    def end_take(self, pool: ClaimPool, claimant: Claimant) -> None:
         """Ends `take`. If no object has the address by now, others can get it."""
         ip = pool.taking.pop(claimant, None)
         if ip is not None:
@@ -261,23 +269,23 @@ class ClaimPools:
             for ip in [ip for ip in pool.blocked if (pool.network, ip) not in self._used]:
                 del pool.blocked[ip]
                 pool.free_list.release(ip)
-                self.wake((pool.key, ip))
-                self.call(pool)
+                self._wake(pool.topic_of(ip))
+                self._advance_line(pool)
 
     def _hold(self, pool: ClaimPool, ip: AddressRange) -> None:
-        """Holds an address in the book of a pool, and in those of its neighbours."""
+        """Holds an address in the free list of a pool, and in those of its neighbours."""
         pool.free_list.hold(ip)
         for other in pool.neighbours:
             self._share(other, pool, ip)
 
     def _release(self, pool: ClaimPool, ip: AddressRange) -> None:
-        """Ends `_hold`, and calls claims that can get the address."""
+        """Ends `_hold`, and enqueues claims that can get the address."""
         pool.free_list.release(ip)
         for other in pool.neighbours:
             self._unshare(other, pool, ip)
-        self.wake((pool.key, ip))
+        self._wake(pool.topic_of(ip))
         for changed in (pool, *pool.neighbours):
-            self.call(changed)
+            self._advance_line(changed)
 
     def _share(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
         """Notes in a pool that a neighbour uses an address."""
@@ -293,7 +301,7 @@ class ClaimPools:
             if not pool.shared[user]:
                 del pool.shared[user]
             self._counted(pool)
-            self.wake((pool.key, ip))
+            self._wake(pool.topic_of(ip))
 
     def join(self, pool: ClaimPool, age: Age) -> None:
         """Puts a claim into the line of a pool. The caller tries the claim soon."""
@@ -303,10 +311,10 @@ class ClaimPools:
         pool.line.join(age)
 
     def leave(self, claimant: Claimant) -> None:
-        """Takes a claim out of its line, if it is in one, so that the next one is called."""
+        """Takes a claim out of its line, if it is in one, so that the next one has its turn."""
         if pool := self._lines.pop(claimant, None):
             pool.line.leave(claimant)
-            self.call(pool)
+            self._advance_line(pool)
 
     def has_turn(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> bool:
         """Whether older claims leave a free address to this one. Those of neighbours can need it, too."""
@@ -320,27 +328,18 @@ class ClaimPools:
         )
 
     def sleep(self, pool: ClaimPool, claimant: Claimant) -> None:
-        """Tries a claim in the line again as soon as older ones leave it a free address."""
+        """Has a claim in the line enqueued as soon as older ones leave it a free address."""
         pool.line.sleep(claimant)
-        self.call(pool)
+        self._advance_line(pool)
 
-    def call(self, pool: ClaimPool) -> None:
-        """Tries those claims in the line again for which the pool has free addresses."""
+    def _advance_line(self, pool: ClaimPool) -> None:
+        """Enqueues those claims in the line for which the pool has free addresses."""
         while pool.is_open and (claimant := pool.line.wake(pool.free_list.free, pool.taking)):
-            self._again(claimant)
-
-    def wait(self, claimant: Claimant, topic: Hashable) -> None:
-        """Tries a claim again after `wake` for this topic."""
-        self._waiting.setdefault(topic, {})[claimant] = None
-
-    def wake(self, topic: Hashable) -> None:
-        """Tries the claims again that wait for this topic."""
-        for claimant in self._waiting.pop(topic, {}):
-            self._again(claimant)
+            self.enqueue(claimant)
 
 
 def _state(pool: ClaimPool) -> tuple[object, ...]:
-    """What claims can wait for. Counts in the status of the object are not part of it."""
+    """The fields whose change wakes the topic of a pool. The counts in its status are none of them."""
     if pool.item is None:
         return ()
     about = pool.item["metadata"]

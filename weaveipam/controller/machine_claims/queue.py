@@ -6,8 +6,8 @@ from bisect import bisect_left, insort
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from weaveipam.controller.reconciler import Key
 from weaveipam.kube.client import Object
+from weaveipam.kube.informer import Key
 
 
 class Claimant(NamedTuple):
@@ -36,10 +36,9 @@ class Age(NamedTuple):
 
 
 class Line:
-    """A claim in the line is awake while the engine is going to try it, and asleep while it needs a call."""
+    """A claim in the line is awake while it is in the work queue, and asleep while it waits for `wake`."""
 
     def __init__(self) -> None:
-        """The line is empty."""
         self.ages: dict[Claimant, Age] = {}
         self._all: list[Age] = []
         self._asleep: list[Age] = []

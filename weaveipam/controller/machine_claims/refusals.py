@@ -1,5 +1,5 @@
 """
-What is wrong with pools and claims, in sentences for people.
+The messages about wrong pools and claims.
 
 The webhook refuses a change with them. Without the webhook, the status of the object has the same sentences.
 """
@@ -22,7 +22,7 @@ from weaveipam.kube.client import Object
 
 
 def read(form: PoolFormat, item: Object) -> tuple[Offer, str]:
-    """What a pool object says, and why it cannot be used. The second is empty if it can."""
+    """The settings of a pool object, and why it cannot be used. The second is empty if it can."""
     try:
         return form.read(item), ""
     except (ValueError, KeyError, TypeError) as error:
@@ -85,9 +85,9 @@ def in_use(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     """Why a claim does not get the one address that it must get."""
     users = [other for other in pool.shared if ip in other.ips()]
     through = f" through {_pools(users)}" if users else ""
-    return ClaimFailure(
-        ClaimProblem.IN_USE, f"{ip} is in use{through}. The claim gets it as soon as it is free"
-    )
+    message = f"{ip} is in use{through}. The claim gets it as soon as it is free"
+    # The pool may keep another address for the claim later.
+    return ClaimFailure(ClaimProblem.IN_USE, message, [pool.topic_of(ip), pool.topic])
 
 
 def sharing(pool: ClaimPool) -> str:

@@ -90,9 +90,9 @@ class Reviews:
                 for address in listing.items:
                     pool = claims.pool_of(address)
                     if (pool._replace(namespace="") if form.is_global else pool) == wanted:
-                        ips += _ip_of(form, claims, address)
+                        ips.append(claims.ip_of(address, form))
                 break
-        return ips
+        return [ip for ip in ips if ip]
 
 
 def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decision:
@@ -104,15 +104,6 @@ def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decisio
     except ValueError as error:
         return Decision(str(error))
     return ALLOWED
-
-
-def _ip_of(form: PoolFormat, claims: ClaimFormat, address: Object) -> list[AddressRange]:
-    """The address of an object, if it has a valid one."""
-    text, length = claims.address_of(address)
-    try:
-        return [AddressRange.of(text, length if form.gives_blocks else None)]
-    except ValueError:
-        return []
 
 
 def _reduced(item: Object) -> Object:

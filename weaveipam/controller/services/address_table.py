@@ -1,16 +1,18 @@
-"""Which Service has which address, and which addresses are free.  Without I/O."""
+"""The users of each address, and the free addresses of all sources.  Without I/O."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from urllib.parse import quote
 
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.reconciler import Key
+from weaveipam.controller.services import topics
 from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.sources import AddressSource, Subrange
 from weaveipam.integrations.address_manager import SHARING_LABEL
+from weaveipam.kube.informer import Key
+from weaveipam.kube.workqueue import Topic
 
 PREFIX = "service/"
 SHARED = "shared:"
@@ -36,9 +38,15 @@ def labels_for(service: Service) -> dict[str, str]:
 
 
 class AddressTable:
-    """An address is free unless a Service has it, a daemon has allocated it, or it is blocked or in use."""
+    """
+    An address is free unless a Service has it, a daemon has allocated it, or it is blocked or in use.
 
-    def __init__(self) -> None:
+    Args:
+        wake: Gets the topics of each change.
+        unused: Gets each allocated address that no Service has.
+    """
+
+    def __init__(self, wake: Callable[[Topic], None], unused: Callable[[AddressRange], None]) -> None:
         self.services: dict[Key, Service] = {}
         """Those with addresses or offers, also of other controllers."""
         self.allocated: dict[AddressRange, str] = {}
@@ -47,10 +55,8 @@ class AddressTable:
         """Addresses that the daemons have refused, with the reason."""
         self.in_use: Mapping[AddressRange, str] = {}
         """The addresses of gateways and of the API server, each with its role."""
-        self.changed: Callable[[Hashable], None] = lambda _: None
-        """Gets each topic of `Waiting` for which there is news."""
-        self.unused: Callable[[AddressRange], None] = lambda _: None
-        """Gets each allocated address that has lost its last Service."""
+        self._wake = wake
+        self._unused = unused
         self._offers: dict[Key, tuple[AddressRange, ...]] = {}
         self._users: dict[AddressRange, dict[Key, Service]] = {}
         self._shared: dict[str, dict[AddressRange, int]] = {}
@@ -60,7 +66,7 @@ class AddressTable:
         """The addresses that are not free, and whether a Service has them."""
 
     def use(self, sources: Iterable[AddressSource]) -> None:
-        """Keeps the books of these sources from now on. New ones must have no holders yet."""
+        """Updates the free lists of these sources from now on. New ones must have no holders yet."""
         known = {subrange for _, subrange in self._subranges}
         self._subranges = [(source, subrange) for source in sources for subrange in source.subranges]
         for subrange in (subrange for _, subrange in self._subranges if subrange not in known):
@@ -104,10 +110,10 @@ class AddressTable:
         is_same = before and service and _sharing(before) == _sharing(service)
         for ip in {**old, **new}:
             if not (is_same and ip in old and ip in new):
-                self._settle(ip)
-                self.changed(("address", ip))
+                self._update(ip)
+                self._wake(topics.address(ip))
                 for state in filter(None, (before, service)):
-                    self.changed(("sharing", state.sharing_key))
+                    self._wake(topics.sharing(state.sharing_key))
 
     def note_allocation(self, ip: AddressRange, key: str | None) -> None:
         """Notes the key that has an address at the daemons. None: it was released."""
@@ -115,26 +121,26 @@ class AddressTable:
             self.allocated.pop(ip, None)
         else:
             self.allocated[ip] = key
-        self._settle(ip)
+        self._update(ip)
 
     def block(self, ip: AddressRange, why: str) -> None:
         """Keeps Services from an address until `unblock`."""
         self.blocked[ip] = why
-        self._settle(ip)
+        self._update(ip)
 
     def unblock(self) -> None:
         """Lets Services try the blocked addresses again."""
         blocked, self.blocked = self.blocked, {}
         for ip in blocked:
-            self._settle(ip)
-            self.changed(("address", ip))
+            self._update(ip)
+            self._wake(topics.address(ip))
 
     def note_in_use(self, roles: Mapping[AddressRange, str]) -> None:
         """Replaces `in_use`. A Service that has such an address keeps it."""
         before, self.in_use = self.in_use, roles
         for ip in before.keys() ^ roles.keys():
-            self._settle(ip)
-            self.changed(("address", ip))
+            self._update(ip)
+            self._wake(topics.address(ip))
 
     def _count(self, service: Service, ips: Iterable[AddressRange], step: int) -> None:
         sharing_key = service.sharing_key
@@ -153,11 +159,11 @@ class AddressTable:
                 if not counts:
                     del self._shared[sharing_key]
 
-    def _settle(self, ip: AddressRange) -> None:
-        """Makes the books agree with what is known about an address."""
+    def _update(self, ip: AddressRange) -> None:
+        """Updates the free lists after a change of an address."""
         is_used = ip in self._users
         if not is_used and ip in self.allocated:
-            self.unused(ip)
+            self._unused(ip)
         was_used = self._held.pop(ip, None)
         is_held = is_used or ip in self.allocated or ip in self.blocked or ip in self.in_use
         if is_held:
@@ -169,8 +175,8 @@ class AddressTable:
                     subrange.free_list.hold(ip)
                 elif not is_held and was_used is not None:
                     subrange.free_list.release(ip)
-                    self.changed(("free", str(source), ip.family))
-                    self.changed(("free", str(source), ip.family, subrange.text))
+                    self._wake(topics.free(source, ip.family))
+                    self._wake(topics.free(source, ip.family, subrange))
 
 
 def _ips(service: Service) -> tuple[AddressRange, ...]:
@@ -179,5 +185,5 @@ def _ips(service: Service) -> tuple[AddressRange, ...]:
 
 
 def _sharing(service: Service) -> object:
-    """What decides whether others can share an address with a Service, and how."""
+    """The fields that decide whether others can share an address with a Service."""
     return service.sharing_key, service.ports, *map(service.spec.get, ("selector", "externalTrafficPolicy"))

@@ -2,35 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ring.address import Family, meeting, parse_cidr
 from weaveipam.controller.allocations import Away
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.services import shared_addresses
+from weaveipam.controller.services import shared_addresses, topics
 from weaveipam.controller.services.address_table import AddressTable
 from weaveipam.controller.services.catalog import Catalog, WaitError
 from weaveipam.controller.services.service import ADDRESSES, ALLOCATED_FROM, MULTI_POOL, Service
 from weaveipam.controller.services.sources import AddressSource, Subrange
-from weaveipam.controller.services.waiting_list import NODES, RETRY
 from weaveipam.integrations.address_manager import Wanted
 from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
+from weaveipam.kube.workqueue import Topic
 
 
 @dataclass(slots=True, kw_only=True)
 class ClusterState:
-    """All that a decision depends on."""
+    """The input of `decide`, beside the Service."""
 
+    table: AddressTable
     catalog: Catalog = field(default_factory=Catalog)
-    table: AddressTable = field(default_factory=AddressTable)
     namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
     """The labels of each."""
-    nodes: Collection[AddressRange] | None = None
-    """The addresses of the nodes that are ready. None: not known."""
+    nodes: dict[str, Collection[AddressRange]] = field(default_factory=dict)
+    """The addresses of each node that is ready."""
     away: Away = field(default=Away({}))
-    """Addresses that the daemons cannot allocate now."""
 
     def is_away(self, ip: AddressRange) -> bool:
         """Whether the daemons cannot allocate an address now."""
@@ -39,18 +38,18 @@ class ClusterState:
 
 @dataclass(slots=True, kw_only=True)
 class ServicePlan:
-    """What a Service should have now."""
+    """The addresses that a Service should have now, or the reason to wait."""
 
     addresses: dict[AddressRange, AddressSource | None]
     """In their order. Without a source, an address is in no group or pool any more."""
     ask: tuple[AddressSource, Wanted] | None = None
-    """What a manager must add. If it fails, the Service keeps what it has."""
+    """A request to the manager of a group. If it fails, the Service keeps the addresses that it has."""
     is_optional: bool = False
     """Whether the Service can do without `ask`."""
     wait: Event | None = None
     """Why it does not get all that it asks for."""
-    topics: list[Hashable] = field(default_factory=list)
-    """As in `Waiting`: what can change the decision."""
+    topics: list[Topic] = field(default_factory=list)
+    """These can change the decision."""
     notes: list[Event] = field(default_factory=list)
     """For events."""
     conditions: list[Condition] = field(default_factory=list)
@@ -176,19 +175,19 @@ class _Decision:
         if source.is_disabled:
             raise WaitError("PoolDisabled", f"{source} is disabled. Enable it, or ask for another address")
         if role := self._table.in_use.get(ip):
-            raise WaitError("AddressInUse", f"{ip} is {role}. Ask for another address", ("address", ip))
+            raise WaitError("AddressInUse", f"{ip} is {role}. Ask for another address", topics.address(ip))
         if why := self._table.blocked.get(ip):
-            raise WaitError("AddressInUse", f"{ip} cannot be allocated: {why}", ("address", ip))
+            raise WaitError("AddressInUse", f"{ip} cannot be allocated: {why}", topics.address(ip))
         shared_addresses.check(self._service, ip, self._table)
         if self._state.is_away(ip) and ip not in self._table.allocated:
-            raise self._not_ready(RETRY)
+            raise self._not_ready(topics.RETRY)
         bound = shared_addresses.bound(self._service, ip.family, [source], self._table)
         if bound and not self._table.users(ip).keys() - {self._service.key}:
             key = self._service.sharing_key
             message = (
                 f"the sharing key {key!r} has {bound[0]} already. Ask for this address, or change the key"
             )
-            raise WaitError("SharingConflict", message, ("sharing", key))
+            raise WaitError("SharingConflict", message, topics.sharing(key))
 
     def _any(self, has: Mapping[AddressRange, AddressSource | None]) -> None:
         """For a Service that names no address."""
@@ -298,25 +297,24 @@ class _Decision:
             for subrange in (subrange for subrange in source.subranges if subrange.family in families):
                 if not any(ip in subrange for ip in self._plan.addresses):
                     if source.mode == "local" and not self._has_node(subrange):
-                        self._plan.topics.append(NODES)
+                        self._plan.topics.append(topics.NODES)
                     elif not self._take(source, [subrange]):
-                        self._plan.topics.append(("free", str(source), subrange.family, subrange.text))
-        if not self._plan.addresses and NODES in self._plan.topics:
+                        self._plan.topics.append(topics.free(source, subrange.family, subrange))
+        if not self._plan.addresses and topics.NODES in self._plan.topics:
             message = f"no node that is ready has an address in a subnet of {sources[0]}. Check its subnets"
             raise WaitError("NoNode", message)
         if not self._plan.addresses:
             raise self._no_address(families, sources)
 
     def _has_node(self, subrange: Subrange) -> bool:
-        if self._state.nodes is None:
-            raise WaitError("Starting", "the controller reads the nodes", NODES, is_warning=False)
         if not subrange.subnet:
             return True
         family, subnet, _ = parse_cidr(subrange.subnet)
-        return any(it.family is family and it.addresses.meet(subnet) for it in self._state.nodes)
+        ips = (ip for node in self._state.nodes.values() for ip in node)
+        return any(ip.family is family and ip.addresses.meet(subnet) for ip in ips)
 
     def _take(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
-        """Adds the next address of some parts. Returns whether they have one."""
+        """Adds the next address of some ranges. Returns whether they have one."""
         if source.is_disabled:
             return False
         key = self._service.key
@@ -344,11 +342,11 @@ class _Decision:
             )
         if all(source.is_disabled for source, _ in subranges):
             return WaitError("PoolDisabled", f"{names} is disabled. Enable it, or use another pool")
-        topics: list[Hashable] = [("free", str(source), subrange.family) for source, subrange in subranges]
+        wait_for = [topics.free(source, subrange.family) for source, subrange in subranges]
         if self._service.sharing_key:
-            topics.append(("sharing", self._service.sharing_key))
+            wait_for.append(topics.sharing(self._service.sharing_key))
         if any(subrange.free_list.free for source, subrange in subranges if not source.is_disabled):
-            return self._not_ready(*topics)
+            return self._not_ready(*wait_for)
         what = " or ".join(dict.fromkeys(f"IPv{subrange.family:d}" for _, subrange in subranges))
         roles = (
             f": {ip} is {role}"
@@ -356,12 +354,12 @@ class _Decision:
             if any(ip in subrange for _, subrange in subranges)
         )
         message = f"{names} has no free {what} address{next(roles, '')}. Add a range, or delete a Service"
-        return WaitError("Exhausted", message, *topics)
+        return WaitError("Exhausted", message, *wait_for)
 
-    def _not_ready(self, *topics: Hashable) -> WaitError:
+    def _not_ready(self, *wait_for: Topic) -> WaitError:
         why = self._state.away.why
         message = why or "the daemons are adding the addresses of the group"
-        return WaitError("DaemonsNotReady", message, *topics, is_warning=bool(why))
+        return WaitError("DaemonsNotReady", message, *wait_for, is_warning=bool(why))
 
 
 def in_order(

@@ -1,14 +1,14 @@
-"""Which groups and pools may serve a Service."""
+"""The groups and pools for Services, and the choice among them.  Without I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from ring.address import meeting, union
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.pools.spec import AddressSet
-from weaveipam.controller.reconciler import Key, key_of
+from weaveipam.controller.services import topics
 from weaveipam.controller.services.service import POOLS, Service
 from weaveipam.controller.services.sources import AddressSource, of_group
 from weaveipam.core.protocol.selectors import parse_selector
@@ -16,7 +16,9 @@ from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
+from weaveipam.kube.informer import Key, key_of
 from weaveipam.kube.service_status import Announcers
+from weaveipam.kube.workqueue import Topic
 
 DEFAULT_GROUP = "default"
 
@@ -26,19 +28,19 @@ _parsed = lru_cache(4096)(parse_selector)
 class WaitError(Exception):
     """A Service cannot get what it asks for now."""
 
-    def __init__(self, reason: str, message: str, *topics: Hashable, is_warning: bool = True) -> None:
+    def __init__(self, reason: str, message: str, *wait_for: Topic, is_warning: bool = True) -> None:
         """
         The Service is tried again when it changes, or when groups or pools change.
 
         Args:
             reason: As in `Event`.
             message: As in `Event`.
-            topics: As in `Waiting`: what else can help.
+            wait_for: Other changes that can help.
             is_warning: False if it usually takes only a moment.
         """
         super().__init__(message)
         self.event = Event(reason, message, is_warning)
-        self.topics = topics
+        self.topics = wait_for
 
 
 class Catalog:
@@ -136,7 +138,7 @@ class Catalog:
                 f"no pool serves this Service, and there is no group default{self._why(DEFAULT_GROUP)}. "
                 f"Create a WeavePool with `services: local`, or name a pool in the annotation {POOLS}. "
                 "To see what a new pool waits for: kubectl get weavepools -o wide",
-                ("namespace", service.key[0]),
+                topics.namespace(service.key[0]),
             )
         return sorted(pools, key=lambda pool: (not any(pool.selectors), pool.name))
 
@@ -204,6 +206,6 @@ def _selects(pool: AddressSource, service: Service, namespace: Mapping[str, str]
     if not _parsed(of_service).matches(service.about.get("labels", {})):
         return False
     if of_namespace and namespace is None:
-        topic = ("namespace", service.key[0])
+        topic = topics.namespace(service.key[0])
         raise WaitError("Starting", "the controller reads the namespace", topic, is_warning=False)
     return _parsed(of_namespace).matches({NAMESPACE_LABEL: service.key[0], **(namespace or {})})

@@ -1,93 +1,59 @@
-"""Follows the ServiceGroups, and writes their status."""
+"""Writes the status of ServiceGroups."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
 from ring.address import Family
+from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools.spec import INTEGER_MAX
-from weaveipam.controller.reconciler import Key, Reconciler
-from weaveipam.controller.services.access import Access
-from weaveipam.controller.services.assignment import ClusterState
 from weaveipam.controller.services.external import ExternalGroup
+from weaveipam.controller.services.inventory import Inventory
+from weaveipam.controller.services.settings import NAMESPACES_KEY, SETTINGS, ServiceSettings
 from weaveipam.controller.services.sources import AddressSource, GrpcSettings
-from weaveipam.kube.client import Kind, NotFoundError, Object
+from weaveipam.kube.client import NotFoundError
 from weaveipam.kube.events import Event
-from weaveipam.kube.objects import Condition, with_conditions, write_status
+from weaveipam.kube.informer import Informer, Key
+from weaveipam.kube.objects import Condition, with_conditions
+from weaveipam.kube.workqueue import DONE, Result
 
-GROUPS = Kind("servicegroups", "purelb.io", "v2", "ServiceGroup")
-VERSIONS = ("v2", "v1")
-SETTINGS = "weaveipam-services"
-"""The ConfigMap that switches Services on."""
-NAMESPACES_KEY = "group-namespaces"
+COUNT_S = 0.5
+"""Seconds between two counts of a group's addresses. So many new Services need few writes."""
 
 
-class Groups:
-    """
-    The ServiceGroups of all namespaces.
-
-    Args:
-        access: To the API server.
-        kind: In the version to use.
-        namespaces: Only their groups count.
-        state: Has the sources of the groups.
-        externals: To the managers of groups, by name.
-        changed: Is called when `items` may be different.
-    """
+class GroupReconciler:
+    """Reconciles the ServiceGroups of all namespaces."""
 
     def __init__(
-        self,
-        access: Access,
-        kind: Kind,
-        *,
-        namespaces: Collection[str],
-        state: ClusterState,
-        externals: Mapping[str, ExternalGroup],
-        changed: Callable[[], None],
+        self, manager: Manager, settings: ServiceSettings, groups: Informer, inventory: Inventory
     ) -> None:
-        self.objects = Reconciler(access.client, kind, self._handle, access.log)
-        self.ready = asyncio.Event()
-        """Must be set when the world is known."""
-        self._client = access.client
-        self._kind = kind
-        self._recorder = access.recorder
-        self._namespaces = namespaces
-        self._state = state
-        self._externals = externals
-        self._changed = changed
+        self._recorder = manager.recorder
+        self._namespaces = settings.namespaces
+        self._groups = groups
+        self._inventory = inventory
         self._written: dict[Key, object] = {}
-        """The last status of each, so that one that an older definition cannot store is not repeated."""
+        """The last version and status of each. An older definition may not store all fields."""
 
-    def items(self) -> list[Object]:
-        """The groups that count."""
-        return [item for key, item in self.objects.objects.items() if key[0] in self._namespaces]
-
-    def count(self) -> None:
-        """Has the status written of the groups whose numbers have changed."""
-        for key, written in self._written.items():
-            if self._status(key) != written:
-                self.objects.again(key)
-
-    async def _handle(self, key: Key) -> None:
-        await self.ready.wait()
-        self._changed()
-        self._written.pop(key, None)
-        if (item := self.objects.objects.get(key)) is None:
-            return
+    async def reconcile(self, key: Key) -> Result:
+        """Writes the status of a group, if the group or its numbers have changed."""
+        if (item := self._groups.objects.get(key)) is None:
+            self._written.pop(key, None)
+            return DONE
         fields, condition = self._status(key)
-        if not condition.is_true:
-            await self._recorder.record(self._kind, item, Event(condition.reason, condition.message))
-        status = {**fields, "conditions": with_conditions(item, condition)}
-        with suppress(NotFoundError):  # it is gone, or its definition has no status
-            self.objects.wrote(await write_status(self._client, self._kind, item, status))
-        self._written[key] = (fields, condition)
+        if self._written.get(key) != (item["metadata"]["resourceVersion"], fields, condition):
+            if not condition.is_true:
+                event = Event(condition.reason, condition.message)
+                await self._recorder.record(self._groups.source.kind, item, event)
+            with suppress(NotFoundError):  # it is gone, or its definition has no status
+                status = {**fields, "conditions": with_conditions(item, condition)}
+                item = await self._groups.write_status(item, status)
+            self._written[key] = (item["metadata"]["resourceVersion"], fields, condition)
+        return Result(COUNT_S)
 
     def _status(self, key: Key) -> tuple[dict[str, Any], Condition]:
         unused = {"allocatedIPv4": 0, "allocatedIPv6": 0}
-        source = self._state.catalog.outcomes.get(key)
+        source = self._inventory.state.catalog.outcomes.get(key)
         if source is None:
             message = (
                 f"only groups in the namespaces {', '.join(self._namespaces)} count. "
@@ -102,8 +68,8 @@ class Groups:
         ready = Condition("Ready", True, "Parsed", "Services can get addresses")
         if source.manager is None:
             return fields | _counts(source), ready
-        external = self._externals[source.name]
-        if why := external.trouble or external.complaint:
+        external = self._inventory.externals[source.name]
+        if why := external.outage or external.failure:
             ready = Condition("Ready", False, "ManagerFailed", why)
         return fields | _managed_counts(external), ready
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from weaveipam.controller.reconciler import key_of
 from weaveipam.integrations.migration.entries import FormatError
 from weaveipam.integrations.migration.label_selectors import read_selectors
 from weaveipam.kube.client import Kind, Object
+from weaveipam.kube.informer import key_of
 from weaveipam.kube.service_status import Announcers
 
 AGENTS = Kind("lbnodeagents", "purelb.io", "v2", "LBNodeAgent")

@@ -10,10 +10,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import CONTESTED, Service
 from weaveipam.kube.events import Event
+from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import condition_of
 
 REASON = "TwoControllers"
@@ -28,7 +28,7 @@ _ADVICE = "start all K3s servers with --disable=servicelb, or remove MetalLB or 
 
 
 class Verdict(NamedTuple):
-    """What to do with a Service now."""
+    """The next step for a Service with two controllers."""
 
     message: str = ""
     """Says that two controllers serve it. Empty: they do not."""

@@ -7,55 +7,35 @@ Services with an outage get a condition: each write to a Service is sent to all 
 
 from __future__ import annotations
 
-import asyncio
-import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from weaveipam.client.blocking import Client as Daemon
-from weaveipam.client.errors import DaemonError
-from weaveipam.controller.log import Log
-from weaveipam.controller.reconciler import Key
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.daemon.http.announcements import is_outage
 from weaveipam.kube.events import Event
+from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, condition_of
 
 OUTAGE_S = 30.0
 """Seconds for which an address must lack a node. A failover, or the restart of a daemon, takes less."""
-LOOKS = 6
-"""How often the daemon is asked in this time."""
 
 Entry = Mapping[str, Any]
-"""One of the `addresses` of `GET /v1/announcements`."""
+"""One of the `addresses` in the daemon's announcements."""
 
 
 class Outages:
     """The addresses without a node, as the daemon last reported them."""
 
-    def __init__(self, again: Callable[[Key], None], outage_s: float = OUTAGE_S) -> None:
-        """`again` has a Service handled soon."""
-        self._again = again
-        self._outage_s = outage_s
+    def __init__(self, changed: Callable[[Key], None]) -> None:
+        """`changed` gets each Service whose condition may have to change."""
+        self._changed = changed
         self._entries: dict[str, Entry] | None = None
         """By address. None: the daemon has not answered yet."""
         self._since: dict[str, float] = {}
         self._lasting: set[str] = set()
         self._marked: set[Key] = set()
         """The Services that have the condition."""
-
-    async def follow(self, daemon: Daemon, log: Log, services: Collection[Key]) -> None:
-        """Asks the daemon while there are Services, until cancelled."""
-        while True:
-            await asyncio.sleep(self._outage_s / LOOKS)
-            if services:
-                try:
-                    answer = await asyncio.to_thread(daemon.ask, "GET", "/v1/announcements")
-                except DaemonError as error:
-                    log.daemon_failed(error)
-                    answer = {"known": False}
-                self.note(answer["addresses"] if answer["known"] else None, time.monotonic())
 
     def note(self, entries: Sequence[Entry] | None, now: float) -> None:
         """Takes an answer of the daemon. None: it knows nothing, so all conditions stay as they are."""
@@ -65,11 +45,11 @@ class Outages:
         before = (self._entries, self._lasting)
         self._entries = {entry["address"]: entry for entry in entries if is_outage(entry)}
         self._since = {address: self._since.get(address, now) for address in self._entries}
-        self._lasting = {address for address, at in self._since.items() if now - at >= self._outage_s}
+        self._lasting = {address for address, at in self._since.items() if now - at >= OUTAGE_S}
         if before != (self._entries, self._lasting):
             names = {name for address in self._lasting for name in self._entries[address]["services"]}
             for key in {*self._marked, *(name.partition("/")[::2] for name in names)}:
-                self._again(key)
+                self._changed(key)
 
     def forget(self, key: Key) -> None:
         """Forgets a Service that is gone, or no longer served."""

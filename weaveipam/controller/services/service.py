@@ -1,4 +1,4 @@
-"""What a Service asks for, and what it has.  Only these parts of the object stay in memory."""
+"""The request and the addresses of a Service.  Only these parts of the object stay in memory."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any
 
 from ring.address import Family
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.reconciler import Key, key_of
 from weaveipam.kube import service_status
 from weaveipam.kube.client import Object
+from weaveipam.kube.informer import Key, key_of
 from weaveipam.kube.objects import condition_of
 
 CLASSES = ("weaveipam.io/weaveipam", "purelb.io/purelb", "purelb.io/purelbv2")
@@ -94,7 +94,9 @@ class Service:
         self.spec: Object = item.get("spec") or {}
         self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
         written = self.written
-        given = parse_ips(entry.address for entry in announced.recorded(item)) if self.is_balancer else ()
+        given = (
+            parse_ips(entry.address for entry in service_status.recorded(item)) if self.is_balancer else ()
+        )
         self.is_replaced = bool(given) and (set(given) != set(written) or len(written) != len(self.ingress))
         """Whether the status has other addresses than this controller has given."""
         self.addresses = given if self.is_replaced else written
@@ -221,7 +223,7 @@ class Service:
         """
         found = {ip: name for name, ips in self._recorded_managers.items() for ip in ips}
         if marks := _groups_in(self.annotations.get(MANAGED, "{}")):
-            recorded = parse_ips(entry.address for entry in announced.recorded(self.item))
+            recorded = parse_ips(entry.address for entry in service_status.recorded(self.item))
             found |= {ip: name for name in marks for ip in marks[name] if ip not in recorded}
         return {ip: name for ip, name in found.items() if ip in self.addresses}
 

@@ -1,4 +1,4 @@
-"""When several Services may have the same address.  Without I/O."""
+"""The rules for Services that have the same address.  Without I/O."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from ring.address import Family
 from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.services import topics
 from weaveipam.controller.services.address_table import AddressTable, key_for
 from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.service import ALLOW_LOCAL, SHARING, Service
@@ -53,10 +54,10 @@ def check(service: Service, ip: AddressRange, table: AddressTable) -> None:
                 f"Service {other.name} has {ip}. Ask for another address, "
                 f"or give both Services the same annotation {SHARING[0]}"
             )
-            raise WaitError("AddressInUse", message, ("address", ip))
+            raise WaitError("AddressInUse", message, topics.address(ip))
         if ports := [port for port in service.ports if port in other.ports]:
             message = f"Service {other.name} has port {ports[0]} of {ip}. Use another port or sharing key"
-            raise WaitError("PortConflict", message, ("address", ip))
+            raise WaitError("PortConflict", message, topics.address(ip))
 
 
 def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:
@@ -82,7 +83,7 @@ def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:
 
 
 def conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
-    """What is wrong with sharing the addresses that a Service has and keeps."""
+    """A warning for each address that a Service keeps, although it may not share it."""
     for ip in service.addresses:
         try:
             check(service, ip, table)

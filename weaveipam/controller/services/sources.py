@@ -1,4 +1,4 @@
-"""Where the addresses of Services come from: ServiceGroups, and the pools of the cluster."""
+"""The sources of addresses for Services: ServiceGroups, and the pools of the cluster."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ class AddressSource:
     """As in `Announced`, for the addresses of a manager."""
     skips_dad: bool = False
     is_multi: bool = False
-    """Whether a Service gets one address of each part."""
+    """Whether a Service gets one address of each range."""
     is_balanced: bool = False
     is_disabled: bool = False
     namespaces: tuple[str, ...] = ()
@@ -109,7 +109,7 @@ class AddressSource:
         return f"{self.kind} {self.name}"
 
     def subrange_of(self, ip: AddressRange) -> Subrange | None:
-        """The first part that has an address."""
+        """The first range that has an address."""
         return next((subrange for subrange in self.subranges if ip in subrange), None)
 
     def announced(self, ip: AddressRange) -> Announced:

@@ -1,0 +1,173 @@
+"""Keeps the allocations at the daemons equal to the addresses of Services."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from contextlib import suppress
+from weakref import WeakValueDictionary
+
+from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.controller.allocations import RESYNC_S, Allocations, Away, TakenError
+from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.manager import Controller
+from weaveipam.controller.pools.spec import AddressSet, places_of, texts_of
+from weaveipam.controller.services import topics
+from weaveipam.controller.services.address_table import AddressTable, key_for, labels_for
+from weaveipam.controller.services.service import Service
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.errors import WeaveipamError
+from weaveipam.kube.informer import Key
+from weaveipam.kube.workqueue import DONE, Result, WorkQueue
+
+WORKERS = 4
+"""How many addresses are released at the same time."""
+RETRY_S = 2.0
+"""Seconds until something that has failed is tried again."""
+MEMBERS_S = 10.0
+"""Seconds from a change of the members until a resync. Their allocations appear, move, or are gone."""
+BLOCKED_S = 0.05
+"""Seconds for each blocked address, until Services try all of them again."""
+
+
+class ServiceAllocator:
+    """Allocates and releases, one step at a time for each address. `services` is the queue of Services."""
+
+    def __init__(self, controller: Controller, services: WorkQueue[Key]) -> None:
+        self._manager = manager = controller.manager
+        self._services = services
+        self._releases = controller.queue(self._release_unused, workers=WORKERS)
+        self.table = AddressTable(services.wake, self._releases.add)
+        self._ranges: AddressSet = {}
+        self._allocations = Allocations(
+            manager, "services", lambda: {DEFAULT_NETWORK: self._ranges}, keys_name_addresses=True
+        )
+        self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
+        self._silent: set[str] = set()
+        """Daemons at which a release has failed. They get no other one until the next retry."""
+        self._unpooled = Away({})
+        self._blocked_at = 0.0
+        self._members: tuple[int, int] | None = None
+        """As `PoolCache.members`, at the last `refresh`. None: the next listing is still to come."""
+        self._resyncs = controller.queue(self._resync, longest_retry_s=MEMBERS_S)
+        self._resyncs.add_after(None, RESYNC_S)
+        self._sync_pools_now = controller.every(RESYNC_S, self._sync_pools, at_start=True)
+        controller.every(RETRY_S, self._retry)
+        controller.watch_pools(self._pools_changed)
+
+    @property
+    def away(self) -> Away:
+        """The addresses whose owner does not answer, and those that are in no pool of the cluster yet."""
+        away, unpooled = self._allocations.away(), self._unpooled
+        if away.ranges and unpooled.ranges:
+            return away._replace(ranges=places_of([*texts_of(away.ranges), *texts_of(unpooled.ranges)]))
+        return away if away.ranges else unpooled
+
+    def is_allocated(self, ip: AddressRange) -> bool:
+        """Whether a daemon has allocated an address for one of its Services."""
+        key = self.table.allocated.get(ip)
+        return any(key == key_for(user, ip) for user in self.table.users(ip).values())
+
+    async def allocate(self, service: Service, ip: AddressRange) -> None:
+        """Allocates an address that the table has for a Service. Raises as `Allocations.allocate`."""
+        async with self._locks.setdefault(ip, asyncio.Lock()):
+            if self.is_allocated(ip):
+                return
+            await self._release(ip)  # an earlier Service had it, or the sharing key has changed
+            key = key_for(service, ip)
+            try:
+                await self._allocations.allocate(key, ip, labels_for(service))
+            except TakenError as error:
+                if ip not in service.addresses:
+                    self._blocked_at = self._manager.clock.now()
+                    self.table.block(ip, str(error))
+                    raise
+                with suppress(RefusedError):  # another leader may have allocated it, at its own daemon
+                    await self._allocations.find(key)
+                if not self._allocations.has_only(key, ip):
+                    raise
+            self.table.note_allocation(ip, key)
+
+    async def _release(self, ip: AddressRange) -> None:
+        if key := self.table.allocated.get(ip):
+            await self._allocations.release(key)
+            self.table.note_allocation(ip, None)
+
+    async def _release_unused(self, ip: AddressRange) -> Result:
+        if self.table.users(ip) or ip not in self.table.allocated:
+            return DONE
+        held = self._allocations.first(self.table.allocated[ip])
+        node = held.node if held else ""
+        try:
+            if node not in self._silent and await self._manager.still_leads():
+                async with self._locks.setdefault(ip, asyncio.Lock()):
+                    if not self.table.users(ip):
+                        await self._release(ip)
+                return DONE
+        except WeaveipamError as error:
+            self._manager.log.failed("services", error)
+        self._silent.add(node)
+        return Result(wait_for=[topics.RETRY])
+
+    async def _retry(self) -> None:
+        """Repeats failed releases, and lets Services try again what the daemons or managers have refused."""
+        blocked, awaited = self.table.blocked, self._services.topics
+        is_needed = any(topic.name == "free" for topic in awaited)
+        is_needed = is_needed or any(topics.address(ip) in awaited for ip in blocked)
+        pause_s = max(RETRY_S, BLOCKED_S * len(blocked)) if is_needed else RESYNC_S
+        if self._manager.clock.now() >= self._blocked_at + pause_s:
+            self.table.unblock()
+        for topic in awaited:
+            if topic.in_turn or topic == topics.RETRY:
+                self._services.wake(topic)
+        self._silent.clear()
+        self._releases.wake(topics.RETRY)
+
+    async def refresh(self) -> None:
+        """Reads all allocations into the table. Those that no Service has are then released."""
+        self._members = None
+        await self._allocations.refresh_pools()
+        self._members = self._manager.pools.members
+        await self._allocations.refresh()
+        found = {held[0].ip: key for key, held in self._allocations.by_key.items()}
+        for ip in self.table.allocated | found:
+            if self.table.allocated.get(ip) != found.get(ip):
+                self.table.note_allocation(ip, found.get(ip))
+
+    async def _resync(self, _key: None) -> Result:
+        await self.refresh()
+        self._sync_pools_now()  # the pool can lose addresses that were in use before
+        self._enqueue_unallocated()
+        return Result(RESYNC_S)
+
+    def _enqueue_unallocated(self) -> None:
+        services = self.table.services.values()
+        self._services.add_all(it.key for it in services if not all(map(self.is_allocated, it.addresses)))
+
+    def groups_changed(self, ranges: AddressSet) -> None:
+        """Has the addresses of all groups added to the pools of the cluster."""
+        self._ranges = ranges
+        self._note_unpooled("")
+        self._sync_pools_now()
+
+    def _pools_changed(self, names: Collection[str]) -> None:
+        if names:
+            self._sync_pools_now()
+        if self._members not in {None, self._manager.pools.members}:
+            self._resyncs.add_after(None, MEMBERS_S)
+
+    async def _sync_pools(self) -> Result | None:
+        try:
+            await self._allocations.sync_pools()
+        except DaemonError as error:
+            self._manager.log.daemon_failed(error)
+            self._note_unpooled(f"the daemons cannot add the addresses of the group yet: {error}")
+            return Result(RETRY_S)
+        self._note_unpooled("")
+        return None
+
+    def _note_unpooled(self, why: str) -> None:
+        before, self._unpooled = self._unpooled, Away(self._allocations.unpooled(), why)
+        if before != self._unpooled:
+            self._services.wake(topics.CATALOG)
+            self._enqueue_unallocated()

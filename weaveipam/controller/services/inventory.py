@@ -1,0 +1,138 @@
+"""Follows the groups, pools, namespaces and nodes, and keeps the `ClusterState` for decisions current."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from weaveipam.config.pools import parse_pool
+from weaveipam.controller.allocations import MANAGED_BY
+from weaveipam.controller.manager import Controller
+from weaveipam.controller.services import topics
+from weaveipam.controller.services.allocator import ServiceAllocator
+from weaveipam.controller.services.assignment import ClusterState
+from weaveipam.controller.services.catalog import Catalog
+from weaveipam.controller.services.external import ExternalGroup
+from weaveipam.controller.services.external_clients import ManagerClients
+from weaveipam.controller.services.service import Service, parse_ips, reduced
+from weaveipam.controller.services.settings import ServiceSettings
+from weaveipam.controller.services.sources import AddressSource, of_pool
+from weaveipam.controller.shared_kinds import ALL_NAMESPACES, ALL_NODES
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.kube.client import Object
+from weaveipam.kube.informer import Key, Source
+from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import SERVICES
+from weaveipam.kube.workqueue import WorkQueue
+
+MORE_ADDRESSES = "weaveipam.io/more-addresses"
+"""An annotation of Nodes: their addresses on other interfaces, separated by commas."""
+
+
+class Inventory:
+    """The informers of the controller. Each change wakes the Services in `queue` that wait for it."""
+
+    def __init__(
+        self,
+        controller: Controller,
+        settings: ServiceSettings,
+        queue: WorkQueue[Key],
+        allocator: ServiceAllocator,
+    ) -> None:
+        self.services = controller.informer(Source(SERVICES, reduced))
+        self.groups = controller.informer(Source(settings.groups)) if settings.groups else None
+        self.state = ClusterState(table=allocator.table)
+        self.externals: dict[str, ExternalGroup] = {}
+        """By name. Those of deleted groups stay, for releases."""
+        self._namespaces = controller.informer(ALL_NAMESPACES, optional=True)
+        self._nodes = controller.informer(ALL_NODES, optional=True)
+        self._controller = controller
+        self._pools = controller.manager.pools
+        self._settings = settings
+        self._queue = queue
+        self._allocator = allocator
+        self._clients = ManagerClients(controller.manager.client, controller.manager.namespace)
+        controller.cleanup.push_async_callback(self._clients.close)
+        self._sources: dict[str, AddressSource | None] = {}
+        """Of the pools that were needed so far. None: it cannot serve Services."""
+        self._specs: object = None
+        """Of the groups in the catalog."""
+
+    def subscribe(self) -> None:
+        """Fills `state`, and keeps it current. Call it when the informers are synced."""
+        self._controller.watch(self._namespaces, self._namespace_changed)
+        self._controller.watch(self._nodes, self._node_changed)
+        self._controller.watch_pools(self._pools_changed)
+        if self.groups:
+            self._controller.watch(self.groups, self._group_changed)
+
+    def state_for(self, service: Service) -> ClusterState:
+        """The state for a decision now. Pools that are not for Services join it when a Service names them."""
+        catalog = self.state.catalog
+        for name in () if service.names_group else service.names:
+            if name not in self._sources and (source := self._source_of(name)):
+                catalog.named[name] = source
+                self.state.table.use(catalog.sources())
+        self.state.away = self._allocator.away
+        return self.state
+
+    def _namespace_changed(self, key: Key) -> None:
+        if item := self._namespaces.objects.get(key):
+            self.state.namespaces[key[1]] = item["metadata"]["labels"]
+            self._queue.wake(topics.namespace(key[1]))
+        else:
+            self.state.namespaces.pop(key[1], None)
+
+    def _node_changed(self, key: Key) -> None:
+        item, nodes = self._nodes.objects.get(key), self.state.nodes
+        before = nodes.pop(key[1], None)
+        if item and condition_of(item, "Ready").get("status") == "True":
+            texts = [entry["address"] for entry in item["status"]["addresses"]]
+            texts += map(str.strip, item["metadata"]["annotations"].get(MORE_ADDRESSES, "").split(","))
+            nodes[key[1]] = parse_ips(texts)
+        if nodes.get(key[1]) != before:
+            self._queue.wake(topics.NODES)
+
+    def _pools_changed(self, names: Collection[str]) -> None:
+        were_used = [self._sources.pop(name, None) is not None for name in names]
+        if any(were_used) or any(self._pools.tables.get(name, {}).get("services") for name in names):
+            self._rebuild()
+        elif names:
+            self._queue.wake(topics.CATALOG)
+
+    def _group_changed(self, _key: Key) -> None:
+        specs = {item["metadata"]["uid"]: item.get("spec") for item in self._group_items()}
+        if specs != self._specs:
+            self._specs = specs
+            self._rebuild()
+            self._allocator.groups_changed(self.state.catalog.group_ranges())
+
+    def _group_items(self) -> list[Object]:
+        """The groups in the namespaces that count."""
+        items = self.groups.objects.items() if self.groups else ()
+        return [item for key, item in items if key[0] in self._settings.namespaces]
+
+    def _source_of(self, name: str) -> AddressSource | None:
+        table = self._pools.tables.get(name)
+        if table is not None and name not in self._sources:
+            is_usable = table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK
+            is_usable &= MANAGED_BY not in table.get("labels", ())
+            self._sources[name] = of_pool(parse_pool(table)) if is_usable else None
+        return self._sources.get(name)
+
+    def _rebuild(self) -> None:
+        """Makes a new catalog, and has all Services reconciled. Those that have waited longest come first."""
+        table = self.state.table
+        names = [name for name, pool in self._pools.tables.items() if pool.get("services")]
+        pools = filter(None, map(self._source_of, names))
+        self.state.catalog = catalog = Catalog(self._group_items(), pools, self._settings.announcers)
+        catalog.named = {name: it for name, it in self._sources.items() if it and name not in catalog.pools}
+        table.use(catalog.sources())
+        managers = {name: group.manager for name, group in catalog.groups.items() if group.manager}
+        for name in managers.keys() - self.externals.keys():
+            self.externals[name] = ExternalGroup(
+                self._controller, name, managers[name], self._clients, self.services, self._queue, table
+            )
+        for name, external in self.externals.items():
+            external.use(managers.get(name))
+        self._queue.wake(topics.CATALOG)
+        self._queue.add_all(table.services)

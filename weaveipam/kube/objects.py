@@ -1,4 +1,4 @@
-"""Conditions, finalizers and changes of objects, by the conventions of the Kubernetes API."""
+"""Conditions, definitions and changes of objects, by the conventions of the Kubernetes API."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:
 
 async def write_status(client: Client, kind: Kind, item: Object, status: Mapping[str, Any]) -> Object:
     """
-    Makes this the status of an object if it is different, and returns the object.
+    As `Informer.write_status`, for a process that does not watch the object.
 
     Raises:
         ConflictError: the object was changed meanwhile.
@@ -105,41 +105,9 @@ async def write_status(client: Client, kind: Kind, item: Object, status: Mapping
     change = difference(item.get("status") or {}, status)
     if not change:
         return item
-    return await _patch(client, kind, item, {"status": change}, part="status")
-
-
-async def write_spec(client: Client, kind: Kind, item: Object, spec: Mapping[str, Any]) -> Object:
-    """As `write_status`, for what the object describes."""
-    change = difference(item.get("spec") or {}, spec)
-    return await _patch(client, kind, item, {"spec": change}) if change else item
-
-
-async def write_finalizer(client: Client, kind: Kind, item: Object, name: str, *, is_there: bool) -> Object:
-    """
-    Adds or removes a finalizer, and returns the object.
-
-    An object with finalizers is deleted only after all of them were removed.  Raises as `write_status`.
-    """
-    present: Sequence[str] = item["metadata"].get("finalizers") or ()
-    if (name in present) is is_there:
-        return item
-    wanted = [*present, name] if is_there else [other for other in present if other != name]
-    return await _patch(client, kind, item, {"metadata": {"finalizers": wanted}})
-
-
-async def write_metadata(client: Client, kind: Kind, item: Object, metadata: Mapping[str, Any]) -> Object:
-    """As `write_status`, for some fields of the metadata. The others stay."""
     about = item["metadata"]
-    change = difference(about, {**about, **metadata})
-    return await _patch(client, kind, item, {"metadata": change}) if change else item
-
-
-async def _patch(client: Client, kind: Kind, item: Object, change: Object, part: str = "") -> Object:
-    about = item["metadata"]
-    versioned = {**change.get("metadata", {}), "resourceVersion": about["resourceVersion"]}
-    return await client.patch(
-        kind, about["name"], {**change, "metadata": versioned}, about.get("namespace"), part=part
-    )
+    patch = {"metadata": {"resourceVersion": about["resourceVersion"]}, "status": change}
+    return await client.patch(kind, about["name"], patch, about.get("namespace"), part="status")
 
 
 def difference(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:

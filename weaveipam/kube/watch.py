@@ -47,7 +47,7 @@ STEADY_S = 10.0
 
 
 class Changes(NamedTuple):
-    """What has changed since the last one."""
+    """The changes since the last yield of `follow`."""
 
     items: Sequence[Object]
     """Objects as they are now."""
@@ -111,34 +111,6 @@ async def follow(
         await asyncio.sleep(backoff.next_s())
 
 
-async def watch(
-    client: Client,
-    kind: Kind,
-    namespace: str | None = None,
-    *,
-    labels: str = "",
-    fields: str = "",
-    keep: Keep = lambda item: item,
-    failed: Callable[[ApiError | ConfigError], None] = lambda _: None,
-) -> AsyncGenerator[Mapping[str, Object], None]:
-    """
-    All matching objects by UID: first as they are now, and again after each change.
-
-    This is for few objects, because each change copies the mapping. Arguments and failures are as for
-    `follow`.
-    """
-    objects: dict[str, Object] = {}
-    following = follow(client, kind, namespace, labels=labels, fields=fields, keep=keep, failed=failed)
-    async with aclosing(following):
-        async for changes in following:
-            if changes.version:
-                objects.clear()
-            for item in changes.deleted:
-                objects.pop(_uid(item), None)
-            objects.update((_uid(item), item) for item in changes.items)
-            yield dict(objects)
-
-
 async def _changes(
     client: Client, path: str, query: Mapping[str, str]
 ) -> AsyncGenerator[tuple[str, Object], None]:
@@ -169,8 +141,3 @@ async def _changes(
                     yield event["type"], event["object"]
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise unreachable(asked, error) from None
-
-
-def _uid(item: Object) -> str:
-    uid: str = item["metadata"]["uid"]
-    return uid

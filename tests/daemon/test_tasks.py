@@ -1,0 +1,42 @@
+"""Background tasks of a daemon."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+
+from support.patience import PATIENCE_S
+from weaveipam.daemon.tasks import run_beside
+
+
+async def test_a_failure_is_logged_at_once() -> None:
+    """The log gets the name of the task while the daemon still runs."""
+    loop = asyncio.get_running_loop()
+    logged: asyncio.Future[str] = loop.create_future()
+    loop.set_exception_handler(lambda _, context: logged.set_result(context["message"]))
+
+    async def fail() -> None:
+        raise ZeroDivisionError
+
+    async with AsyncExitStack() as stack:
+        run_beside(stack, fail(), "node")
+        assert "node has failed" == await asyncio.wait_for(logged, PATIENCE_S)
+
+
+async def test_a_task_ends_with_its_stack() -> None:
+    """It has ended before earlier parts of the stack close, such as the client that it uses."""
+    started, ended = asyncio.Event(), list[str]()
+
+    async def work() -> None:
+        try:
+            started.set()
+            await asyncio.Event().wait()
+        finally:
+            ended.append("task")
+
+    async with AsyncExitStack() as stack:
+        stack.callback(ended.append, "client")
+        run_beside(stack, work(), "node")
+        await started.wait()
+
+    assert ["task", "client"] == ended

@@ -73,6 +73,8 @@ TESTED_THROUGH = {
     "weaveipam.daemon.main": "tests/cli/test_agent.py",
     "weaveipam.cli.conflicts": "tests/cli/test_agent.py",
     "weaveipam.daemon.kubernetes.node_address": "tests/e2e/test_situations.py",
+    "weaveipam.daemon.kubernetes.startup": "tests/e2e/test_kubernetes.py",
+    "weaveipam.kube.node": "tests/daemon/kubernetes/test_node_watch.py",
     "weaveipam.cli.check.notices": "tests/e2e/test_reload.py",
     "weaveipam.cli.demo": "tests/e2e/test_demo.py",
     "weaveipam.cli.flags": "tests/cli/test_program.py",

@@ -154,12 +154,12 @@ $(VENV)/locked: requirements/runtime.lock requirements/build.lock
 	$(install) requirements/runtime.lock --requirement requirements/build.lock
 	touch $@
 
-# What tests and checks need: all of the above, and more.
+# What tests and checks need: all of the above, and more.  Most of their modules are never imported.
 $(VENV)/dev: requirements/dev.lock
 	@$(make_venv)
 	echo "Installing $$(grep -c '^[a-z0-9].*==' $<) packages into $(VENV), each checked against its hash in $<."
 	echo "Once: 150 MB to download, 600 MB on disk; most of it is ziglang, a C compiler for release wheels."
-	$(install) $<
+	$(install) $< --no-compile
 	[ -e $(VENV)/locked ] || touch $(VENV)/locked
 	touch $(VENV)/compiler $@
 
@@ -191,7 +191,7 @@ $(INSTALLED)/runtime: $(wildcard dist/*.whl) requirements/runtime.lock
 
 $(INSTALLED)/tests: $(INSTALLED)/runtime requirements/dev.lock
 	@awk '/^[a-z]/ { wanted = !/^(grimp|import-linter|mypy|ruff|ziglang)==/ } wanted' $(word 2,$^) > $@.lock
-	$(INSTALLED)/bin/python -m pip install --quiet --require-hashes --requirement $@.lock
+	$(INSTALLED)/bin/python -m pip install --quiet --require-hashes --requirement $@.lock --no-compile
 	touch $@
 
 # --- Kubernetes for tests ----------------------------------------------------------------------

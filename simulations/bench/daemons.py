@@ -12,6 +12,7 @@ from cni.framing import HEAD, Call, encode_request
 from ring.address import Family, Range, parse_address
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonError, DaemonPlan, HttpError
+from simulations.testbeds.ports import free_port
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -138,14 +139,3 @@ def _leases(pool: str, count: int) -> Iterator[Leased]:
     for index in range(1, count + 1):
         assigned = Assigned(pool, Family.V4, Range(first + index, first + index + 1), PREFIX_LENGTH, None)
         yield Leased(Allocation(f"cni/held/{index:064x}/eth0", "default", (assigned,), durable=False))
-
-
-def free_port() -> int:
-    """A free loopback port, for datagrams and for streams."""
-    while True:
-        with socket.socket() as stream, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as datagram:
-            stream.bind(("127.0.0.1", 0))
-            port = int(stream.getsockname()[1])
-            with suppress(OSError):
-                datagram.bind(("127.0.0.1", port))
-                return port

@@ -16,11 +16,12 @@ from time import perf_counter
 from typing import get_args
 
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import alone, call, free_port, start
+from simulations.bench.daemons import alone, call, start
 from simulations.bench.results import Row, Table
 from simulations.scale.tables import percentile
 from simulations.testbeds.hosts.flood import Flood, Kind
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.ports import free_port
 
 STRANGER = "127.0.0.2"
 ROUNDS = 5

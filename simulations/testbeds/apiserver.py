@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 import subprocess
 import time
 import urllib.error
@@ -18,6 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from simulations.testbeds.ports import free_port
 from weaveipam.kube.access import from_kubeconfig
 
 ADMISSION_PLUGINS = "NodeRestriction,OwnerReferencesPermissionEnforcement"
@@ -48,7 +48,7 @@ class ApiServer:
     def __init__(self, folder: Path, environ: Mapping[str, str] = os.environ) -> None:
         self._folder = folder
         self._programs = find_programs(environ)
-        self._port, self._store_port, self._store_peer_port = _free_ports(3)
+        self._port, self._store_port, self._store_peer_port = (free_port() for _ in range(3))
         self._running: dict[str, subprocess.Popen[bytes]] = {}
         self.kubeconfig = folder / "kubeconfig"
         """Credentials of a user with all permissions."""
@@ -68,6 +68,8 @@ class ApiServer:
             f"--listen-peer-urls={peers}",
             f"--initial-advertise-peer-urls={peers}",
             f"--initial-cluster=default={peers}",
+            "--heartbeat-interval=20",  # its only member waits for an election before it serves
+            "--election-timeout=100",
         )
         try:
             self.start()
@@ -79,6 +81,8 @@ class ApiServer:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        for process in self._running.values():
+            process.kill()  # a clean stop takes a second, and nobody needs the objects any more
         self.stop()
         self._end("etcd")
 
@@ -138,9 +142,10 @@ class ApiServer:
         return True
 
     def _run(self, name: str, *arguments: str) -> None:
+        environ = {"GOGC": "400", **os.environ}  # fewer collections of garbage save a fifth of the start
         with (self._folder / f"{name}.log").open("ab") as log:
             self._running[name] = subprocess.Popen(
-                [self._programs[name], *arguments], cwd=self._folder, stdout=log, stderr=log
+                [self._programs[name], *arguments], cwd=self._folder, env=environ, stdout=log, stderr=log
             )
 
     def _end(self, name: str) -> None:
@@ -180,11 +185,3 @@ class ApiServer:
         subprocess.run(
             [self._programs["openssl"], *arguments], cwd=self._folder, check=True, capture_output=True
         )
-
-
-def _free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [listener.getsockname()[1] for listener in sockets]
-    for listener in sockets:
-        listener.close()
-    return ports

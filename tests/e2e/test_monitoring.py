@@ -18,11 +18,10 @@ import yaml
 
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
-from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.sockets import listen_tcp
+from simulations.testbeds.ports import free_port
+from support.patience import PATIENCE_S
 
 MONITORING = Path(__file__).resolve().parents[2] / "deploy" / "monitoring"
-PATIENCE_S = 40.0
 VARIABLES = {"$__rate_interval": "1m", "$job": ".*", "$pool": "pods|.*"}
 """The values that Grafana inserts into a query."""
 
@@ -59,13 +58,6 @@ class Prometheus:
         assert answer["status"] == "success", answer
         samples: list[dict[str, Any]] = answer["data"]["result"]
         return samples
-
-
-def free_port() -> int:
-    """An unused TCP port of the loopback address."""
-    with listen_tcp(Endpoint("127.0.0.1", 0)) as listening:
-        port: int = listening.getsockname()[1]
-    return port
 
 
 @pytest.fixture

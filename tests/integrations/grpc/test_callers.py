@@ -8,7 +8,8 @@ from pathlib import Path
 import grpc
 import pytest
 
-from simulations.bench.daemons import alone, free_port, start
+from simulations.bench.daemons import alone, start
+from simulations.testbeds.ports import free_port
 from support.grpc_calls import Caller, refusal, serving
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import schemas

@@ -17,10 +17,11 @@ from typing import Any
 
 import pytest
 
-from simulations.bench.daemons import alone, free_port, give, start
+from simulations.bench.daemons import alone, give, start
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, HttpError
 from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.ports import free_port
 from support.grpc_calls import Caller, refusal, serving
 from support.patience import PATIENCE_S
 from weaveipam.client import asynchronous as requests

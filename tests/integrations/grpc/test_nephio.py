@@ -13,8 +13,8 @@ from typing import Any
 import grpc
 import pytest
 
-from simulations.bench.daemons import free_port
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.ports import free_port
 from support.grpc_calls import Caller, refusal, serving
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import schemas

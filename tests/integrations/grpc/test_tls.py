@@ -13,7 +13,7 @@ import grpc
 import pytest
 from click.testing import CliRunner
 
-from simulations.bench.daemons import free_port
+from simulations.testbeds.ports import free_port
 from support.grpc_calls import Caller, refusal
 from support.patience import PATIENCE_S
 from weaveipam.cli.grpc import grpc as command

@@ -14,11 +14,10 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.hosts.namespaces import why_unavailable
+from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError
 
-HOME = Path(__file__).parents[2]
-PATIENCE_S = 40.0
 UNAVAILABLE = why_unavailable()
 
 pytestmark = [
@@ -48,9 +47,10 @@ class Host:
         self.directory.mkdir(exist_ok=True)
         agent = [sys.executable, "-m", "weaveipam", "agent", "--name", self.name, "--preset", "test"]
         places = ["--data-dir", str(self.directory / "data"), "--socket", str(self.directory / "api.sock")]
+        # Unlike `within`, this also shows the devices of the namespace in /sys, where the daemon looks.
         command = ["ip", "netns", "exec", self.space, *agent, *places, "--log-format", "json", *more]
         with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(command, cwd=HOME, stderr=log)
+            self.process = subprocess.Popen(command, stderr=log)
         self.wait(lambda: bool(self.api.ask("GET", "/readyz")))
 
     def stop(self) -> None:
@@ -150,14 +150,15 @@ def test_peers_follow_a_changed_address(hosts: tuple[Host, Host], bind: str, pla
 
     first.start("--bind", bind, "--pool", "p=10.32.0.0/24")
     second.start("--bind", bind, "--join", endpoint(places[0], 1))
-    for before, after, pause_s in ((0, 1, 0), (1, 0, 0), (0, 2, 3)):
+    for before, after, is_long in ((0, 1, False), (1, 0, False), (0, 2, True)):
         first.address("del", places[before].format(1))
-        time.sleep(pause_s)
+        if is_long:
+            second.wait(lambda: second.sees(first)[0] == "dead")
         first.address("add", places[after].format(1))
         expected = ("alive", endpoint(places[after], 1))
         second.wait(lambda expected=expected: second.sees(first) == expected)  # type: ignore[misc]
         first.wait(lambda: first.sees(second) == ("alive", endpoint(places[0], 2)))
-        second.allocate(f"after-{after}-{pause_s}")
+        second.allocate(f"after-{after}")
 
     assert {"next-life", "clone", "name-in-use"}.isdisjoint(first.events() + second.events())
 
@@ -216,7 +217,12 @@ def test_what_is_advertised_never_changes(hosts: tuple[Host, Host]) -> None:
     second.start("--join", "10.9.0.1:6783")
     first.address("del", "10.9.0.1/24")
     first.address("add", "10.9.0.5/24", "10.9.0.9/24")
-    time.sleep(3)
+    # Both daemons look at their addresses equally often. So the first has looked once the second has twice.
+    for before, after in (("10.9.0.2", "10.9.0.3"), ("10.9.0.3", "10.9.0.4")):
+        second.address("del", f"{before}/24")
+        second.address("add", f"{after}/24")
+        first.wait(lambda after=after: first.sees(second) == ("alive", f"{after}:6783"))  # type: ignore[misc]
+    second.wait(lambda: second.sees(first)[0] == "alive")
 
     assert ("alive", "10.9.0.9:6783") == second.sees(first)
     assert "endpoint-changed" not in first.events()

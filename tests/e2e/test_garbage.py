@@ -12,6 +12,7 @@ import pytest
 
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.flood import Flood, Kind
+from support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 
@@ -52,6 +53,7 @@ def test_adds_go_on_under_a_flood_of_garbage(trio: Cluster) -> None:
     with Garbage(trio.daemons["a"].plan.place.bind) as garbage:
         for n in range(40):
             trio.runtimes["a"].add(f"c{n}")
+        trio.daemons["a"].wait(lambda: garbage.sent_count > 20, "flooded")
     trio.wait_agreed()
 
     assert garbage.sent_count > 20
@@ -63,7 +65,7 @@ def test_adds_go_on_under_a_flood_of_garbage(trio: Cluster) -> None:
 def test_who_sends_garbage_on_a_stream_is_hung_up_on(trio: Cluster) -> None:
     """The daemon closes and counts a connection that sends an invalid packet."""
     host, _, port = trio.daemons["a"].plan.place.bind.rpartition(":")
-    with socket.create_connection((host, int(port)), timeout=10) as stranger:
+    with socket.create_connection((host, int(port)), timeout=PATIENCE_S) as stranger:
         stranger.sendall(b"\0\0\0\x07garbage")
         assert b"" == stranger.recv(1)
 
@@ -85,6 +87,9 @@ def test_adds_go_on_while_one_host_sends_all_it_can(trio: Cluster, kind: Kind) -
     with Flood("127.0.0.2", trio.daemons["a"].plan.place.bind, kind) as flood:
         for n in range(40):
             trio.runtimes["a"].add(f"c{n}")
+        trio.daemons["a"].wait(
+            lambda: dropped(trio, "datagram-flood") + dropped(trio, "kernel") > 1000, "flooded"
+        )
     trio.wait_agreed()
 
     assert trio.answers.answers_count == 40

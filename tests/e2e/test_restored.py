@@ -4,22 +4,21 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
+from weaveipam.core.protocol.records import RollbackMark
 from weaveipam.daemon.main import STORE_NAME
+from weaveipam.daemon.store import Store
 
 pytestmark = pytest.mark.slow
-
-MARK_S = 1.0
-"""Longer than witnesses need to store a daemon's mark."""
 
 
 @pytest.fixture
@@ -39,6 +38,26 @@ def give(daemon: Daemon, key: str, *, durable: bool = True) -> str:
     return str(one["address"])
 
 
+def mark_of_a(daemon: Daemon) -> int:
+    """The rollback mark of daemon a in the store of a running daemon."""
+    with TemporaryDirectory() as copy:
+        for path in (daemon.plan.directory / "data").glob(f"{STORE_NAME}*"):
+            shutil.copy(path, copy)
+        opened = Store.open(Path(copy, STORE_NAME))
+        opened.store.close()
+    marks = (record for record in opened.records if isinstance(record, RollbackMark))
+    return max((record.mark for record in marks if record.peer.name == "a"), default=0)
+
+
+def give_witnessed(trio: dict[str, Daemon], *keys: str) -> set[str]:
+    """The addresses that keys get at daemon a. Waits until all daemons have stored its raised mark."""
+    a = trio["a"]
+    before = mark_of_a(a)
+    given = {give(a, key) for key in keys}
+    a.wait(lambda: all(mark_of_a(daemon) > before for daemon in trio.values()), "witnessed")
+    return given
+
+
 def wal(daemon: Daemon) -> Path:
     """The write-ahead log of a daemon's store. It has all changes since the last checkpoint."""
     return daemon.plan.directory / "data" / f"{STORE_NAME}-wal"
@@ -53,8 +72,7 @@ def test_a_restored_data_directory_gives_nothing_twice(trio: dict[str, Daemon], 
     shutil.copytree(data, saved)
     a.start()
     a.wait_ready()
-    since = {give(a, f"since-{number}") for number in range(5)}
-    time.sleep(MARK_S)
+    since = give_witnessed(trio, *(f"since-{number}" for number in range(5)))
     a.terminate()
     shutil.rmtree(data)
     shutil.copytree(saved, data)
@@ -69,11 +87,9 @@ def test_a_restored_data_directory_gives_nothing_twice(trio: dict[str, Daemon], 
 def test_a_log_without_its_end_is_found_out(trio: dict[str, Daemon]) -> None:
     """The store opens without an error, but the other daemons know that its latest changes are missing."""
     a = trio["a"]
-    give(a, "before")
-    time.sleep(MARK_S)
+    give_witnessed(trio, "before")
     size = wal(a).stat().st_size
-    since = {give(a, f"since-{number}") for number in range(5)}
-    time.sleep(MARK_S)
+    since = give_witnessed(trio, *(f"since-{number}" for number in range(5)))
     a.kill()
     assert wal(a).stat().st_size > size
     os.truncate(wal(a), size + 100)
@@ -90,8 +106,7 @@ def test_a_copied_data_directory_does_not_serve(
 ) -> None:
     """The copy takes a new identity and waits, because its name is in use. The original goes on."""
     a = trio["a"]
-    give(a, "before")
-    time.sleep(MARK_S)
+    give_witnessed(trio, "before")
     other = plan_cluster(["a", "b", "c", "d"], relay, tmp_path, ())[3]
     shutil.copytree(a.plan.directory / "data", other.directory / "data")
     copy = start_daemon(replace(other, name="a", seeds=a.plan.seeds))

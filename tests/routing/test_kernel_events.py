@@ -4,24 +4,14 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import time
 
 import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import set_sysctl
-from support.patience import PATIENCE_S
 from weaveipam.routing.kernel_events import RouteEvents
 
 pytestmark = pytest.mark.root
-
-
-def wait_for_carrier() -> None:
-    """The kernel reports the carrier of a new device up to a second late."""
-    ends = time.monotonic() + PATIENCE_S
-    while b"state UP" not in subprocess.check_output(["ip", "link", "show", "eth0"]):
-        assert time.monotonic() < ends, "eth0 has no carrier"
-        time.sleep(0.02)
 
 
 @pytest.mark.parametrize(
@@ -39,7 +29,6 @@ def test_only_what_may_cost_routes_is_a_reason(host: str, command: str, reason: 
     """Changes of the host's network cause a check of all routes. Pods that start and end do not."""
     # Otherwise the kernel reports a link-local address one or two seconds later.
     set_sysctl(host, "net.ipv6.conf.eth0.disable_ipv6", "1")
-    within(host, wait_for_carrier)
 
     def look() -> str:
         with RouteEvents(protocol=87, own_port=1) as events:

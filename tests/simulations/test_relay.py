@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import select
 import socket
 from collections.abc import Iterator
 
 import pytest
 
 from simulations.testbeds.hosts.relay import Relay
+from support.patience import PATIENCE_S
 
 
 def split(endpoint: str) -> tuple[str, int]:
@@ -23,13 +25,13 @@ class Party:
         self.bind, self.advertise = (split(endpoint) for endpoint in relay.place(name)[:2])
         self.datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.datagrams.bind(self.bind)
-        self.datagrams.settimeout(0.2)
+        self.datagrams.settimeout(PATIENCE_S)
         self.listener = socket.create_server(self.bind)
-        self.listener.settimeout(2)
+        self.listener.settimeout(PATIENCE_S)
 
     def connect(self, other: Party) -> socket.socket:
         """Connects to the relay's address of another party."""
-        return socket.create_connection(other.advertise, timeout=2, source_address=(self.bind[0], 0))
+        return socket.create_connection(other.advertise, timeout=PATIENCE_S, source_address=(self.bind[0], 0))
 
     def close(self) -> None:
         """Closes the sockets."""
@@ -56,10 +58,14 @@ def parties(relay: Relay) -> Iterator[dict[str, Party]]:
 def reaches(source: Party, target: Party) -> bool:
     """Whether a datagram arrives."""
     source.datagrams.sendto(b"ping", target.advertise)
-    try:
-        return target.datagrams.recvfrom(100)[0] == b"ping"
-    except TimeoutError:
-        return False
+    return target.datagrams.recvfrom(100)[0] == b"ping"
+
+
+def is_dropped(relay: Relay, source: Party, target: Party) -> bool:
+    """Whether a datagram is missing after the relay has handled it."""
+    source.datagrams.sendto(b"lost", target.advertise)
+    relay.heal("b")  # b is never cut off. The relay reads its sockets before it answers
+    return not select.select([target.datagrams], [], [], 0)[0]
 
 
 def test_datagrams_arrive_from_the_senders_stand_in(parties: dict[str, Party]) -> None:
@@ -69,24 +75,22 @@ def test_datagrams_arrive_from_the_senders_stand_in(parties: dict[str, Party]) -
     assert parties["b"].datagrams.recvfrom(100) == (b"hello", parties["a"].advertise)
 
 
-@pytest.mark.slow
 def test_cut_drops_datagrams_of_one_party_only(relay: Relay, parties: dict[str, Party]) -> None:
     """No datagram reaches or leaves the party that is cut off. The others are not affected."""
     a, b, c = parties["a"], parties["b"], parties["c"]
     relay.cut("c")
 
-    assert (reaches(a, b), reaches(a, c), reaches(c, a)) == (True, False, False)
+    assert (reaches(a, b), is_dropped(relay, a, c), is_dropped(relay, c, a)) == (True, True, True)
 
 
-@pytest.mark.slow
 def test_heal_lets_datagrams_pass_again(relay: Relay, parties: dict[str, Party]) -> None:
     """After `heal`, datagrams pass in both directions."""
     a, c = parties["a"], parties["c"]
     relay.cut("c")
-    dropped = reaches(a, c)
+    dropped = is_dropped(relay, a, c)
     relay.heal("c")
 
-    assert (dropped, reaches(a, c), reaches(c, a)) == (False, True, True)
+    assert (dropped, reaches(a, c), reaches(c, a)) == (True, True, True)
 
 
 def test_streams_carry_bytes_both_ways_and_their_end(parties: dict[str, Party]) -> None:
@@ -119,7 +123,7 @@ def test_cut_breaks_connections_in_both_directions(relay: Relay, parties: dict[s
         relay.cut("c")
         ends = []
         for end in (to_c, at_c, to_a, at_a):
-            end.settimeout(2)
+            end.settimeout(PATIENCE_S)
             try:
                 ends.append(end.recv(1))
             except ConnectionError:
@@ -132,7 +136,7 @@ def test_no_new_connection_passes_a_cut(relay: Relay, parties: dict[str, Party])
     """The connection ends without data, and the party never sees it."""
     a, c = parties["a"], parties["c"]
     relay.cut("c")
-    c.listener.settimeout(0.1)
+    c.listener.setblocking(False)
     with a.connect(c) as near:
         try:
             got = near.recv(1)
@@ -140,7 +144,7 @@ def test_no_new_connection_passes_a_cut(relay: Relay, parties: dict[str, Party])
             got = b""
 
     assert got == b""
-    with pytest.raises(TimeoutError):
+    with pytest.raises(BlockingIOError):
         c.listener.accept()
 
 

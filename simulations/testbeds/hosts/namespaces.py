@@ -278,7 +278,7 @@ def _ping(target: str, timeout_s: float) -> float | None:
     with socket.socket(family, socket.SOCK_RAW, protocol) as raw:
         raw.settimeout(0.25)
         for sequence in count():
-            if time.monotonic() - started > timeout_s:
+            if sequence and time.monotonic() - started > timeout_s:
                 return None
             try:
                 raw.sendto(_echo_request(identifier, sequence, v6=v6), (target, 0))

@@ -6,6 +6,7 @@ Host number N of segment S has 172.30.S.N and fd30:S::N; the router is the last 
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 from pyroute2 import IPRoute
@@ -16,6 +17,7 @@ from simulations.testbeds.hosts.place import GOSSIP_PORT, Place, within
 UPLINK = "eth0"
 """A host's interface on its segment."""
 _ROUTER = 254
+_CARRIER_S = 60.0
 
 
 class Segments(Lab):
@@ -44,6 +46,8 @@ class Segments(Lab):
         veth(self.switch, port_of(name), host, UPLINK)
         within(self.switch, lambda: _plug(port_of(name), _bridge(segment)))
         within(host, lambda: _build_host(segment, number))
+        within(host, lambda: _wait_for_carrier(UPLINK))
+        within(self.switch, lambda: _wait_for_carrier(port_of(name), _bridge(segment)))
         address = f"172.30.{segment}.{number}" if family == 4 else f"[fd30:{segment}::{number}]"  # noqa: PLR2004 - a family
         endpoint = f"{address}:{GOSSIP_PORT}"
         self._places[name] = Place(endpoint, endpoint, host)
@@ -85,6 +89,17 @@ def _build_host(segment: int, number: int) -> None:
         route.link("set", index=index, state="up")
         route.route("add", dst="default", gateway=f"172.30.{segment}.{_ROUTER}")
         route.route("add", dst="default", gateway=f"fd30:{segment}::{_ROUTER}", family=10)
+
+
+def _wait_for_carrier(*devices: str) -> None:
+    """The kernel reports the carrier of a new device up to a second late, and drops packets until then."""
+    deadline = time.monotonic() + _CARRIER_S
+    with IPRoute() as route:
+        for device in devices:
+            while route.link("get", ifname=device)[0].get("operstate") not in {"UP", "UNKNOWN"}:
+                if time.monotonic() > deadline:
+                    raise TimeoutError(f"{device} has no carrier")
+                time.sleep(0.01)
 
 
 def _address(route: IPRoute, index: int, segment: int, number: int) -> None:

@@ -23,6 +23,7 @@ from simulations.testbeds.hosts.namespaces import processes_in, why_unavailable
 from simulations.testbeds.hosts.play import play
 from simulations.testbeds.hosts.stage import HostStage, Setting
 from support.namespaces import namespaces_of
+from support.patience import PATIENCE_S
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
 
@@ -42,8 +43,8 @@ def left(pid: int) -> list[str]:
 
 
 def wait(holds: Callable[[], object]) -> None:
-    """Waits until a condition holds, at most 20 seconds."""
-    deadline = time.monotonic() + 20
+    """Waits until a condition holds."""
+    deadline = time.monotonic() + PATIENCE_S
     while not holds():
         assert time.monotonic() < deadline
         time.sleep(0.05)
@@ -153,7 +154,7 @@ class TestRoot:
             with playing() as (interrupted, daemons):
                 assert left(killed.pid) == []
                 interrupted.send_signal(signal.SIGINT)
-                interrupted.wait(10)
+                interrupted.wait(PATIENCE_S)
 
         assert len(before) == 4  # a switch, two hosts and a directory
         assert left(interrupted.pid) == []

@@ -3,13 +3,15 @@
 import gc
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts.processes import Daemon
+from weaveipam.daemon.lazy_imports import lasting
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
 SEEDS_BY_DAY = 2
@@ -17,6 +19,8 @@ SEEDS_BY_DAY = 2
 
 settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("patient")
+
+Daemon.is_forked = True
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -32,6 +36,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         nightly = [item for item in items if item.get_closest_marker("nightly")]
         config.hook.pytest_deselected(items=nightly)
         items[:] = [item for item in items if not item.get_closest_marker("nightly")]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Hide the collected tests from the garbage collector, whose pauses would break short time limits."""
+    with lasting():
+        return (yield)
 
 
 def _number_of_seed(item: pytest.Function) -> int:

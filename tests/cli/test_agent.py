@@ -1,4 +1,4 @@
-"""Real daemons as processes, with the real command line."""
+"""Real daemons with the real command line. Each has a new interpreter, as those of users have."""
 
 from __future__ import annotations
 
@@ -23,6 +23,8 @@ from typing import Any
 import pytest
 
 from cni.install import program_path
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.ports import free_port
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError, RefusedError
@@ -86,14 +88,11 @@ class Agent:
             self.process.wait()
 
     def wait(self, holds: Callable[[], bool]) -> None:
-        """
-        Repeats a command until its result is right.
-
-        Each attempt starts a program, so there is no pause.
-        """
+        """Waits until a condition is true."""
         deadline = time.monotonic() + PATIENCE_S
         while not holds():
             assert time.monotonic() < deadline, self.log()
+            time.sleep(0.05)
 
     def fails(self, *more: str) -> tuple[int, str]:
         """Exit status and standard error of a start that must fail."""
@@ -110,10 +109,7 @@ class Agent:
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Runs a command with the socket of this daemon."""
-        command = [sys.executable, "-m", "weaveipam", "--socket", str(self.socket), *arguments]
-        return subprocess.run(
-            command, cwd=HOME, capture_output=True, text=True, check=False, timeout=PATIENCE_S
-        )
+        return forks.run("--socket", self.socket, *arguments)
 
     def ask(self, *arguments: str) -> Any:
         """The document of a command that must succeed."""
@@ -467,8 +463,7 @@ def test_an_empty_token_is_replaced(agent: Agent) -> None:
     """A power cut can empty the file."""
     agent.data.mkdir()
     (agent.data / "http.token").touch()
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     agent.start("--http", f"127.0.0.1:{port}")
 
     assert len((agent.data / "http.token").read_text()) > 40
@@ -495,8 +490,7 @@ def test_a_spool_that_is_no_directory_is_named(agent: Agent) -> None:
 
 def test_commands_reach_a_daemon_on_another_host(agent: Agent) -> None:
     """They use its HTTP port, with a token from a file or the environment."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     agent.start("--http", f"127.0.0.1:{port}")
     file = agent.data / "http.token"
 
@@ -514,8 +508,7 @@ def test_commands_reach_a_daemon_on_another_host(agent: Agent) -> None:
 
 def test_tcp_needs_the_token_of_the_data_directory(agent: Agent) -> None:
     """With --http-public, health needs none."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     agent.start("--http", f"127.0.0.1:{port}", "--http-public")
     token = (agent.data / "http.token").read_text().strip()
 
@@ -594,7 +587,7 @@ def test_three_daemons_form_a_cluster(init: str, tmp_path: Path) -> None:
     """They have one ring, and no address is allocated twice."""
     names = ("a", "b", "c")
     agents = [Agent(tmp_path / name) for name in names]
-    endpoints = [f"127.0.0.1:{port}" for port in _free_ports(len(names))]
+    endpoints = [f"127.0.0.1:{free_port()}" for _ in names]
     try:
         for made, name, bind in zip(agents, names, endpoints, strict=True):
             made.directory.mkdir()
@@ -618,7 +611,7 @@ def test_three_daemons_form_a_cluster(init: str, tmp_path: Path) -> None:
 def test_check_lists_problems(tmp_path: Path) -> None:
     """Without problems the exit status is 0. A missing daemon is named, and the status is 4."""
     first, second = (Agent(tmp_path / name) for name in "ab")
-    ports = _free_ports(2)
+    ports = free_port(), free_port()
     try:
         for made, name, port, other in ((first, "a", ports[0], ports[1]), (second, "b", ports[1], ports[0])):
             made.directory.mkdir()
@@ -639,12 +632,3 @@ def test_check_lists_problems(tmp_path: Path) -> None:
     finally:
         first.kill()
         second.kill()
-
-
-def _free_ports(count: int) -> list[int]:
-    """Ports that were free a moment ago."""
-    servers = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [item.getsockname()[1] for item in servers]
-    for server in servers:
-        server.close()
-    return ports

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-HOME = Path(__file__).parents[2]
+from simulations.testbeds.hosts import forks
 
 pytestmark = pytest.mark.slow
 
@@ -18,15 +16,8 @@ def complete(socket: Path, *words: str) -> list[str]:
     """The completions of the last word in bash."""
     line = ["weaveipam", "--socket", str(socket), *words]
     environ = {"COMP_WORDS": " ".join(line), "COMP_CWORD": str(len(line) - 1)}
-    ran = subprocess.run(
-        [sys.executable, "-m", "weaveipam"],
-        cwd=HOME,
-        env={**os.environ, **environ, "_WEAVEIPAM_COMPLETE": "bash_complete"},
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    assert ran.stderr == ""
+    ran = forks.run(environ={**os.environ, **environ, "_WEAVEIPAM_COMPLETE": "bash_complete"})
+    assert (ran.returncode, ran.stderr) == (0, "")
     return [word.removeprefix("plain,") for word in ran.stdout.split()]
 
 

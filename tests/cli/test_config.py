@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-HOME = Path(__file__).parents[2]
+from simulations.testbeds.hosts import forks
+
 POOL = '[[pool]]\nname = "p"\nranges = ["10.32.0.0/24"]\n'
 
 pytestmark = pytest.mark.slow
@@ -25,11 +25,9 @@ class Agent:
         self.file.write_text(self.content())
         self.socket = home / "api.sock"
         environ = {**os.environ, "WEAVEIPAM_PRESET": "test", "WEAVEIPAM_DATA_DIR": str(home / "data")}
-        command = [sys.executable, "-m", "weaveipam", "agent", "--config", str(self.file)]
-        with (home / "log").open("wb") as log:
-            self.process = subprocess.Popen(
-                [*command, "--socket", str(self.socket)], cwd=HOME, stderr=log, env=environ
-            )
+        self.process = forks.start(
+            ["agent", "--config", self.file, "--socket", self.socket], home / "log", environ
+        )
 
     def content(self, more: str = "") -> str:
         """The content of its file."""
@@ -37,8 +35,7 @@ class Agent:
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Runs a command with the socket of this daemon."""
-        command = [sys.executable, "-m", "weaveipam", "--socket", str(self.socket), *words]
-        return subprocess.run(command, cwd=HOME, capture_output=True, text=True, check=False)
+        return forks.run("--socket", str(self.socket), *words)
 
 
 @pytest.fixture
@@ -46,9 +43,8 @@ def agent(tmp_path: Path) -> Iterator[Agent]:
     """A running daemon."""
     made = Agent(tmp_path)
     try:
-        for _ in range(100):
-            if made.run("allocate", "--key", "first").returncode == 0:
-                break
+        made.run("status", "--wait").check_returncode()
+        made.run("allocate", "--key", "first").check_returncode()
         yield made
     finally:
         made.process.kill()

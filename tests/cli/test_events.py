@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.hosts import forks
+
 HOME = Path(__file__).parents[2]
 
 pytestmark = pytest.mark.slow
@@ -22,9 +24,9 @@ def command(place: Path, *arguments: str) -> list[str]:
 
 def run(place: Path, *arguments: str) -> str:
     """What a command prints."""
-    return subprocess.run(
-        command(place, *arguments), cwd=HOME, capture_output=True, text=True, timeout=60, check=True
-    ).stdout
+    ran = forks.run("--socket", place, *arguments)
+    ran.check_returncode()
+    return ran.stdout
 
 
 @pytest.fixture

@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-HOME = Path(__file__).parents[2]
+from simulations.testbeds.hosts import forks
 
 pytestmark = pytest.mark.slow
 
 
 def run(socket: Path, *words: str) -> tuple[int, Any, str]:
     """Exit status, answer and standard error of a command."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(socket), "-o", "json", *words]
-    ran = subprocess.run(command, cwd=HOME, capture_output=True, text=True, check=False)
+    ran = forks.run("--socket", str(socket), "-o", "json", *words)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import ipaddress
 import json
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-HOME = Path(__file__).parents[2]
+from simulations.testbeds.hosts import forks
 
 pytestmark = pytest.mark.slow
 
 
 def run(socket: Path, *words: str, typed: str = "") -> tuple[int, Any, str]:
     """Exit status, answer and standard error of a command."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(socket), "-o", "json", *words]
-    ran = subprocess.run(command, cwd=HOME, input=typed, capture_output=True, text=True, check=False)
+    ran = forks.run("--socket", str(socket), "-o", "json", *words, typed=typed)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,9 +11,10 @@ from typing import Any
 import pytest
 
 from cni.install import program_path
+from simulations.testbeds.hosts import forks
+from support.lone_daemon import lone_daemon
 from weaveipam.errors import ConfigError
 
-HOME = Path(__file__).parents[2]
 MARK = b"\xef\xbb\xbf"
 CONFIG = """# node a, Zürich
 name = "node-a"
@@ -34,25 +34,14 @@ pytestmark = pytest.mark.slow
 def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The directory of a daemon with pools p (10.32.0.0/24) and tiny (10.33.0.0/28)."""
     directory = tmp_path_factory.mktemp("daemon")
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(directory / "api.sock"), "agent"]
-    command += ["--name", "n1", "--preset", "test", "--bind", "127.0.0.1:0", "--data-dir", str(directory)]
-    command += ["--pool", "p=10.32.0.0/24,fd00::/64", "--pool", "tiny=10.33.0.0/28"]
-    with (directory / "log").open("wb") as log:
-        process = subprocess.Popen(command, cwd=HOME, stderr=log)
-    try:
-        for _ in range(100):
-            if run(directory, "claim", "--key", "first", "10.32.0.200").returncode == 0:
-                break
+    with lone_daemon(directory, "p=10.32.0.0/24,fd00::/64", "tiny=10.33.0.0/28"):
+        run(directory, "claim", "--key", "first", "10.32.0.200").check_returncode()
         yield directory
-    finally:
-        process.kill()
-        process.wait()
 
 
 def run(place: Path, *words: str | Path) -> subprocess.CompletedProcess[str]:
     """Runs a command with that daemon."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", place / "api.sock", "-o", "json", *words]
-    return subprocess.run(command, cwd=HOME, capture_output=True, text=True, check=False)
+    return forks.run("--socket", place / "api.sock", "-o", "json", *words)
 
 
 def allocated(place: Path, key: str) -> list[str]:

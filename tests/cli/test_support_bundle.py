@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.ports import free_port
 from weaveipam.core.protocol.keyring import Key, format_keyring
-from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.sockets import listen_tcp
 
 SHOWN = (
     ("status",),
@@ -45,8 +45,7 @@ def run(*arguments: str | Path, status: int = 0, **variables: str) -> str:
     """The standard output of a command, or its standard error if it fails."""
     environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
     environ |= variables
-    command = [sys.executable, "-m", "weaveipam", *map(str, arguments)]
-    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False, timeout=60)
+    done = forks.run(*arguments, environ=environ)
     assert done.returncode == status, done.stderr
     return done.stderr if status else done.stdout
 
@@ -72,8 +71,7 @@ def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     home = tmp_path_factory.mktemp("host")
     (home / "keys").write_text(format_keyring([KEY]))
     (home / "keys").chmod(0o600)
-    with listen_tcp(Endpoint("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     plan = DaemonPlan(
         name="n1",
         directory=home,

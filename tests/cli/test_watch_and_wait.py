@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from weaveipam.cli.common import Failure
 from weaveipam.cli.watch_and_wait import repeat_until
 
@@ -23,7 +24,7 @@ def command(place: Path, *arguments: str) -> list[str]:
 
 def run(place: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Runs a command that ends."""
-    return subprocess.run(command(place, *arguments), cwd=HOME, capture_output=True, text=True, check=False)
+    return forks.run("--socket", place, *arguments)
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from pathlib import Path
 import click
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.processes import Daemon
 from weaveipam.cli.common import Failure
@@ -34,9 +35,8 @@ def start(at: Daemon, *arguments: str) -> subprocess.Popen[str]:
 
 def run(at: Daemon, *arguments: str) -> tuple[int, str]:
     """The exit status of a command, and all that it has printed."""
-    with start(at, *arguments) as command:
-        printed = "".join(command.communicate())
-    return command.returncode, printed
+    ran = forks.run("--socket", at.socket, *arguments)
+    return ran.returncode, ran.stdout + ran.stderr
 
 
 def read_until(command: subprocess.Popen[str], words: str) -> str:

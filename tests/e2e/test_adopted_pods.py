@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from itertools import permutations
 from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import within
@@ -106,8 +106,7 @@ def test_old_and_new_pods_reach_each_other(cluster: RoutedCluster, tmp_path: Pat
     for routes in cluster.routes.values():
         routes.start()
     for daemon in cluster.daemons.values():
-        program = [sys.executable, "-m", "weaveipam", "--socket", str(daemon.socket)]
-        subprocess.run([*program, "import", "calico", str(source)], check=True)
+        forks.run("--socket", daemon.socket, "import", "calico", source).check_returncode()
 
     assert [] == unreached(places)
     for host in OLD:

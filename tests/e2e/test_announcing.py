@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -12,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.announcing import OTHER_PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
@@ -47,9 +46,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnnouncingClus
 def command(cluster: AnnouncingCluster, name: str, *words: str) -> str:
     """The output of a command on a node."""
     daemon = cluster.daemons[name]
-    line = [sys.executable, "-m", "weaveipam", "--socket", str(daemon.socket), *words]
-    run = partial(subprocess.run, line, check=True, capture_output=True, text=True)
-    return str(within(daemon.plan.place.namespace, run).stdout)
+    ran = within(daemon.plan.place.namespace, lambda: forks.run("--socket", daemon.socket, *words))
+    ran.check_returncode()
+    return ran.stdout
 
 
 def settled(cluster: AnnouncingCluster, address: str, names: tuple[str, ...] = NAMES) -> str:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 
 pytestmark = pytest.mark.slow
@@ -16,8 +16,7 @@ pytestmark = pytest.mark.slow
 
 def run(cluster: Cluster, node: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Runs a command on the host of a daemon."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(cluster.daemons[node].socket), *arguments]
-    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    return forks.run("--socket", str(cluster.daemons[node].socket), *arguments)
 
 
 def ask(cluster: Cluster, node: str, *arguments: str) -> Any:

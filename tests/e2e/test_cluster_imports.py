@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.conflist import Attachment, addresses_of, call_plugin
 from support.cluster_objects import (
@@ -118,15 +118,8 @@ def imported(
     cluster: Cluster, name: str, *words: str, said: str = "", **environ: str
 ) -> tuple[int, Any, str]:
     """The exit status, JSON output and standard error of an import at a daemon."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(cluster.daemons[name].socket), "-o", "json"]
-    ran = subprocess.run(
-        [*command, "import", *words],
-        input=said,
-        capture_output=True,
-        text=True,
-        check=False,
-        env={**os.environ, **environ},
-    )
+    options = "--socket", str(cluster.daemons[name].socket), "-o", "json"
+    ran = forks.run(*options, "import", *words, typed=said, environ=os.environ | environ)
     return ran.returncode, json.loads(ran.stdout or "null"), ran.stderr
 
 

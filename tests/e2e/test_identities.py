@@ -5,23 +5,19 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.processes import Daemon
-
-HOME = Path(__file__).parents[2]
 
 pytestmark = pytest.mark.slow
 
 
 def run(at: Daemon, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Runs a weaveipam command for a daemon."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(at.socket), *arguments]
-    return subprocess.run(command, cwd=HOME, capture_output=True, text=True, check=False, timeout=90)
+    return forks.run("--socket", str(at.socket), *arguments)
 
 
 def test_a_daemon_is_removed_that_died_just_now(trio: Cluster) -> None:

@@ -24,6 +24,7 @@ import pytest
 
 from cni.install import program_path
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
 from weaveipam.client.blocking import Client as ApiClient
 from weaveipam.controller.nodes.bindings import NAME as BINDINGS
@@ -64,7 +65,7 @@ class Stage:
     def __init__(self, folder: Path, server: ApiServer) -> None:
         self._folder = folder
         self._access = from_kubeconfig([server.kubeconfig])
-        self._running: dict[str, subprocess.Popen[bytes]] = {}
+        self._running: dict[str, forks.Forked] = {}
         port = self._access.server.rpartition(":")[2]
         self._of_pod = {**os.environ, "KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
 
@@ -89,11 +90,10 @@ class Stage:
         """Start a daemon."""
         place = self._folder / name
         place.mkdir(exist_ok=True)
-        command = ["weaveipam", "agent", "--kubernetes", f"--name={name}", f"--bind={NODES[name]}:6783"]
+        command = ["agent", "--kubernetes", f"--name={name}", f"--bind={NODES[name]}:6783"]
         command += [f"--data-dir={place}/data", f"--socket={place}/api.sock", "--pool=pods=10.32.0.0/16"]
-        with (place / "log").open("ab") as log:
-            command = [sys.executable, "-m", *command, "--preset=test", "--log-format=json"]
-            self._running[name] = subprocess.Popen(command, stderr=log, env=self._of_pod)
+        command += ["--preset=test", "--log-format=json"]
+        self._running[name] = forks.start(command, place / "log", self._of_pod)
 
     def kill(self, name: str) -> None:
         """Kill a process, as `kill -9` does."""
@@ -149,17 +149,15 @@ class Stage:
 
     def status(self, name: str) -> dict[str, Any]:
         """The output of `weaveipam status`, or "" if the daemon does not answer."""
-        command = ["weaveipam", "--socket", str(self._folder / name / "api.sock"), "status", "-o", "json"]
-        told = subprocess.run([sys.executable, "-m", *command], capture_output=True, check=False).stdout
+        told = forks.run("--socket", self._folder / name / "api.sock", "status", "-o", "json").stdout
         return json.loads(told) if told else {}
 
     def control(self, name: str, kubeconfig: Path) -> None:
         """Start the controller beside a daemon."""
-        command = [sys.executable, "-m", "weaveipam", "controller", "--log-format=json", "--grace=2s"]
+        command = ["controller", "--log-format=json", "--grace=2s"]
         command += [f"--socket={self._folder / name}/api.sock", f"--namespace={NAMESPACE}"]
         environ = {**os.environ, "KUBECONFIG": str(kubeconfig)}
-        with (self._folder / "controller.log").open("ab") as log:
-            self._running["controller"] = subprocess.Popen(command, stderr=log, env=environ)
+        self._running["controller"] = forks.start(command, self._folder / "controller.log", environ)
 
     def wait_bound(self, cluster: str) -> None:
         """Wait until the controller knows the Node of each daemon in a cluster."""
@@ -175,9 +173,8 @@ class Stage:
 
     def run(self, name: str, *command: str) -> None:
         """Run a weaveipam command for a daemon. It must succeed."""
-        socket = str(self._folder / name / "api.sock")
-        words = [sys.executable, "-m", "weaveipam", "--socket", socket, *command]
-        subprocess.run(words, check=True, env=self._of_pod)
+        ran = forks.run("--socket", self._folder / name / "api.sock", *command, environ=self._of_pod)
+        assert 0 == ran.returncode, ran.stderr
 
     def shared_key(self) -> str:
         """The id of the only key in the Secret."""

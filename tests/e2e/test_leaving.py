@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.processes import Daemon
 from support.patience import PATIENCE_S
@@ -26,9 +27,7 @@ def command(daemon: Daemon, *arguments: str) -> list[str]:
 
 def run(daemon: Daemon, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Runs a weaveipam command for a daemon."""
-    return subprocess.run(
-        command(daemon, *arguments), capture_output=True, text=True, timeout=60, check=False
-    )
+    return forks.run(*arguments, "--socket", daemon.socket)
 
 
 def held(cluster: Cluster, *names: str) -> dict[str, Any]:

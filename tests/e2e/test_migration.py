@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,6 +10,7 @@ from typing import Any
 import pytest
 
 from simulations.demo import install_cni, why_no_namespaces
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import CNI_NETWORK, Cluster, plan_cluster
 from simulations.testbeds.hosts.conflist import (
     DEBIAN_PLUGINS,
@@ -30,8 +29,7 @@ pytestmark = pytest.mark.slow
 
 def weaveipam(cluster: Cluster, name: str, *words: str) -> tuple[int, dict[str, Any], str]:
     """The exit status, JSON output and standard error of a command for a daemon."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(cluster.daemons[name].socket), "-o", "json"]
-    ran = subprocess.run([*command, *words], capture_output=True, text=True, check=False)
+    ran = forks.run("--socket", str(cluster.daemons[name].socket), "-o", "json", *words)
     return ran.returncode, json.loads(ran.stdout), ran.stderr
 
 

@@ -16,6 +16,7 @@ import grpc
 import pytest
 import yaml
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from support.management import Kubectl, until
@@ -48,8 +49,8 @@ def command(daemon: Daemon, *words: str) -> list[str]:
 @contextmanager
 def beside(daemon: Daemon, *words: str, **environ: str) -> Iterator[None]:
     """Runs a command in the background."""
-    with (daemon.plan.directory / f"{words[0]}.log").open("wb") as log:
-        process = subprocess.Popen(command(daemon, *words), env=os.environ | environ, stderr=log)
+    log = daemon.plan.directory / f"{words[0]}.log"
+    process = forks.start([*words, f"--socket={daemon.socket}"], log, os.environ | environ)
     try:
         yield
     finally:

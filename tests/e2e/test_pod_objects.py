@@ -24,6 +24,7 @@ import pytest
 from cni.install import program_path
 from cni.traces import RESULTS
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.installation import (
     NAMESPACE,
     claims_definition,
@@ -69,7 +70,7 @@ class Host:
         self.name = name
         self._folder = folder
         self._access = from_kubeconfig([server.kubeconfig])
-        self._daemon: subprocess.Popen[bytes] | None = None
+        self._daemon: forks.Forked | None = None
         self.socket = folder / "api.sock"
 
     def administer(self, act: Callable[[Client], Awaitable[Any]]) -> Any:
@@ -98,12 +99,11 @@ class Host:
         """Start the daemon, and wait until it is ready."""
         port = self._access.server.rpartition(":")[2]
         environ = {**os.environ, "KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
-        command = ["weaveipam", "agent", "--kubernetes", f"--name={self.name}"]
+        command = ["agent", "--kubernetes", f"--name={self.name}"]
         command += [f"--data-dir={self._folder}/data", f"--socket={self.socket}", "--pool=pods=10.32.0.0/16"]
         command += [f"--bind={ADDRESSES[self.name]}:6783", *options]
-        with (self._folder / "log").open("ab") as log:
-            command = [sys.executable, "-m", *command, "--preset=test", "--log-format=json"]
-            self._daemon = subprocess.Popen(command, stderr=log, env=environ)
+        command += ["--preset=test", "--log-format=json"]
+        self._daemon = forks.start(command, self._folder / "log", environ)
         self.wait(self._is_ready)
 
     def _is_ready(self) -> bool:
@@ -120,8 +120,7 @@ class Host:
 
     def command(self, *words: str) -> bool:
         """Run a command of weaveipam. Returns whether it succeeded."""
-        command = [sys.executable, "-m", "weaveipam", "--socket", str(self.socket), *words]
-        return 0 == subprocess.run(command, check=False).returncode
+        return 0 == forks.run("--socket", self.socket, *words).returncode
 
     def wait(self, holds: Callable[[], Any]) -> None:
         """Wait until a condition is true."""
@@ -199,8 +198,7 @@ class Host:
 
     def problems(self, *options: str) -> dict[str, str]:
         """The problems that `weaveipam check` finds, by kind."""
-        command = [sys.executable, "-m", "weaveipam", "--socket", str(self.socket), "check", "-o", "json"]
-        said = subprocess.run([*command, *options], stdout=subprocess.PIPE, check=False).stdout
+        said = forks.run("--socket", self.socket, "check", "-o", "json", *options).stdout
         return {problem["kind"]: problem["detail"] for problem in json.loads(said)}
 
 
@@ -347,10 +345,9 @@ def main(folder: Path) -> None:
             text = server.kubeconfig.read_text()
             account = source.administer(lambda client: install_controller(client, MANIFESTS, text))
             (folder / "controller").write_text(account)
-            command = [sys.executable, "-m", "weaveipam", "controller", f"--namespace={NAMESPACE}"]
+            command = ["controller", f"--namespace={NAMESPACE}", f"--socket={source.socket}"]
             environ = {**os.environ, "KUBECONFIG": str(folder / "controller")}
-            with (folder / "controller.log").open("ab") as log:
-                process = subprocess.Popen([*command, f"--socket={source.socket}"], env=environ, stderr=log)
+            process = forks.start(command, folder / "controller.log", environ)
             yield
             process.terminate()
             process.wait()

@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -15,12 +14,12 @@ from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
 from weaveipam.core.protocol.keyring import Key
 
-HOME = Path(__file__).parents[2]
 POD = '[[pool]]\nname = "pods"\nranges = ["10.32.0.0/24"]\n'
 MORE = '[[pool]]\nname = "more"\nranges = ["10.33.0.0/24"]\n'
 LAST = '[[pool]]\nname = "last"\nranges = ["fd00::/64"]\n'
@@ -48,8 +47,7 @@ def cluster(program: Path, relay: Relay, tmp_path: Path, file: Path) -> Iterator
 
 def cli(at: Daemon, *words: str) -> subprocess.CompletedProcess[str]:
     """Runs a command for a daemon."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(at.socket), *words]
-    return subprocess.run(command, cwd=HOME, capture_output=True, text=True, check=False, timeout=60)
+    return forks.run("--socket", str(at.socket), *words)
 
 
 def hang_up(daemons: list[Daemon]) -> None:

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import subprocess
-import sys
-from pathlib import Path
 from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
 
-HOME = Path(__file__).parents[2]
 USABLE = 253
 """The number of usable addresses in the pool."""
 
@@ -22,10 +20,7 @@ pytestmark = pytest.mark.slow
 
 def remove(at: Daemon, *arguments: str, typed: str = "") -> subprocess.CompletedProcess[str]:
     """Runs `weaveipam peer remove` for a daemon."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(at.socket), "peer", "remove", *arguments]
-    return subprocess.run(
-        command, cwd=HOME, input=typed, capture_output=True, text=True, check=False, timeout=60
-    )
+    return forks.run("--socket", str(at.socket), "peer", "remove", *arguments, typed=typed)
 
 
 def owners(at: Daemon) -> set[str]:

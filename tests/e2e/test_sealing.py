@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import subprocess
-import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -14,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_host
@@ -55,9 +54,8 @@ def start(start_daemon: Callable[[DaemonPlan], Daemon], tmp_path: Path) -> Start
 
 def cli(daemon: Daemon, *words: str, said: str = "") -> Any:
     """The JSON output of a `keyring` command for a daemon."""
-    command = [sys.executable, "-m", "weaveipam", "keyring", *words, "-o", "json"]
     environ = {**os.environ, "WEAVEIPAM_SOCKET": str(daemon.socket)}
-    ran = subprocess.run(command, input=said, capture_output=True, text=True, env=environ, check=False)
+    ran = forks.run("keyring", *words, "-o", "json", typed=said, environ=environ)
     assert 0 == ran.returncode, ran.stderr
     return json.loads(ran.stdout)
 
@@ -132,10 +130,9 @@ def test_check_notices_a_missing_key(start: Start, line: str) -> None:
     daemons = [start("a", line), start("b", line)]
     for daemon in daemons:
         daemon.wait_ready()
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(daemons[0].socket)]
 
-    ran = subprocess.run([*command, "check", "--wait"], capture_output=True, text=True, check=False)
-    refused = subprocess.run([*command, "keyring", "rotate"], capture_output=True, text=True, check=False)
+    ran = forks.run("--socket", daemons[0].socket, "check", "--wait")
+    refused = forks.run("--socket", daemons[0].socket, "keyring", "rotate")
 
     assert (0, "problems  none\n") == (ran.returncode, ran.stdout)
     assert (line == "plain") == ("accepts packets without a key" in ran.stderr)
@@ -147,9 +144,9 @@ def test_a_key_is_generated(start: Start) -> None:
     one = start("a", OLD.text)
     one.wait(lambda: bool(one.ask("GET", "/healthz")), "up")
     for count in (2, 3):
-        command = [sys.executable, "-m", "weaveipam", "keyring", "generate"]
-        made = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-        assert count == len(cli(one, "add", said=made))
+        made = forks.run("keyring", "generate")
+        made.check_returncode()
+        assert count == len(cli(one, "add", said=made.stdout))
 
 
 def test_a_key_ring_open_to_all_is_refused(start: Start, tmp_path: Path) -> None:

@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.hosts import forks
+from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Level
@@ -31,10 +33,8 @@ pytestmark = pytest.mark.slow
 def daemon(tmp_path: Path) -> Iterator[tuple[str, Callable[[], None]]]:
     """The socket of a running daemon with 254 addresses in pool p, and a function that stops it."""
     socket = tmp_path / "api.sock"
-    command = [sys.executable, "-m", "weaveipam", "agent", "--name", "n1", "--preset", "test"]
-    command += ["--bind", "127.0.0.1:0", "--data-dir", str(tmp_path / "data"), "--socket", str(socket)]
-    with (tmp_path / "log").open("wb") as log:
-        process = subprocess.Popen([*command, "--pool", "p=10.32.0.0/24"], stderr=log)
+    words = ["agent", "--name", "n1", "--preset", "test", "--bind", "127.0.0.1:0", "--pool", "p=10.32.0.0/24"]
+    process = forks.start([*words, "--data-dir", tmp_path / "data", "--socket", socket], tmp_path / "log")
 
     def end() -> None:
         process.kill()
@@ -46,7 +46,7 @@ def daemon(tmp_path: Path) -> Iterator[tuple[str, Callable[[], None]]]:
 
 def wait(holds: Callable[[], object]) -> None:
     """Waits until a condition is true."""
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + PATIENCE_S
     while not holds():
         assert time.monotonic() < deadline, "it never was"
         time.sleep(0.02)
@@ -83,8 +83,7 @@ def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> N
         "new": ["10.40.0.0/24"],
     }
     for name, options in pools.items():
-        command = ["weaveipam", "--socket", socket, "pool", "create", name, "--range", *options]
-        subprocess.run([sys.executable, "-m", *command], check=True, capture_output=True)
+        forks.run("--socket", socket, "pool", "create", name, "--range", *options).check_returncode()
 
     wait(lambda: answers.view is not None and [pool.name for pool in answers.view.pools] == ["new", "p"])
 
@@ -121,22 +120,7 @@ def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callab
     held = client.ask("GET", "/v1/allocations")
     assert [(allocation["key"], allocation["durable"]) for allocation in held] == [(key_of("n1", 4), True)]
 
-    subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "weaveipam",
-            "--socket",
-            daemon[0],
-            "pool",
-            "create",
-            "q",
-            "--range",
-            "10.40.0.0/24",
-        ],
-        check=True,
-        capture_output=True,
-    )
+    forks.run("--socket", daemon[0], "pool", "create", "q", "--range", "10.40.0.0/24").check_returncode()
     sources.want("n1", {4: "q"})
     wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.40.0."))
     sources.want("n1", {4: "p"})

@@ -16,15 +16,21 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar, TypeAlias
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.place import Place, within
 
-READY_TIMEOUT_S = 20.0
+WEAVEIPAM = (sys.executable, "-m", "weaveipam")
+"""The command that runs the program."""
+
+Process: TypeAlias = subprocess.Popen[bytes] | forks.Forked
+
+READY_TIMEOUT_S = 60.0
 """From the start of a process until `/readyz` says yes: start-up takes about one second on a slow machine."""
 
 _POLL_S = 0.05
@@ -124,7 +130,7 @@ class DaemonPlan:
             options["--keyring"] = str(self.keyring)
         if self.config is not None:
             options["--config"] = str(self.config)
-        command = [sys.executable, "-m", "weaveipam", "agent"]
+        command = [*WEAVEIPAM, "agent"]
         for option, value in options.items():
             command += [option, value]
         for endpoint in self.join:
@@ -137,13 +143,16 @@ class DaemonPlan:
 class Daemon(Closable):
     """One daemon; its process is ended by `close`, or at the end of a `with`."""
 
+    is_forked: ClassVar[bool] = False
+    """Whether its processes come from `forks`. Tests set this, and measurements must not."""
+
     def __init__(self, plan: DaemonPlan) -> None:
         self.plan = plan
         self.name = plan.name
         self.socket = plan.directory / "api.sock"
         self.cni_socket = plan.directory / "cni.sock"
         self.log = plan.directory / "agent.log"
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Process | None = None
 
     @property
     def pid(self) -> int | None:
@@ -165,20 +174,27 @@ class Daemon(Closable):
         """Starts the process and returns at once; its output is appended to the log."""
         assert self.pid is None, f"{self.name} runs already"
         self.plan.directory.mkdir(parents=True, exist_ok=True)
+        self._process = self.launch(self.plan.command(), self.log)
+
+    def launch(self, command: Sequence[str], log: Path) -> Process:
+        """Starts a command in the daemon's network namespace; its output is appended to a file."""
         environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
-        with self.log.open("ab") as log:
-            # A session of its own, so that we handle a Ctrl-C in the terminal, and stop the daemon cleanly.
-            self._process = within(
-                self.plan.place.namespace,
-                lambda: subprocess.Popen(
-                    self.plan.command(),
+
+        def start_here() -> Process:
+            if self.is_forked and tuple(command[: len(WEAVEIPAM)]) == WEAVEIPAM:
+                return forks.start(command[len(WEAVEIPAM) :], log, environ)
+            with log.open("ab") as output:
+                # A session of its own, so that we handle a Ctrl-C in the terminal, and stop it cleanly.
+                return subprocess.Popen(
+                    command,
                     env=environ,
                     stdin=subprocess.DEVNULL,
-                    stdout=log,
+                    stdout=output,
                     stderr=subprocess.STDOUT,
                     start_new_session=True,
-                ),
-            )
+                )
+
+        return within(self.plan.place.namespace, start_here)
 
     def ask(self, method: str, target: str, body: Mapping[str, Any] | None = None) -> Any:
         """The daemon's answer; raises the same errors as `http_request`."""

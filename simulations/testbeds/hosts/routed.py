@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 from itertools import count
 from pathlib import Path
@@ -17,8 +15,7 @@ from cni.conflists import PROGRAM
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, Attachment, ConflistRunner, addresses_of
-from simulations.testbeds.hosts.place import within
-from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.routing.state import read_state
 
@@ -41,17 +38,9 @@ class RoutesProcess(Closable):
     def __init__(self, daemon: Daemon, arguments: Sequence[str]) -> None:
         """Takes the daemon and further arguments; starts nothing yet."""
         self._daemon = daemon
-        self._command = [
-            sys.executable,
-            "-m",
-            "weaveipam",
-            "routes",
-            "--socket",
-            str(daemon.socket),
-            *arguments,
-        ]
+        self._command = [*WEAVEIPAM, "routes", "--socket", str(daemon.socket), *arguments]
         self.log = daemon.plan.directory / "routes.log"
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Process | None = None
 
     @property
     def pid(self) -> int | None:
@@ -61,19 +50,7 @@ class RoutesProcess(Closable):
     def start(self, prefix: Sequence[str] = ()) -> None:
         """Starts the process, through another program if a prefix is given, and returns at once."""
         assert self.pid is None, "it runs already"
-        environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
-        with self.log.open("ab") as log:
-            self._process = within(
-                self._daemon.plan.place.namespace,
-                lambda: subprocess.Popen(
-                    [*prefix, *self._command],
-                    env=environ,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=subprocess.STDOUT,
-                    start_new_session=True,
-                ),
-            )
+        self._process = self._daemon.launch([*prefix, *self._command], self.log)
 
     def kill(self) -> None:
         """`kill -9`, and waits until the process is gone."""

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import gzip
 import json
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
+from support.lone_daemon import lone_daemon
 from weaveipam.cli.imports.addresses import Outcome
 
 HOME = Path(__file__).parents[3]
@@ -24,30 +24,19 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def place(tmp_path: Path) -> Iterator[Path]:
     """The socket of a daemon with pools p (10.32.0.0/24) and q (fd00::/64, with a gateway)."""
-    socket = tmp_path / "api.sock"
     config = tmp_path / "config.toml"
     config.write_text(
         '[[pool]]\nname = "p"\nranges = ["10.32.0.0/24"]\n'
         '[[pool]]\nname = "q"\nranges = ["fd00::/64"]\ngateway = "fd00::1"\n'
     )
-    command = [sys.executable, "-m", "weaveipam", "agent", "--name", "n1", "--preset", "test"]
-    command += ["--bind", "127.0.0.1:0", "--data-dir", str(tmp_path / "data"), "--socket", str(socket)]
-    with (tmp_path / "log").open("wb") as log:
-        process = subprocess.Popen([*command, "--config", str(config)], cwd=HOME, stderr=log)
-    try:
-        for _ in range(100):
-            if run(socket, "claim", "--key", "first", TAKEN)[0] == 0:
-                break
-        yield socket
-    finally:
-        process.kill()
-        process.wait()
+    with lone_daemon(tmp_path, config=config) as daemon:
+        assert run(daemon.socket, "claim", "--key", "first", TAKEN)[0] == 0
+        yield daemon.socket
 
 
 def run(socket: Path, *words: str, said: str = "") -> tuple[int, Any, str]:
     """Exit status, answer and standard error of a command with this standard input."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(socket), "-o", "json", *words]
-    ran = subprocess.run(command, cwd=HOME, input=said, capture_output=True, text=True, check=False)
+    ran = forks.run("--socket", str(socket), "-o", "json", *words, typed=said)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 

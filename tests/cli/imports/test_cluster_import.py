@@ -7,14 +7,13 @@ tests/e2e/test_cluster_imports.py has an API server too.
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from support.cluster_objects import (
     Object,
     as_list,
@@ -28,15 +27,12 @@ from support.cluster_objects import (
 from weaveipam.cli.imports.addresses import Outcome
 from weaveipam.cli.imports.pod_pools import CREATED, EXISTS
 
-HOME = Path(__file__).parents[3]
-
 pytestmark = pytest.mark.slow
 
 
 def run(socket: Path, *words: str, said: str = "") -> tuple[int, Any, str]:
     """Exit status, answer and standard error of a command."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(socket), "-o", "json", *words]
-    ran = subprocess.run(command, cwd=HOME, input=said, capture_output=True, text=True, check=False)
+    ran = forks.run("--socket", str(socket), "-o", "json", *words, typed=said)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import pytest
 
 from simulations.bench.results import Row, Table, Taken
+from simulations.testbeds.hosts.processes import Daemon
 
 
 def _run_of(add_s: float, pace_s: float = 0.01) -> Taken:
@@ -45,3 +46,11 @@ def run_of() -> Callable[..., Taken]:
 def taken() -> Taken:
     """A run on a fast machine."""
     return _run_of(0.001)
+
+
+@pytest.fixture(autouse=True)
+def _new_interpreters() -> Iterator[None]:
+    """Daemons start as those of users do, because their time and memory are measured."""
+    Daemon.is_forked = False
+    yield
+    Daemon.is_forked = True

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import pytest
 
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.policies import POLICIES
+from simulations.testbeds.hosts.processes import Daemon
 
 NODES = 12
 
@@ -37,3 +40,11 @@ def selective() -> Fleet:
 def large_ring() -> Fleet:
     """A cluster with a thousand runs, whose owners are gone."""
     return fleet_of(runs_count=1000)
+
+
+@pytest.fixture(autouse=True)
+def _new_interpreters() -> Iterator[None]:
+    """Daemons start as those of users do, because their time and memory are measured."""
+    Daemon.is_forked = False
+    yield
+    Daemon.is_forked = True

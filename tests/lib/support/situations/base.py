@@ -12,7 +12,6 @@ import json
 import os
 import shlex
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -23,6 +22,7 @@ from typing import Any, Generic, Protocol, TypeVar
 import pytest
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.announcing import AnnouncingCluster
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import within
@@ -241,10 +241,8 @@ def client_reaches(address: str, *nodes: str) -> Callable[[AnnouncingCluster], N
 def check(cluster: Nodes, flags: Sequence[str] = ("--all",)) -> list[dict[str, Any]]:
     """The problems that `weaveipam check` prints on the first node."""
     daemon = next(iter(cluster.daemons.values()))
-    line = [sys.executable, "-m", "weaveipam", "--socket", str(daemon.socket), "check", *flags, "-o", "json"]
-    done = within(
-        daemon.plan.place.namespace, lambda: subprocess.run(line, check=False, capture_output=True, text=True)
-    )
+    words = "--socket", str(daemon.socket), "check", *flags, "-o", "json"
+    done = within(daemon.plan.place.namespace, lambda: forks.run(*words))
     assert done.stdout, done.stderr
     document = json.loads(done.stdout)
     problems: list[dict[str, Any]] = document["problems"] if "--network" in flags else document

@@ -1,0 +1,250 @@
+"""
+Runs the program `weaveipam` in processes that are forked from a server, which has imported it already.
+
+A daemon needs a second of processor time for its imports, and a command a third of that. Tests start
+thousands of them. A forked process has its own arguments, environment, directory and standard streams, and
+the network namespace of the calling thread. It has no new interpreter: variables such as `PYTHONHASHSEED` do
+not act on it, and its time to start and its memory say nothing about the real program.
+"""
+
+from __future__ import annotations
+
+import atexit
+import ctypes
+import gc
+import importlib
+import io
+import json
+import os
+import pkgutil
+import select
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import IO, Any, NoReturn
+
+import weaveipam
+from weaveipam.cli import main
+from weaveipam.daemon.lazy_imports import lean_imports
+from weaveipam.routing.lazy_imports import import_messages_only
+
+_NETWORK = Path("/proc/thread-self/ns/net")
+_REQUEST_BYTES_MAX = 1 << 20
+_REPORT_BYTES = 32
+
+_lock = threading.Lock()
+
+
+class Forked:
+    """A process of `weaveipam` in a session of its own. The methods are those of `subprocess.Popen`."""
+
+    def __init__(
+        self,
+        arguments: Sequence[str | Path],
+        streams: tuple[IO[Any], IO[Any], IO[Any]],
+        environ: Mapping[str, str] = os.environ,
+        directory: Path | None = None,
+    ) -> None:
+        """Starts the process, with these files as its standard input, output and error."""
+        self.args = ["weaveipam", *map(str, arguments)]
+        self.returncode: int | None = None
+        self._reading = threading.Lock()
+        self._reports, writing = os.pipe()
+        request = json.dumps([self.args, dict(environ), str(directory or Path.cwd())]).encode()
+        with _lock, _NETWORK.open("rb") as network, os.fdopen(writing, "wb") as reports:
+            socket.send_fds(_server(), [request], [file.fileno() for file in (reports, network, *streams)])
+        self.pid = self._read("pid")
+
+    def poll(self) -> int | None:
+        """The exit status, or None while the process runs."""
+        with self._reading:
+            if self.returncode is None and _is_readable(self._reports, 0):
+                self.returncode = self._read("status")
+                os.close(self._reports)
+        return self.returncode
+
+    def wait(self, timeout: float | None = None) -> int:
+        """
+        Waits until the process exits, and returns the exit status.
+
+        Raises:
+            subprocess.TimeoutExpired: it still runs after so many seconds.
+        """
+        if self.poll() is None:
+            _is_readable(self._reports, timeout)
+        status = self.poll()
+        if status is None:
+            raise subprocess.TimeoutExpired(self.args, timeout or 0)
+        return status
+
+    def send_signal(self, number: int, /) -> None:
+        """Sends a signal, unless the process has exited."""
+        if self.poll() is None:
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+    def terminate(self) -> None:
+        """Sends SIGTERM."""
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Sends SIGKILL."""
+        self.send_signal(signal.SIGKILL)
+
+    def _read(self, name: str) -> int:
+        report = json.loads(os.read(self._reports, _REPORT_BYTES) or "{}")
+        if name not in report:
+            raise ChildProcessError("the server that forks weaveipam has failed; see its standard error")
+        return int(report[name])
+
+
+def start(arguments: Sequence[str | Path], log: Path, environ: Mapping[str, str] = os.environ) -> Forked:
+    """Starts `weaveipam` without input. All its output is appended to a file."""
+    with Path(os.devnull).open("rb") as nothing, log.open("ab") as output:
+        return Forked(arguments, (nothing, output, output), environ)
+
+
+def run(
+    *arguments: str | Path,
+    typed: str = "",
+    environ: Mapping[str, str] = os.environ,
+    directory: Path | None = None,
+    timeout_s: float = 120.0,
+) -> subprocess.CompletedProcess[str]:
+    """
+    The exit status and the output of a command of `weaveipam`, which gets `typed` as its input.
+
+    Raises:
+        subprocess.TimeoutExpired: it did not exit in time, and was killed.
+    """
+    with (
+        tempfile.TemporaryFile("w+") as given,
+        tempfile.TemporaryFile("w+") as output,
+        tempfile.TemporaryFile("w+") as errors,
+    ):
+        given.write(typed)
+        given.seek(0)
+        process = Forked(arguments, (given, output, errors), environ, directory)
+        try:
+            process.wait(timeout_s)
+        finally:
+            process.kill()
+            status = process.wait()
+        output.seek(0)
+        errors.seek(0)
+        return subprocess.CompletedProcess(process.args, status, output.read(), errors.read())
+
+
+def _is_readable(descriptor: int, timeout_s: float | None) -> bool:
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    return bool(poll.poll(None if timeout_s is None else 1000 * timeout_s))
+
+
+@cache
+def _server() -> socket.socket:
+    """The connection to the server of this process. The server exits when it is closed."""
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with theirs:
+        command = [sys.executable, "-m", __name__]
+        server = subprocess.Popen(
+            command, stdin=theirs.fileno(), stdout=subprocess.DEVNULL, start_new_session=True
+        )
+    atexit.register(server.wait)
+    atexit.register(ours.close)
+    return ours
+
+
+def _import_all() -> None:
+    """Imports the modules of `weaveipam` as its commands do. gRPC is left out: it does not survive a fork."""
+    import_messages_only()
+    with lean_imports():
+        importlib.import_module("weaveipam.daemon.main")
+    for module in pkgutil.walk_packages(weaveipam.__path__, "weaveipam."):
+        if not module.name.startswith(("weaveipam.__main__", "weaveipam.integrations.grpc.")):
+            importlib.import_module(module.name)
+    importlib.import_module("rich.table")
+    gc.freeze()
+
+
+def _serve() -> None:
+    """Forks for each request. Returns only in a new process, which is ready to run the program."""
+    # The thread that has started this server may be in the namespace of a test.
+    _enter(os.open(f"/proc/{os.getppid()}/ns/net", os.O_RDONLY))
+    with socket.socket(fileno=os.dup(0)) as requests:
+        while True:
+            request, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES_MAX, 5)
+            if not request:
+                sys.exit()
+            if os.fork() == 0:
+                break
+            for descriptor in descriptors:
+                os.close(descriptor)
+            with suppress(ChildProcessError):
+                while os.waitpid(-1, os.WNOHANG)[0]:
+                    pass
+    reports, network, *streams = descriptors
+    if pid := os.fork():  # this process stays to report the exit status, which only a parent can get
+        _report(reports, status=os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+        os._exit(0)
+    _enter(network)
+    _take_over(streams, *json.loads(request))
+    _report(reports, pid=os.getpid())
+    os.close(reports)
+
+
+def _report(reports: int, **numbers: int) -> None:
+    with suppress(BrokenPipeError):  # the caller has exited
+        os.write(reports, json.dumps(numbers).encode().ljust(_REPORT_BYTES))
+
+
+def _enter(network: int) -> None:
+    """Moves this process into the network namespace of a descriptor, and closes that."""
+    is_other = os.fstat(network).st_ino != _NETWORK.stat().st_ino
+    if is_other and ctypes.CDLL(None, use_errno=True).setns(network, 0) != 0:
+        raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
+    os.close(network)
+
+
+def _take_over(streams: list[int], arguments: list[str], environ: dict[str, str], directory: str) -> None:
+    """Gives this process what a new one would get from its parent."""
+    os.setsid()
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    for number, stream in enumerate(streams):
+        os.dup2(stream, number)
+        os.close(stream)
+    typed = io.FileIO(0, closefd=False)
+    typed.name = "<stdin>"
+    sys.stdin = io.TextIOWrapper(io.BufferedReader(typed))
+    sys.stdout = os.fdopen(1, "w", closefd=False)
+    sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
+    sys.argv = arguments
+    os.environ.clear()
+    os.environ.update(environ)
+    os.chdir(directory)
+
+
+def _run_program() -> NoReturn:
+    """Exits without freeing all objects, which would copy each page that is shared with the server."""
+    try:
+        main()
+    except SystemExit as ending:
+        if not isinstance(ending.code, int):
+            raise
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(ending.code)
+    sys.exit()
+
+
+if __name__ == "__main__":
+    _import_all()
+    _serve()
+    _run_program()

@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,15 +14,13 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.hosts.processes import Daemon
-from simulations.testbeds.installation import apply, claims_definition, define, install_controller
+from simulations.testbeds.installation import NAMESPACE, apply, claims_definition, define, install_controller
 from support.manager import ManagerRun, managing, until
 from support.network_plans import instance
-from weaveipam.controller.manager import Manager
-from weaveipam.controller.network_instances import controller as network_instances
+from weaveipam.controller import main
 from weaveipam.controller.network_instances.objects import INSTANCES
 from weaveipam.controller.nodes import controller as nodes
 from weaveipam.controller.pool_cache import EVENT_S
-from weaveipam.controller.pools import controller as pools
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NODES, Client
 from weaveipam.kube.objects import condition_of
@@ -80,27 +79,25 @@ async def wait(run: ManagerRun, seconds: int) -> None:
 
 
 async def test_an_idle_controller_sends_few_requests(clients: tuple[Client, Client], daemon: Daemon) -> None:
-    """For nodes, pools and network instances, its daemon gets at most 22 a minute."""
+    """Its daemon gets under 40 a minute, although all kinds of objects are installed."""
     admin, own = clients
     await admin.create(INSTANCES, instance("vpc", "10.0.0.0/8"), "default")
-
-    def register(manager: Manager) -> None:
-        for module in (nodes, pools, network_instances):
-            module.register(manager)
 
     async def is_served() -> object:
         return condition_of(await admin.get(INSTANCES, "vpc", "default"), "Ready")
 
-    async with recording(daemon) as (socket, requests), managing(own, register, socket) as run:
-        await until(lambda: "plans" in run.manager.controllers)
-        await run.hasten(is_served)
-        await run.settle()
-        await wait(run, 30)
-        requests.clear()
-        await wait(run, IDLE_S)
-        waiting = IDLE_S / EVENT_S  # the daemon ends these by its own clock
+    async with recording(daemon) as (socket, requests):
+        settings = main.Settings(access=own.access, socket=str(socket), namespace=NAMESPACE)
+        async with managing(own, partial(main.register, settings=settings), socket) as run:
+            await until(lambda: {"plans", "claims", "machines", "services"} <= run.manager.controllers.keys())
+            await run.hasten(is_served)
+            await run.settle()
+            await wait(run, 30)
+            requests.clear()
+            await wait(run, IDLE_S)
+            waiting = IDLE_S / EVENT_S  # the daemon ends these by its own clock
 
-        assert (len(requests) + waiting) * 60 / IDLE_S <= 22, requests
+            assert (len(requests) + waiting) * 60 / IDLE_S < 40, requests
 
 
 async def test_a_steady_cluster_is_checked_at_once_after_news(

@@ -23,7 +23,7 @@ from weaveipam.cli.program import program
 from weaveipam.cli.status import NODE_COLUMNS
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.routes import RoutesConfig, load_routes
-from weaveipam.controller.pools.spec import places_of, table_of
+from weaveipam.controller.pools.spec import address_set, table_of
 from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -138,7 +138,7 @@ def test_examples_are_read(tmp_path: Path) -> None:
     """The controller reads the pools, the daemon the annotations, and the agent the configuration."""
     pools = [parse_pool(table_of(item)) for item in objects() if item["kind"] == "WeavePool"]
     places = [
-        places_of(item["spec"]["addresses"]) for item in objects() if item["kind"] == "WeaveReservation"
+        address_set(item["spec"]["addresses"]) for item in objects() if item["kind"] == "WeaveReservation"
     ]
     chosen = [
         read_annotations(Found(None, Namespace("n", {}, item["metadata"]["annotations"])), "eth0").pools

@@ -25,7 +25,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.contract import claim_for, key_for
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.pools.spec import AddressSet, places_of, without
+from weaveipam.controller.pools.spec import AddressSet, address_set, without
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
 from weaveipam.system.clock import Clock
@@ -65,7 +65,7 @@ async def test_allocations(daemon: Daemon, allocations_at: Factory) -> None:
     assert await allocations.refresh()
     assert {"pods"} == ranges(daemon).keys()
 
-    wanted |= places_of(["10.1.0.0/24", "10.32.0.128-10.32.1.5", "fd00::/56"])
+    wanted |= address_set(["10.1.0.0/24", "10.32.0.128-10.32.1.5", "fd00::/56"])
     await allocations.sync_pools()
     assert ["10.1.0.0/24", "10.32.1.0-10.32.1.5", "fd00::/56"] == ranges(daemon)["claims"]
     for key, ip in zip(KEYS, ("10.1.0.0", "10.32.0.200", "fd00::"), strict=True):
@@ -96,7 +96,7 @@ async def test_pools_of_others(daemon: Daemon, allocations_at: Factory) -> None:
     """Pools that only have the same names stay as they are."""
     daemon.ask("POST", "/v1/pools", {"name": "claims", "ranges": ["10.5.0.0/24"]})
     before = ranges(daemon)
-    allocations = allocations_at(daemon, places_of(["10.5.0.0-10.5.1.5"]))
+    allocations = allocations_at(daemon, address_set(["10.5.0.0-10.5.1.5"]))
     for _ in range(2):
         await allocations.sync_pools()
     await allocations.allocate(KEYS[0], AddressRange.of("10.5.0.9"))
@@ -107,7 +107,7 @@ async def test_pools_of_others(daemon: Daemon, allocations_at: Factory) -> None:
 @pytest.mark.slow
 async def test_a_leader_on_another_host(pair: list[Daemon], allocations_at: Factory) -> None:
     """It can release what the last one has allocated, and gets no address whose owner is away."""
-    wanted = places_of(["10.1.0.0/24"])
+    wanted = address_set(["10.1.0.0/24"])
     last, leader = (allocations_at(daemon, wanted) for daemon in pair)
     await last.sync_pools()
     for key, ip in zip(KEYS[:2], ("10.1.0.1", "10.1.0.200"), strict=True):
@@ -135,7 +135,7 @@ def test_keys() -> None:
 @pytest.mark.slow
 async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocations_at: Factory) -> None:
     """Keys whose daemon is away get other addresses. When it is back, each key keeps one."""
-    wanted = places_of(["10.1.0.0/24"])
+    wanted = address_set(["10.1.0.0/24"])
     last, leader = (allocations_at(daemon, wanted) for daemon in pair)
     await last.sync_pools()
     await last.allocate(KEYS[0], AddressRange.of("10.1.0.1"))
@@ -145,7 +145,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
     began = time.monotonic()
     with pytest.raises(AwayError, match="owned by a"):
         await leader.allocate(KEYS[1], AddressRange.of("10.1.0.2"))
-    assert not without(places_of(["10.1.0.0/26"]), leader.away().ranges)
+    assert not without(address_set(["10.1.0.0/26"]), leader.away().ranges)
     for _ in range(2):
         await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
     assert time.monotonic() - began < ANSWER_S, "nothing has waited for the daemon"

@@ -21,7 +21,7 @@ from weaveipam.client.documents import Allocation, Document
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.pools.spec import AddressSet, Table, places_of, texts_of, without
+from weaveipam.controller.pools.spec import AddressSet, Table, address_set, texts_of, without
 from weaveipam.core.protocol.refusals import Cause, Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
@@ -199,7 +199,7 @@ class Allocations:
         owner = await self._daemon.owner(ip.address, network)
         owned = [run["range"] for run in await self._daemon.ring(network) if run["owner"] == owner]
         before = self.away(network)
-        ranges = places_of([str(ip), *owned, *texts_of(before.ranges)])
+        ranges = address_set([str(ip), *owned, *texts_of(before.ranges)])
         self._away[network] = Away(ranges, why, before.until or self._clock.now() + AWAY_S)
 
     async def keep(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> None:
@@ -296,7 +296,7 @@ class Allocations:
         before = self._pools.tables.get(pool)
         old = _ranges(before) if before else {}
         if without(ranges, old):
-            await self._put(pool, network, places_of([*texts_of(ranges), *texts_of(old)]))
+            await self._put(pool, network, address_set([*texts_of(ranges), *texts_of(old)]))
         if without(old, ranges):
             with suppress(RefusedError):  # an address is in use. The next call tries again
                 await (self._put(pool, network, ranges) if ranges else self._pools.delete(pool))
@@ -323,12 +323,12 @@ class Allocations:
 
 
 def _parsed(allocation: Allocation) -> KeyAllocation:
-    ((family, ranges),) = places_of([allocation["addresses"][0]["range"]]).items()
+    ((family, ranges),) = address_set([allocation["addresses"][0]["range"]]).items()
     return KeyAllocation(AddressRange(family, ranges[0]), allocation.get("node") or "", allocation["network"])
 
 
 def _ranges(table: Table) -> AddressSet:
-    return places_of(entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"])
+    return address_set(entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"])
 
 
 def _network(table: Table) -> str:

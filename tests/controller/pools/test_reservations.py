@@ -6,12 +6,12 @@ from collections.abc import Callable
 from functools import partial
 
 from weaveipam.controller.pools.reservations import NetworkRanges, overlaps
-from weaveipam.controller.pools.spec import places_of
+from weaveipam.controller.pools.spec import address_set
 
 
 def ranges_of(*ranges: str, network: str = "default") -> NetworkRanges:
     """The addresses of a pool or an object."""
-    return NetworkRanges(network, places_of(ranges))
+    return NetworkRanges(network, address_set(ranges))
 
 
 def test_each_pool_gets_its_part() -> None:

@@ -9,10 +9,10 @@ import pytest
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.pools.spec import (
+    address_set,
     camel,
     is_same,
     object_name,
-    places_of,
     pool_name,
     snake,
     spec_of,
@@ -64,7 +64,7 @@ def test_shared_reservations_are_not_the_pools_own() -> None:
     item = {"metadata": {"name": "pods"}, "spec": {"ranges": ["10.1.0.0/24"], "reserve": ["10.1.0.8/30"]}}
     pool = parse_pool(table_of(item, ["10.1.0.64/28"]))
 
-    assert spec_of(pool_table(pool), places_of(["10.1.0.64/28"])) == item["spec"]
+    assert spec_of(pool_table(pool), address_set(["10.1.0.64/28"])) == item["spec"]
 
 
 @pytest.mark.parametrize("key", ["name", "node_selector", "per_node", "pod_cidr", "block_size"])

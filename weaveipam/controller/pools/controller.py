@@ -10,7 +10,7 @@ from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pools.deletion import POOLS, PoolDeletions, is_unwanted, recreated
 from weaveipam.controller.pools.index import PoolIndex
 from weaveipam.controller.pools.reservations import Reservations
-from weaveipam.controller.pools.spec import camel, object_name, places_of, pool_name, ranges_of, spec_of
+from weaveipam.controller.pools.spec import address_set, camel, object_name, pool_name, ranges_of, spec_of
 from weaveipam.controller.pools.sync import PoolSync, deleting, in_force, was_in_force
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_names
@@ -163,7 +163,7 @@ class PoolController:
             self._deletions.deleted.pop(key, None)
         pool = self._missing.get(key, "")
         if pool in self._pools.tables and not self._index.of(pool):
-            shared = places_of(self._reservations.shares.get(pool, ()))
+            shared = address_set(self._reservations.shares.get(pool, ()))
             spec = spec_of(self._pools.tables[pool], shared) | ({} if pool == key[1] else {"name": pool})
             await self._create(key, pool, {"metadata": {"name": key[1]}, "spec": spec})
         self._missing.pop(key, None)

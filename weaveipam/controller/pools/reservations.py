@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from ring.address import Family, Range, format_range
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.spec import AddressSet, places_of, ranges_of, texts_of, without
+from weaveipam.controller.pools.spec import AddressSet, address_set, ranges_of, texts_of, without
 from weaveipam.controller.pools.status import short_ranges
 from weaveipam.controller.pools.usage import users_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -63,7 +63,7 @@ class Reservations:
         for name in names:
             if table := tables.get(name):
                 network = table.get("network") or DEFAULT_NETWORK
-                self._pools[name] = NetworkRanges(network, places_of(ranges_of(table)))
+                self._pools[name] = NetworkRanges(network, address_set(ranges_of(table)))
             else:
                 self._pools.pop(name, None)
         if self._pools != before:
@@ -128,7 +128,7 @@ class Reservations:
         for key in changed:
             spec = self._objects.objects[key]["spec"]
             try:
-                addresses = places_of(spec["addresses"])
+                addresses = address_set(spec["addresses"])
             except ValueError:
                 continue  # the condition of the object says it
             self._wanted[key] = NetworkRanges(spec.get("network") or DEFAULT_NETWORK, addresses)
@@ -139,7 +139,7 @@ class Reservations:
         if wanted is None:
             return _invalid(item["spec"]["addresses"]), DONE
         parts = self._parts.get(key, ())
-        if left := without(wanted.addresses, places_of(text for _, text in parts)):
+        if left := without(wanted.addresses, address_set(text for _, text in parts)):
             message = f"{listed(texts_of(left))} is in no pool of network {wanted.network}"
             return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
         for pool, _ in parts:
@@ -164,7 +164,7 @@ def _invalid(texts: Collection[str]) -> Condition:
     message = ""
     for text in texts:
         try:
-            places_of([text])
+            address_set([text])
         except ValueError as error:
             message = str(error)
     return Condition("Ready", is_true=False, reason="Invalid", message=message)

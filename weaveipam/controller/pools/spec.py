@@ -123,7 +123,7 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
     for key in ("exclude", "reserve"):  # the same for the whole pool as for one range
         listed = [text for entry in ranges for text in entry.pop(key, ())]
         if key == "reserve" and shared:
-            listed = texts_of(without(places_of(listed), shared))
+            listed = texts_of(without(address_set(listed), shared))
         if listed:
             table[key] = listed
     spec = _spec(table, ranges)
@@ -180,14 +180,14 @@ def ranges_of(table: Table) -> list[str]:
 def reserved_in(definition: Mapping[str, Any]) -> AddressSet:
     """The addresses that a pool reserves. Its definition from the HTTP API has them at the ranges."""
     ranges = [entry for entry in definition["ranges"] if isinstance(entry, dict)]
-    return places_of(text for entry in ranges for text in entry.get("reserve", ()))
+    return address_set(text for entry in ranges for text in entry.get("reserve", ()))
 
 
 def usable_in(table: Table) -> AddressSet:
     """The addresses of a pool that it does not exclude."""
     ranges = [{"range": entry} if isinstance(entry, str) else entry for entry in table["ranges"]]
     excluded = [text for entry in (table, *ranges) for text in entry.get("exclude", ())]
-    return without(places_of(entry["range"] for entry in ranges), places_of(excluded))
+    return without(address_set(entry["range"] for entry in ranges), address_set(excluded))
 
 
 def without(addresses: AddressSet, others: AddressSet) -> AddressSet:
@@ -196,7 +196,7 @@ def without(addresses: AddressSet, others: AddressSet) -> AddressSet:
     return {family: ranges for family, ranges in left.items() if ranges}
 
 
-def places_of(texts: Iterable[str]) -> AddressSet:
+def address_set(texts: Iterable[str]) -> AddressSet:
     """
     The addresses of some ranges.
 
@@ -210,5 +210,5 @@ def places_of(texts: Iterable[str]) -> AddressSet:
 
 
 def texts_of(addresses: AddressSet) -> list[str]:
-    """The reverse of `places_of`, sorted."""
+    """The reverse of `address_set`, sorted."""
     return [format_range(family, part) for family in sorted(addresses) for part in addresses[family]]

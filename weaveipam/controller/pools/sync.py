@@ -18,8 +18,8 @@ from weaveipam.controller.pools.deletion import POOLS, advice
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import (
     Table,
+    address_set,
     is_same,
-    places_of,
     ranges_of,
     reserved_in,
     spec_of,
@@ -98,11 +98,11 @@ class PoolSync:
 
     async def _follow(self, item: Object, pool: str, table: Table) -> Object:
         """Changes the object if the pool was changed in another way."""
-        noted = places_of((item.get("status") or {}).get("reserved") or ())
+        noted = address_set((item.get("status") or {}).get("reserved") or ())
         there = without(noted, without(noted, reserved_in(table)))
         if is_same(table_of(item, texts_of(there)), parse_pool(table)):
             return item
-        own = places_of((item.get("spec") or {}).get("reserve") or ())
+        own = address_set((item.get("spec") or {}).get("reserve") or ())
         spec = spec_of(table, without(there, own)) | (
             {} if pool == item["metadata"]["name"] else {"name": pool}
         )

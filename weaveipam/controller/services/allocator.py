@@ -11,7 +11,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.controller.allocations import RESYNC_S, Allocations, Away, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.spec import AddressSet, places_of, texts_of
+from weaveipam.controller.pools.spec import AddressSet, address_set, texts_of
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.address_table import AddressTable, key_for, labels_for
 from weaveipam.controller.services.service import Service
@@ -60,7 +60,7 @@ class ServiceAllocator:
         """The addresses whose owner does not answer, and those that are in no pool of the cluster yet."""
         away, unpooled = self._allocations.away(), self._unpooled
         if away.ranges and unpooled.ranges:
-            return away._replace(ranges=places_of([*texts_of(away.ranges), *texts_of(unpooled.ranges)]))
+            return away._replace(ranges=address_set([*texts_of(away.ranges), *texts_of(unpooled.ranges)]))
         return away if away.ranges else unpooled
 
     def is_allocated(self, ip: AddressRange) -> bool:

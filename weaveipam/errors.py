@@ -15,6 +15,10 @@ class ConfigError(WeaveipamError):
     """The operator's flags or configuration cannot work. The daemon does not start."""
 
 
+class RequestError(ValueError):
+    """A client's request is invalid. The message names the field."""
+
+
 class PeerError(WeaveipamError):
     """Another daemon sent invalid bytes. They are dropped and counted."""
 

@@ -38,12 +38,12 @@ async def _serve(listening: socket.socket) -> None:
     """Serves the page until the process is asked to end."""
     # Imported here because they are slow, and help must be quick.
     from weaveipam.daemon.http.application import serve  # noqa: PLC0415 - see above
-    from weaveipam.daemon.http.page import Door  # noqa: PLC0415 - see above
+    from weaveipam.daemon.http.page import Login  # noqa: PLC0415 - see above
     from weaveipam.daemon.http.proxy import application  # noqa: PLC0415 - see above
 
     token = secrets.token_urlsafe(24)
     ended = stop_event()
-    serving = await serve(application(client().path, Door(token, HINT, once=True)), [listening])
+    serving = await serve(application(client().path, Login(token, HINT, once=True)), [listening])
     try:
         # Browsers do not send what follows the sign #, so the token is in no log.
         print(f"http://{HOST}:{listening.getsockname()[1]}/#token={token}", flush=True)

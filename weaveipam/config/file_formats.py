@@ -1,4 +1,4 @@
-"""Reads a configuration file in TOML, JSON or YAML. The content shows which format it is."""
+"""Reads a configuration file in TOML, JSON or YAML, as its content shows. Also reads the JSON in requests."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from weaveipam.core.protocol.text import decode_utf8
+from weaveipam.errors import RequestError
 
 _YAML_START = re.compile(r"""(?:---(?:\s|$)|%YAML|-\s|(?:[\w.-]+|"[^"]*"|'[^']*')\s*:(?:\s|$))""")
 """The beginnings of YAML documents that no TOML document has."""
@@ -50,6 +51,28 @@ def _statements(text: str) -> Iterator[str]:
     """Lines without comments, empty lines and surrounding blanks."""
     lines = (line.strip() for line in text.split("\n"))
     return (line for line in lines if line and not line.startswith(("#", "//")))
+
+
+def parse_body(body: bytes) -> dict[str, Any]:
+    """
+    Decodes the JSON object in a request.
+
+    Raises:
+        RequestError: not UTF-8, not an object, NaN or infinity, a repeated field, or nested too deeply.
+    """
+    try:
+        document = json.loads(body.decode(), object_pairs_hook=no_doubles, parse_constant=_no_constants)
+    except RecursionError:
+        raise RequestError("the body is nested too deeply") from None
+    except ValueError as error:  # includes invalid UTF-8, and integers with thousands of digits
+        raise RequestError(f"the body is not JSON: {error}") from None
+    if not isinstance(document, dict):
+        raise RequestError("the body: expected an object")
+    return document
+
+
+def _no_constants(name: str) -> object:
+    raise ValueError(f"{name} is not a JSON number")
 
 
 def no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager
 
 from aiohttp import web
 
 from weaveipam.controller.leader_election import LeaderElection
+from weaveipam.system.http_server import listening
 
 STUCK_S = 60.0
 """
@@ -17,8 +17,7 @@ Attempts are frequent, even if the API server does not answer.
 """
 
 
-@asynccontextmanager
-async def serving(election: LeaderElection, host: str, port: int) -> AsyncIterator[int]:
+def serving(election: LeaderElection, host: str, port: int) -> AbstractAsyncContextManager[int]:
     """Answers `GET /healthz` in this context. Returns the port; 0 chooses a free one."""
 
     async def healthz(_request: web.Request) -> web.Response:
@@ -28,12 +27,5 @@ async def serving(election: LeaderElection, host: str, port: int) -> AsyncIterat
 
     application = web.Application()
     application.add_routes([web.get("/healthz", healthz)])
-    runner = web.AppRunner(application, access_log=None)
-    await runner.setup()
-    try:
-        # On a single node, two controllers may share the host and the port.
-        site = web.TCPSite(runner, host, port, reuse_port=True)
-        await site.start()
-        yield runner.addresses[0][1]
-    finally:
-        await runner.cleanup()
+    # On a single node, two controllers may share the host and the port.
+    return listening(application, host, port, reuse_port=True)

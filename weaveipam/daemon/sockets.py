@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import ipaddress
 import os
 import socket
@@ -14,6 +13,7 @@ from typing import Any, NamedTuple
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.resolve import numeric_family
 from weaveipam.errors import ConfigError
+from weaveipam.system.files import remove_stale_socket
 
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
 """Options to bind an address that the host does not have yet (linux/in.h, linux/in6.h)."""
@@ -44,7 +44,8 @@ def listen_unix(path: Path) -> UnixListener:
     """
     try:
         path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-        _remove_stale(path)
+        if why := remove_stale_socket(path):
+            raise ConfigError(f"cannot listen on {path}: {why}, or set --socket")
         with contextlib.ExitStack() as unless_bound:
             listening = unless_bound.enter_context(socket.socket(socket.AF_UNIX))
             # Linux gives the file the mode of the socket, so other users cannot connect at any moment.
@@ -149,18 +150,3 @@ def reachable(bound: Endpoint, join: Iterable[Endpoint]) -> Endpoint:
     raise ConfigError(
         f"cannot find the address at which peers reach this host ({why}). Set it with --advertise HOST:PORT"
     )
-
-
-def _remove_stale(path: Path) -> None:
-    if not path.is_socket():
-        if path.exists() or path.is_symlink():
-            raise ConfigError(f"cannot listen on {path}: it is not a socket. Remove it, or set --socket")
-        return
-    with socket.socket(socket.AF_UNIX) as asking:
-        asking.setblocking(False)
-        error = asking.connect_ex(str(path))
-    if error in {0, errno.EAGAIN}:
-        raise ConfigError(f"cannot listen on {path}: another program listens there. Stop it, or set --socket")
-    if error != errno.ECONNREFUSED:
-        raise OSError(error, os.strerror(error), str(path))
-    path.unlink()

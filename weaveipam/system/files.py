@@ -1,9 +1,11 @@
-"""Writes files that survive a power cut, and are never seen half written."""
+"""Writes files that survive a power cut, and are never seen half written. Removes stale sockets."""
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
+import socket
 from pathlib import Path
 
 
@@ -64,3 +66,23 @@ def is_blank(content: bytes) -> bool:
 
 def _private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
+
+
+def remove_stale_socket(path: Path) -> str:
+    """
+    Removes a unix socket on which no program listens. Returns why the path stays in use; empty if it is free.
+
+    Raises:
+        OSError: the host refuses.
+    """
+    if not path.is_socket():
+        return "it is not a socket. Remove it" if os.path.lexists(path) else ""
+    with socket.socket(socket.AF_UNIX) as asking:
+        asking.setblocking(False)
+        error = asking.connect_ex(str(path))
+    if error in {0, errno.EAGAIN}:
+        return "another program listens there. Stop it"
+    if error != errno.ECONNREFUSED:
+        raise OSError(error, os.strerror(error), str(path))
+    path.unlink()
+    return ""

@@ -14,7 +14,7 @@ from aiohttp import web
 
 from support.broken_server import BrokenServer, broken_server
 from weaveipam.daemon.http.application import serve
-from weaveipam.daemon.http.page import Door
+from weaveipam.daemon.http.page import Login
 from weaveipam.daemon.http.proxy import application
 
 TOKEN = secrets.token_urlsafe(8)
@@ -45,8 +45,8 @@ async def daemon(tmp_path: Path) -> AsyncIterator[web.AppRunner]:
 async def browser(daemon: web.AppRunner, tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:  # noqa: ARG001 - runs
     """A browser that has signed in."""
     listening = socket.create_server(("127.0.0.1", 0))
-    door = Door(TOKEN, "it is printed", once=True)
-    serving = await serve(application(str(tmp_path / "api.sock"), door), [listening])
+    login = Login(TOKEN, "it is printed", once=True)
+    serving = await serve(application(str(tmp_path / "api.sock"), login), [listening])
     url = f"http://127.0.0.1:{listening.getsockname()[1]}"
     async with aiohttp.ClientSession(url, cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
         await session.post("/sign-in", data={"token": TOKEN})

@@ -10,10 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range, parse_address
+from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.requests.allocation import Allocate, Lookup, Release, Want
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.schema import InvalidError
+from weaveipam.errors import RequestError
 
 V4 = parse_address("10.0.0.16")[1]
 V6 = parse_address("fd00::1")[1]
@@ -135,7 +136,7 @@ def test_an_allocation_is_read_as_documented(document: dict[str, object], reques
 )
 def test_a_wrong_allocation_is_refused_by_field(document: dict[str, object], named: str) -> None:
     """Unknown, missing, wrong and contradictory fields are refused by name."""
-    with pytest.raises(InvalidError) as refused:
+    with pytest.raises(RequestError) as refused:
         schema.allocate_request(document)
 
     assert named in str(refused.value)
@@ -160,15 +161,15 @@ def test_a_wrong_allocation_is_refused_by_field(document: dict[str, object], nam
 )
 def test_a_body_is_a_json_object(body: bytes) -> None:
     """Other values, other bytes, and JSON that parsers read differently are refused."""
-    with pytest.raises(InvalidError):
-        schema.parse_body(body)
+    with pytest.raises(RequestError):
+        parse_body(body)
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_read_or_refused(body: bytes) -> None:
-    """Any body gives a request or an InvalidError."""
-    with contextlib.suppress(InvalidError):
-        assert isinstance(schema.allocate_request(schema.parse_body(body)), Allocate)
+    """Any body gives a request or an RequestError."""
+    with contextlib.suppress(RequestError):
+        assert isinstance(schema.allocate_request(parse_body(body)), Allocate)
 
 
 JSON = st.recursive(
@@ -194,15 +195,15 @@ FIELDS = (
 
 @given(st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5), st.text(max_size=5))
 def test_any_document_is_read_or_refused(document: dict[str, object], key: str) -> None:
-    """Any values in known fields give a request or an InvalidError."""
-    with contextlib.suppress(InvalidError):
+    """Any values in known fields give a request or an RequestError."""
+    with contextlib.suppress(RequestError):
         assert isinstance(schema.allocate_request({"key": key, **document}), Allocate)
 
 
 @pytest.mark.parametrize("name", ["pool", "network", "namespace", "range"])
 def test_parameters_of_lists_are_limited(name: str) -> None:
     """Other members get them in a packet, which cannot have longer ones."""
-    with pytest.raises(InvalidError, match=f"^{name}: expected 1 to"):
+    with pytest.raises(RequestError, match=f"^{name}: expected 1 to"):
         schema.list_request({name: "x" * 5000})
 
 
@@ -249,7 +250,7 @@ def test_a_daemon_of_a_long_name_can_be_removed() -> None:
 )
 def test_a_wrong_removal_is_refused_by_field(document: dict[str, object], named: str) -> None:
     """The message names the field."""
-    with pytest.raises(InvalidError) as refused:
+    with pytest.raises(RequestError) as refused:
         schema.remove_request("n7", document)
 
     assert named in str(refused.value)
@@ -260,7 +261,7 @@ def test_a_release_names_a_key_or_an_address() -> None:
     assert Release(key="k") == schema.release_request("k", None, None)
     assert Release(address=parse_address("::1"), network="b") == schema.release_request(None, "::1", "b")
     for key, address in (("k", "::1"), (None, None)):
-        with pytest.raises(InvalidError):
+        with pytest.raises(RequestError):
             schema.release_request(key, address, None)
 
 
@@ -277,5 +278,5 @@ def test_a_release_names_a_key_or_an_address() -> None:
 )
 def test_a_wrong_resolution_is_refused_by_field(document: dict[str, object], named: str) -> None:
     """The message names the field."""
-    with pytest.raises(InvalidError, match=named):
+    with pytest.raises(RequestError, match=named):
         schema.resolve_request(document)

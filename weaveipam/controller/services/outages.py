@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from weaveipam.client.documents import is_outage
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
-from weaveipam.daemon.http.announcements import is_outage
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, condition_of

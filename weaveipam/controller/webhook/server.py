@@ -11,6 +11,7 @@ import asyncio
 import os
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
 from typing import Any, NamedTuple, TypeAlias
 
 from aiohttp import web
@@ -18,6 +19,7 @@ from aiohttp import web
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.webhook.certificates import Certificate
 from weaveipam.controller.webhook.rotation import SharedCertificate
+from weaveipam.system.http_server import listening
 
 PORT = 6787
 REFRESH_S = 60.0
@@ -63,7 +65,8 @@ class Webhook:
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._loaded: Certificate | None = None
-        self._runner: web.AppRunner | None = None
+        self._server = AsyncExitStack()
+        self._is_open = False
 
     async def refresh(self) -> None:
         """Opens or closes the port, and loads the certificate. After a failure, the port stays as it is."""
@@ -74,28 +77,21 @@ class Webhook:
         if certificate != self._loaded:
             _load(self._context, certificate)  # for new connections
             self._loaded = certificate
-        if self._runner is None:
+        if not self._is_open:
             await self._listen()
 
     async def close(self) -> None:
         """Closes the port if it is open."""
-        runner, self._runner = self._runner, None
-        if runner is not None:
-            await runner.cleanup()
+        self._is_open = False
+        await self._server.aclose()
 
     async def _listen(self) -> None:
         application = web.Application(client_max_size=REVIEW_BYTES_MAX)
         application.add_routes([web.post("/validate", self._review)])
-        self._runner = web.AppRunner(application, access_log=None)
-        await self._runner.setup()
-        try:
-            # On a single node, two controllers may share the host and the port.
-            await web.TCPSite(
-                self._runner, *self._endpoint, ssl_context=self._context, reuse_port=True
-            ).start()
-        except OSError:
-            await self.close()
-            raise
+        # On a single node, two controllers may share the host and the port.
+        server = listening(application, *self._endpoint, ssl_context=self._context, reuse_port=True)
+        await self._server.enter_async_context(server)
+        self._is_open = True
 
     async def _review(self, asked: web.Request) -> web.Response:
         try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from ipaddress import ip_interface, ip_network
@@ -11,10 +10,10 @@ from typing import NamedTuple, TypeAlias
 
 from aiohttp import web
 
+from weaveipam.client.documents import is_outage
 from weaveipam.core.protocol.abilities import Abilities, Link, abilities_of
-from weaveipam.daemon.http.replies import parameters, seconds
-from weaveipam.daemon.http.routes import WAIT_S_MAX
-from weaveipam.daemon.http.schema import InvalidError
+from weaveipam.daemon.http.replies import parameters, poll_seconds, versioned
+from weaveipam.errors import RequestError
 
 
 class EncodedAnswer(NamedTuple):
@@ -41,11 +40,6 @@ def routes() -> list[web.RouteDef]:
     return [web.get("/v1/announcements", _announcements), web.post("/v1/announcements", _report)]
 
 
-def is_outage(entry: Mapping[str, object]) -> bool:
-    """Whether no node announces an address, for another reason than that no endpoint is ready."""
-    return entry.get("reason", "") not in ("", "NoEndpoints")  # earlier releases give no reason
-
-
 def encoded_answer(
     name: str,
     addresses: Sequence[Mapping[str, object]] | None = None,
@@ -57,14 +51,13 @@ def encoded_answer(
     known = addresses is not None
     document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
     text = json.dumps({**document, "in_use": in_use or {}})
-    version = hashlib.sha256(text.encode()).hexdigest()[:16]
     outages = None if addresses is None else sum(map(is_outage, addresses))
-    return EncodedAnswer(version, f'{text[:-1]}, "version": "{version}"}}'.encode(), outages)
+    return EncodedAnswer(*versioned(text), outages)
 
 
 async def _announcements(request: web.Request) -> web.Response:
     query = parameters(request, "after", "wait", "links")
-    wait_s = seconds(query.get("wait"), most_s=WAIT_S_MAX)
+    wait_s = poll_seconds(query)
     report = Abilities(_links(query["links"])) if "links" in query else None
     return await _reply(request, report, query.get("after"), wait_s)
 
@@ -74,7 +67,7 @@ async def _report(request: web.Request) -> web.Response:
     try:
         report = abilities_of(json.loads(await request.read()))
     except (ValueError, RecursionError) as error:
-        raise InvalidError(f"the body is no report of `weaveipam routes`: {error}") from None
+        raise RequestError(f"the body is no report of `weaveipam routes`: {error}") from None
     return await _reply(request, report, None, 0)
 
 
@@ -103,6 +96,6 @@ def _links(text: str) -> tuple[Link, ...]:
             for link in text.split(";")
         )
     except ValueError as error:
-        raise InvalidError(
+        raise RequestError(
             f"links: expected `none`, or CIDRs with `,` and `;` between them: {error}"
         ) from None

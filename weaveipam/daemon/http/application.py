@@ -19,6 +19,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage
 
 from ring.address import Family
+from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import GetAllocations
@@ -36,16 +37,16 @@ from weaveipam.daemon.http.config import routes as config_routes
 from weaveipam.daemon.http.connections import LIMITS, Connection, ConnectionLimit, Limits, Tell, attended
 from weaveipam.daemon.http.documents import answer_document, problem
 from weaveipam.daemon.http.events import routes as event_routes
-from weaveipam.daemon.http.page import Door
+from weaveipam.daemon.http.page import Login
 from weaveipam.daemon.http.page import routes as page_routes
 from weaveipam.daemon.http.pools import routes as pool_routes
-from weaveipam.daemon.http.replies import RefusedError, as_json, parameters, problem_reply, reply, seconds
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, parameters, problem_reply, reply, seconds
 from weaveipam.daemon.http.routes import routes as routing_routes
-from weaveipam.daemon.http.schema import InvalidError
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.metrics import CONTENT_TYPE
 from weaveipam.daemon.network_check import inspect_here
 from weaveipam.daemon.reload import Reloader
+from weaveipam.errors import RequestError
 
 T = TypeVar("T")
 Handler: TypeAlias = Callable[[web.Request], Awaitable[web.Response]]
@@ -101,9 +102,9 @@ def application(
         public: Whether health and metrics need no token.
     """
     handlers = _Handlers(ask, metrics)
-    door = None if token is None else Door(token, TOKEN_HINT)
+    login = None if token is None else Login(token, TOKEN_HINT)
     api = web.Application(
-        middlewares=[attended, problems, _authorization(token, public, door)], client_max_size=BODY_BYTES_MAX
+        middlewares=[attended, problems, _authorization(token, public, login)], client_max_size=BODY_BYTES_MAX
     )
     api.add_routes(
         web.get(path, _answering(partial(_inquire, ask, query))) for path, query in QUESTIONS.items()
@@ -135,8 +136,8 @@ def application(
             *announcement_routes(),
         ]
     )
-    if door is not None:
-        api.add_routes(page_routes(door))
+    if login is not None:
+        api.add_routes(page_routes(login))
     if reloader is not None:
         api.add_routes(config_routes(reloader))
     if editor is not None:
@@ -233,7 +234,7 @@ def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[An
 
     async def handle(request: web.Request) -> web.Response:
         parameters(request)
-        return await reply(await ask(read(schema.parse_body(await request.read()))))
+        return await reply(await ask(read(parse_body(await request.read()))))
 
     return handle
 
@@ -277,7 +278,7 @@ class _Handlers:
 
     async def allocate(self, request: web.Request) -> web.Response:
         wait_s = seconds(parameters(request, "wait").get("wait"))
-        wanted = schema.allocate_request(schema.parse_body(await request.read()))
+        wanted = schema.allocate_request(parse_body(await request.read()))
         return await reply(await self.ask(replace(wanted, wait_s=wait_s)))
 
     async def release(self, request: web.Request) -> web.Response:
@@ -295,13 +296,13 @@ class _Handlers:
         """Starts a removal, or shows its progress."""
         parameters(request)
         body = await request.read()
-        document = schema.parse_body(body) if body else {}
+        document = parse_body(body) if body else {}
         return await reply(await self.ask(schema.remove_request(request.match_info["name"], document)))
 
     async def create_network(self, request: web.Request) -> web.Response:
         """Creates a network. It is no error if it exists."""
         wait_s = seconds(parameters(request, "wait").get("wait"))
-        name = schema.new_network(schema.parse_body(await request.read()))
+        name = schema.new_network(parse_body(await request.read()))
         return await reply(await self.ask(ChangeNetwork(name, exists=True, wait_s=wait_s)))
 
     async def delete_network(self, request: web.Request) -> web.Response:
@@ -343,9 +344,9 @@ async def _answer_or_problem(
 ) -> web.StreamResponse:
     try:
         return await handler(request)
-    except InvalidError as error:
+    except RequestError as error:
         return problem_reply(problem(Refusal(Reason.INVALID, str(error))))
-    except RefusedError as error:
+    except NodeRefusalError as error:
         return await reply(error.refusal)
     except web.RequestPayloadError as error:
         return problem_reply(problem(Refusal(Reason.INVALID, f"cannot read the body: {error}")))
@@ -377,7 +378,7 @@ def _allowed(error: web.HTTPException) -> dict[str, str]:
 
 
 def _authorization(
-    token: str | None, public: Callable[[], bool], door: Door | None
+    token: str | None, public: Callable[[], bool], login: Login | None
 ) -> Callable[..., Awaitable[web.StreamResponse]]:
     expected = f"Bearer {token}".encode()
 
@@ -388,10 +389,10 @@ def _authorization(
         given = request.headers.get("Authorization", "").encode(errors="surrogateescape")
         if token is None or (public() and request.path in _PUBLIC) or hmac.compare_digest(given, expected):
             return await handler(request)
-        if door is not None and door.admits(request):
+        if login is not None and login.admits(request):
             return await handler(request)
-        if door is not None and door.greets(request):
-            return door.form()
+        if login is not None and login.greets(request):
+            return login.form()
         detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
         document = {"type": "unauthorized", "title": "Unauthorized", "status": 401, "detail": detail}
         return problem_reply(document, {"WWW-Authenticate": "Bearer"})

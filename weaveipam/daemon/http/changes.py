@@ -11,8 +11,8 @@ from aiohttp import web
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.daemon.changes import Change, RecentChanges
 from weaveipam.daemon.http.documents import allocation_document
-from weaveipam.daemon.http.replies import as_json, parameters, reply, seconds
-from weaveipam.daemon.http.routes import TURNED, WAIT_S_MAX
+from weaveipam.daemon.http.replies import as_json, parameters, poll_seconds, reply
+from weaveipam.daemon.http.routes import TURNED
 from weaveipam.daemon.http.schema import Fields
 
 PAGE = 1000
@@ -30,7 +30,7 @@ def routes() -> list[web.RouteDef]:
 async def _changes(request: web.Request) -> web.Response:
     """Answers at once if there are changes after the client's position; otherwise when one comes."""
     query = parameters(request, "after", "wait")
-    wait_s, recent = seconds(query.get("wait"), most_s=WAIT_S_MAX), request.app[CHANGES]
+    wait_s, recent = poll_seconds(query), request.app[CHANGES]
     after = Fields(query, query).line("after")
     if after:
         with contextlib.suppress(TimeoutError):

@@ -17,6 +17,7 @@ from aiohttp import web
 
 from ring.address import Family
 from ring.ring import Peer
+from weaveipam.client.documents import MEMBERS_WAIT_S
 from weaveipam.core.protocol.requests import Ask, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.network import Depth, Inspection
@@ -33,13 +34,12 @@ from weaveipam.core.protocol.requests.remote import (
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document
-from weaveipam.daemon.http.replies import RefusedError, as_json, parameters, reply, seconds, switch
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, parameters, reply, seconds, switch
 from weaveipam.daemon.network_check import inspect_members, new_inspection
+from weaveipam.errors import RequestError
 
 T = TypeVar("T")
 
-WAIT_S = 2.0
-"""How long members have to answer, if the request does not say."""
 PAGE = 1000
 """Allocations that a member sends at a time."""
 AT_ONCE = 16
@@ -87,7 +87,7 @@ class _Handlers:
         """Releases the addresses of a key, or an address, at one member."""
         asked = parameters(request, "address", "network", "node", "wait")
         if "node" not in asked:
-            raise schema.InvalidError("node: name the member that has the addresses")
+            raise RequestError("node: name the member that has the addresses")
         wanted = schema.release_request(
             request.match_info.get("key"), asked.get("address"), asked.get("network")
         )
@@ -208,7 +208,7 @@ class _Handlers:
         """A page of one member. If this daemon refuses to ask it, that is its answer."""
         try:
             return await self._members(AskMembers(query, (peer.name,), wait_s))
-        except RefusedError as error:
+        except NodeRefusalError as error:
             refused = Refused(error.refusal.reason.value, error.refusal.detail)
             return MemberAnswers((MemberAnswer(peer, refused),), ())
 
@@ -218,13 +218,13 @@ class _Handlers:
     async def _answer(self, asked: Request, kind: type[T]) -> T:
         answer = await self.ask(asked)
         if isinstance(answer, Refusal):
-            raise RefusedError(answer)
+            raise NodeRefusalError(answer)
         assert isinstance(answer, kind), answer
         return answer
 
 
 def _wait_s(asked: Mapping[str, str]) -> float:
-    return seconds(asked["wait"]) if "wait" in asked else WAIT_S
+    return seconds(asked["wait"]) if "wait" in asked else MEMBERS_WAIT_S
 
 
 def _allocations(answer: MemberAnswer) -> Iterator[dict[str, Any]]:

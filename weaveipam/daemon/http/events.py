@@ -11,11 +11,8 @@ from aiohttp import web
 
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.daemon.events import RecentEvent, RecentEvents
-from weaveipam.daemon.http.replies import as_json, parameters, reply, seconds
-from weaveipam.daemon.http.schema import InvalidError
-
-WAIT_S_MAX = 3600.0
-"""No longer, so that a client can notice a broken connection."""
+from weaveipam.daemon.http.replies import as_json, parameters, poll_seconds, reply
+from weaveipam.errors import RequestError
 
 EVENTS: web.AppKey[RecentEvents] = web.AppKey("events", RecentEvents)
 """Key in an application, which must have it before `/v1/events` is requested."""
@@ -32,7 +29,7 @@ async def _events(request: web.Request) -> web.Response:
     recent = request.app[EVENTS]
     after = _id(query.get("after", "0"))
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds(query.get("wait"), most_s=WAIT_S_MAX)):
+        async with asyncio.timeout(poll_seconds(query)):
             while "after" in query and not recent.after(after) and not recent.ended:
                 await recent.arrival()
     events = recent.after(after)
@@ -55,5 +52,5 @@ def event_document(event: RecentEvent) -> dict[str, Any]:
 
 def _id(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) <= len(str(2**63))):
-        raise InvalidError(f"after: expected the number in `last` of an earlier answer, not {text!r}")
+        raise RequestError(f"after: expected the number in `last` of an earlier answer, not {text!r}")
     return int(text)

@@ -40,7 +40,7 @@ _FOR_ALL = (_SIGN_IN, "/ui/sign-in.js", "/ui/base.css", "/ui/icon.svg")
 """Paths that a browser needs before it has signed in."""
 
 
-class Door:
+class Login:
     """
     Signs browsers in, and recognises them.
 
@@ -97,9 +97,9 @@ class Door:
         return response
 
 
-def routes(door: Door) -> list[web.RouteDef]:
+def routes(login: Login) -> list[web.RouteDef]:
     """The page, its files, and the form."""
-    return [web.get("/", _page), web.get("/ui/{name}", _file), web.post(_SIGN_IN, door.sign_in)]
+    return [web.get("/", _page), web.get("/ui/{name}", _file), web.post(_SIGN_IN, login.sign_in)]
 
 
 async def _page(_request: web.Request) -> web.Response:

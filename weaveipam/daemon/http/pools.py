@@ -12,6 +12,7 @@ from typing import Any
 from aiohttp import web
 
 from ring.address import Family, Range, format_range
+from weaveipam.config.file_formats import parse_body
 from weaveipam.config.pool_patch import patched, replaced, without_unset
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pool
@@ -21,9 +22,9 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool
-from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.replies import RefusedError, parameters, reply, seconds, switch
-from weaveipam.daemon.http.schema import InvalidError, allocate_request
+from weaveipam.daemon.http.replies import NodeRefusalError, parameters, reply, seconds, switch
+from weaveipam.daemon.http.schema import allocate_request
+from weaveipam.errors import RequestError
 
 LOOKS_MAX = 3
 """Attempts to find a free block for a new pool. Until the pool exists, its block may be given to others."""
@@ -49,7 +50,7 @@ class _Handlers:
     async def create(self, request: web.Request) -> web.Response:
         """Creates a pool. It is no error to repeat the request."""
         wait_s, _ = _waiting(request)
-        settings = without_unset(schema.parse_body(await request.read()))
+        settings = without_unset(parse_body(await request.read()))
         length = length_alone(settings)
         create = self._create if length is None else functools.partial(self._carve, length)
         return await reply(await create(settings, wait_s))
@@ -118,7 +119,7 @@ class _Handlers:
     async def _current(self, name: str) -> Pool | None:
         answer = await self.ask(GetPools())
         if isinstance(answer, Refusal):
-            raise RefusedError(answer)
+            raise NodeRefusalError(answer)
         assert isinstance(answer, PoolList)
         return next((use.pool for use in answer.pools if use.pool.name == name), None)
 
@@ -145,10 +146,10 @@ def _has_settings(current: Pool, settings: Mapping[str, Any]) -> bool:
 
 async def _settings(request: web.Request) -> dict[str, Any]:
     """The settings in the body of a request for one pool."""
-    settings = schema.parse_body(await request.read())
+    settings = parse_body(await request.read())
     name = request.match_info["name"]
     if settings.get("name", name) != name:
-        raise InvalidError(f"name: you cannot rename pool {name}")
+        raise RequestError(f"name: you cannot rename pool {name}")
     return settings
 
 
@@ -158,7 +159,7 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise InvalidError("; ".join(str(error).splitlines())) from None
+        raise RequestError("; ".join(str(error).splitlines())) from None
 
 
 def _waiting(request: web.Request) -> tuple[float, bool]:
@@ -176,17 +177,17 @@ def length_alone(settings: Mapping[str, Any]) -> int | None:
     The prefix length if a pool's range is only `/26`, for example; None if its addresses are known.
 
     Raises:
-        InvalidError: there is no such length, or the table has both addresses and a pool to take them from.
+        RequestError: there is no such length, or the table has both addresses and a pool to take them from.
     """
     ranges = settings.get("ranges")
     text = ranges[0] if isinstance(ranges, list) and len(ranges) == 1 else ranges
     if not isinstance(text, str) or not text.startswith("/") or not text[1:].isdecimal():
         for key in SOURCE_KEYS:
             if key in settings:
-                raise InvalidError(f"{key}: needs a range that is only a prefix length, such as /26")
+                raise RequestError(f"{key}: needs a range that is only a prefix length, such as /26")
         return None
     if int(text[1:]) > Family.V6.bits:
-        raise InvalidError(
+        raise RequestError(
             f"ranges: {text} is longer than any address. Use a length up to /{Family.V6.bits}."
         )
     return int(text[1:])
@@ -197,13 +198,13 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
     The request for a free block of another pool, for a table with only a prefix length.
 
     Raises:
-        InvalidError: names the field that is missing or wrong.
+        RequestError: names the field that is missing or wrong.
     """
     problem = name_problem(settings.get("name"))
     if problem:
-        raise InvalidError(f"name: {problem}")
+        raise RequestError(f"name: {problem}")
     if ("parent" in settings) == ("selector" in settings):
-        raise InvalidError(f"parent: name the pool that gives a free /{length}, or set selector")
+        raise RequestError(f"parent: name the pool that gives a free /{length}, or set selector")
     wanted = {
         "key": settings["name"],
         "network": settings.get("network"),

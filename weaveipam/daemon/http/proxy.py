@@ -17,7 +17,7 @@ from yarl import URL
 
 from weaveipam.daemon.http.application import problems
 from weaveipam.daemon.http.connections import attended
-from weaveipam.daemon.http.page import Door, routes
+from weaveipam.daemon.http.page import Login, routes
 from weaveipam.daemon.http.replies import problem_reply
 
 ANSWER_S = 60.0
@@ -32,23 +32,23 @@ _DAEMON: web.AppKey[aiohttp.ClientSession] = web.AppKey("daemon")
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
-def application(socket: str, door: Door) -> web.Application:
+def application(socket: str, login: Login) -> web.Application:
     """
     Creates the server of the page.
 
     Args:
         socket: Path of the daemon's socket.
-        door: Signs the browser in.
+        login: Signs the browser in.
     """
 
     @web.middleware
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         if not _HERE.fullmatch(request.headers.get("Host", "")):
             return _refusal(403, "forbidden", "open this page as http://localhost or http://127.0.0.1")
-        if door.admits(request):
+        if login.admits(request):
             return await handler(request)
-        if door.greets(request):
-            return door.form()
+        if login.greets(request):
+            return login.form()
         return _refusal(401, "unauthorized", "open the address that `weaveipam ui` has printed")
 
     async def connected(api: web.Application) -> AsyncIterator[None]:
@@ -60,7 +60,7 @@ def application(socket: str, door: Door) -> web.Application:
     api = web.Application(middlewares=[attended, problems, guard])
     api[_SOCKET] = socket
     api.cleanup_ctx.append(connected)
-    api.add_routes([*routes(door), web.get("/v1/{path:.+}", _pass_on)])
+    api.add_routes([*routes(login), web.get("/v1/{path:.+}", _pass_on)])
     return api
 
 

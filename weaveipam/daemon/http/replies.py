@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import hashlib
 import json
 from collections.abc import Mapping
 
@@ -13,20 +14,22 @@ from weaveipam.core.protocol.requests import Answer, Refusal
 from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
 from weaveipam.daemon.http.documents import answer_document, problem
-from weaveipam.daemon.http.schema import InvalidError
+from weaveipam.errors import RequestError
 
 RETRY_AFTER_S = 1
 """The `Retry-After` of a 503. Most reasons for it are over after about this time."""
 WAIT_S = 8.0
 """How long a change waits for its decision if the request does not have a time."""
 WAIT_S_MAX = 86_400.0
+POLL_S_MAX = 3600.0
+"""The limit for requests that wait for changes, so that a client can notice a broken connection."""
 
 _PROBLEM_JSON = "application/problem+json"
 as_json = functools.partial(web.json_response, dumps=functools.partial(json.dumps, sort_keys=True))
 
 
-class RefusedError(Exception):
-    """The node refused a first request that the client's request needs."""
+class NodeRefusalError(Exception):
+    """The node has refused a request that a handler needs. The client gets this refusal."""
 
     def __init__(self, refusal: Refusal) -> None:
         super().__init__(refusal.detail)
@@ -47,6 +50,12 @@ def _response(answer: Answer) -> web.Response:
     return as_json(answer_document(answer))
 
 
+def versioned(text: str) -> tuple[str, bytes]:
+    """The version of a JSON object, and the object with this field. It is a hash, so restarts keep it."""
+    version = hashlib.sha256(text.encode()).hexdigest()[:16]
+    return version, f'{text[:-1]}, "version": "{version}"}}'.encode()
+
+
 def problem_reply(document: dict[str, object], headers: dict[str, str] | None = None) -> web.Response:
     """The response with a problem document."""
     status = document["status"]
@@ -61,15 +70,20 @@ def seconds(text: str | None, most_s: float = WAIT_S_MAX) -> float:
     How long a request may wait, from its parameter `wait`.
 
     Raises:
-        InvalidError: not a number, or out of range.
+        RequestError: not a number, or out of range.
     """
     try:
         wait_s = WAIT_S if text is None else float(text)
     except ValueError:
-        raise InvalidError("wait: expected a number of seconds") from None
+        raise RequestError("wait: expected a number of seconds") from None
     if not 0 <= wait_s <= most_s:
-        raise InvalidError(f"wait: expected 0 to {most_s:g} seconds")
+        raise RequestError(f"wait: expected 0 to {most_s:g} seconds")
     return wait_s
+
+
+def poll_seconds(query: Mapping[str, str]) -> float:
+    """As `seconds`, for a request that waits for changes."""
+    return seconds(query.get("wait"), POLL_S_MAX)
 
 
 def switch(query: Mapping[str, str], name: str) -> bool:
@@ -77,11 +91,11 @@ def switch(query: Mapping[str, str], name: str) -> bool:
     Whether a parameter is `true`. The default is false.
 
     Raises:
-        InvalidError: neither `true` nor `false`.
+        RequestError: neither `true` nor `false`.
     """
     value = query.get(name, "false")
     if value not in {"true", "false"}:
-        raise InvalidError(f"{name}: expected true or false, not {value!r}")
+        raise RequestError(f"{name}: expected true or false, not {value!r}")
     return value == "true"
 
 
@@ -90,14 +104,14 @@ def parameters(request: web.Request, *known: str) -> dict[str, str]:
     The parameters in the URL.
 
     Raises:
-        InvalidError: a parameter is unknown or repeated.
+        RequestError: a parameter is unknown or repeated.
     """
     query: dict[str, str] = {}
     for name, value in request.query.items():
         if name not in known:
             hint = f"use {', '.join(known)}" if known else "this route takes none"
-            raise InvalidError(f"{name}: unknown parameter; {hint}")
+            raise RequestError(f"{name}: unknown parameter; {hint}")
         if name in query:
-            raise InvalidError(f"{name}: given twice")
+            raise RequestError(f"{name}: given twice")
         query[name] = value
     return query

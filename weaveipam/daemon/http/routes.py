@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import json
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeAlias
@@ -19,12 +18,10 @@ from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.documents import answer_document
-from weaveipam.daemon.http.replies import parameters, reply, seconds
+from weaveipam.daemon.http.replies import parameters, poll_seconds, reply, versioned
 
 LOOK_S = 0.1
 """Least seconds between two requests to the node."""
-WAIT_S_MAX = 3600.0
-"""No longer, so that a client can notice a broken connection."""
 WRITTEN_MAX = 4
 """Answers that are cached as text. The clients on a node rarely ask for different pools."""
 
@@ -56,7 +53,7 @@ class _Handlers:
     async def routes(self, request: web.Request) -> web.Response:
         """Answers when the version differs from the client's, or the time is over."""
         query = parameters(request, "after", "wait", "pools")
-        wait_s = seconds(query.get("wait"), most_s=WAIT_S_MAX)
+        wait_s = poll_seconds(query)
         names = query["pools"].split(",") if "pools" in query else []
         wanted = GetRouting(tuple(sorted({schema.name_of("pools", name) or "" for name in names})))
         turned = request.app.get(TURNED, _at_any_time)
@@ -95,7 +92,4 @@ async def _at_any_time() -> None:
 
 
 def _write(answer: RoutingView) -> _Written:
-    """The version is a hash of the content, so it stays the same when the daemon restarts."""
-    text = json.dumps(answer_document(answer), sort_keys=True)
-    version = hashlib.sha256(text.encode()).hexdigest()[:16]
-    return _Written(answer, version, f'{text[:-1]}, "version": "{version}"}}'.encode())
+    return _Written(answer, *versioned(json.dumps(answer_document(answer), sort_keys=True)))

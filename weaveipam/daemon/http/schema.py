@@ -6,14 +6,12 @@ Converts bodies, paths and parameters of HTTP requests to requests for the node.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, NoReturn, TypeVar
 
 from ring.address import Family, Range, format_address, parse_address, parse_range
-from weaveipam.config.file_formats import no_doubles
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.requests.allocation import (
@@ -35,6 +33,7 @@ from weaveipam.core.protocol.values import (
     NAME_CHARACTERS_MAX,
     TTL_MAX_S,
 )
+from weaveipam.errors import RequestError
 
 T = TypeVar("T")
 
@@ -62,15 +61,11 @@ _EXCLUDED: Mapping[str, tuple[str, ...]] = {
 """Fields that an allocation cannot have beside another one."""
 
 
-class InvalidError(ValueError):
-    """The request is invalid. The message names the field."""
-
-
 class Fields(Table):
     """
     The fields of an object in a request. Null counts as absent.
 
-    The methods raise an InvalidError for a wrong value.
+    The methods raise an RequestError for a wrong value.
     """
 
     noun = "object"
@@ -81,11 +76,11 @@ class Fields(Table):
     ) -> None:
         super().__init__(values, keys, [], place)
         if self.problems:
-            raise InvalidError("; ".join(self.problems))
+            raise RequestError("; ".join(self.problems))
 
     def wrong(self, key: str, sentence: str) -> NoReturn:
         """Refuses the value of a field."""
-        raise InvalidError(f"{self.place}{key}: {sentence}")
+        raise RequestError(f"{self.place}{key}: {sentence}")
 
     def line(self, key: str, characters_max: int = NAME_CHARACTERS_MAX) -> str:
         """A string without control characters. Only an absent one is empty."""
@@ -112,28 +107,6 @@ class Fields(Table):
             self.wrong(key, str(error))
 
 
-def parse_body(body: bytes) -> dict[str, Any]:
-    """
-    Decodes a JSON object.
-
-    Raises:
-        InvalidError: not UTF-8, not an object, NaN or infinity, a repeated field, or nested too deeply.
-    """
-    try:
-        document = json.loads(body.decode(), object_pairs_hook=no_doubles, parse_constant=_no_constants)
-    except RecursionError:
-        raise InvalidError("the body is nested too deeply") from None
-    except ValueError as error:  # includes invalid UTF-8, and integers with thousands of digits
-        raise InvalidError(f"the body is not JSON: {error}") from None
-    if not isinstance(document, dict):
-        raise InvalidError("the body: expected an object")
-    return document
-
-
-def _no_constants(name: str) -> object:
-    raise ValueError(f"{name} is not a JSON number")
-
-
 def _fields(document: Mapping[str, Any], required: Collection[str], optional: Collection[str] = ()) -> Fields:
     fields = Fields(document, (*required, *optional))
     for key in required:
@@ -147,7 +120,7 @@ def allocate_request(document: Mapping[str, Any]) -> Allocate:
     Reads the body of `POST /v1/allocations`.
 
     Raises:
-        InvalidError: a field is unknown, missing, of a wrong type, or contradicts another.
+        RequestError: a field is unknown, missing, of a wrong type, or contradicts another.
     """
     fields = _fields(document, ("key",), _ALLOCATE)
     return Allocate(
@@ -169,10 +142,10 @@ def release_request(key: str | None, address: str | None, network: str | None) -
     The request to release the addresses of a key, or an address with all that were allocated with it.
 
     Raises:
-        InvalidError: both or none are given, or the address is invalid.
+        RequestError: both or none are given, or the address is invalid.
     """
     if (key is None) == (address is None):
-        raise InvalidError("key, address: name one of the two, and not both")
+        raise RequestError("key, address: name one of the two, and not both")
     values = {"key": key, "address": address, "network": network}
     fields = Fields(values, values)
     if address is None:
@@ -185,7 +158,7 @@ def lookup_request(subject: str, network: str | None) -> Lookup:
     The request to look up a key or an address. A text that can be an address is treated as one.
 
     Raises:
-        InvalidError: the key is empty or too long.
+        RequestError: the key is empty or too long.
     """
     values = {"key": subject, "network": network}
     fields = Fields(values, values)
@@ -200,7 +173,7 @@ def list_request(asked: Mapping[str, str]) -> GetAllocations:
     The request for allocations with `pool`, `network`, `namespace`, `label` and `range` of a URL.
 
     Raises:
-        InvalidError: a parameter has no valid text, or `range` is no range.
+        RequestError: a parameter has no valid text, or `range` is no range.
     """
     fields = Fields(asked, asked)
     within = fields.parse("range", asked["range"], parse_range) if "range" in asked else None
@@ -208,7 +181,7 @@ def list_request(asked: Mapping[str, str]) -> GetAllocations:
     if "label" in asked:
         name, equals, value = fields.line("label", 2 * LABEL_BYTES_MAX).partition("=")
         if not name or not equals:
-            raise InvalidError(f"label: write it as NAME=VALUE, not {asked['label']!r}")
+            raise RequestError(f"label: write it as NAME=VALUE, not {asked['label']!r}")
         labels = (*labels, (name, value))
     return GetAllocations(
         fields.line("pool") or None, fields.line("network") or None, labels=labels, within=within
@@ -220,7 +193,7 @@ def resolve_request(document: Mapping[str, Any]) -> ResolveConflict:
     Reads the body of `POST /v1/conflicts/resolve`.
 
     Raises:
-        InvalidError: a field is unknown, missing or of a wrong type.
+        RequestError: a field is unknown, missing or of a wrong type.
     """
     fields = _fields(document, ("range", "owner"), ("network",))
     family, addresses = fields.parse("range", fields.text("range"), parse_range)
@@ -232,11 +205,11 @@ def key_line(document: Mapping[str, Any]) -> str:
     Reads the key in the body of `POST /v1/keyring/keys`.
 
     Raises:
-        InvalidError: the message names the field, but never contains the key.
+        RequestError: the message names the field, but never contains the key.
     """
     key = _fields(document, ("key",)).get("key")
     if not isinstance(key, str) or not 0 < len(key) <= KEY_LINE_CHARACTERS_MAX:
-        raise InvalidError(f"key: expected a string of 1 to {KEY_LINE_CHARACTERS_MAX} characters")
+        raise RequestError(f"key: expected a string of 1 to {KEY_LINE_CHARACTERS_MAX} characters")
     return key
 
 
@@ -245,7 +218,7 @@ def key_id(document: Mapping[str, Any]) -> str:
     Reads the id in the body of `PUT /v1/keyring/used`.
 
     Raises:
-        InvalidError: a field is unknown, missing or of a wrong type.
+        RequestError: a field is unknown, missing or of a wrong type.
     """
     return _fields(document, ("id",)).line("id")
 
@@ -255,7 +228,7 @@ def remove_request(name: str, document: Mapping[str, Any]) -> RemovePeers:
     Reads a request `POST /v1/peers/{name}/remove`.
 
     Raises:
-        InvalidError: a field is unknown or of a wrong type.
+        RequestError: a field is unknown or of a wrong type.
     """
     fields = _fields(document, (), ("also", "force", "survivors"))
     names = {fields.fitting("name", name, OWNER_CHARACTERS_MAX), *fields.lines("also", OWNER_CHARACTERS_MAX)}
@@ -268,7 +241,7 @@ def electors_request(document: Mapping[str, Any]) -> ReplaceElectors:
     Reads the body of `POST /v1/electors/replace`.
 
     Raises:
-        InvalidError: a field is unknown, missing or of a wrong type.
+        RequestError: a field is unknown, missing or of a wrong type.
     """
     return ReplaceElectors(_daemons(_fields(document, ("names",)), "names"))
 
@@ -283,7 +256,7 @@ def new_network(document: Mapping[str, Any]) -> str:
     Reads the name in the body of `POST /v1/networks`.
 
     Raises:
-        InvalidError: a field is unknown, missing or wrong.
+        RequestError: a field is unknown, missing or wrong.
     """
     fields = _fields(document, ("name",))
     if problem := name_problem(fields.get("name")):
@@ -292,12 +265,12 @@ def new_network(document: Mapping[str, Any]) -> str:
 
 
 def name_of(field: str, name: str | None) -> str | None:
-    """The name of a pool or network in a parameter, or None.  Raises InvalidError for an invalid name."""
+    """The name of a pool or network in a parameter, or None.  Raises RequestError for an invalid name."""
     return Fields({field: name}, (field,)).line(field) or None
 
 
 def family_of(text: str | None) -> Family | None:
-    """The family for "4" or "6", or None.  Raises InvalidError for anything else."""
+    """The family for "4" or "6", or None.  Raises RequestError for anything else."""
     if text not in {None, "4", "6"}:
         Fields({"family": text}, ("family",)).expected("family", "4 or 6")
     return None if text is None else Family(int(text))

@@ -14,9 +14,10 @@ from datetime import UTC, datetime
 
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import RefusedError
+from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import TTL_MAX_S
-from weaveipam.daemon.http.schema import InvalidError, parse_body
+from weaveipam.errors import RequestError
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.handlers import Fields, Served
 from weaveipam.integrations.grpc.lost_claims import LostClaims
@@ -101,7 +102,7 @@ def _object(request: Message) -> Document:
     _check_group(request.header)
     try:
         return parse_body(request.spec.encode())
-    except InvalidError as error:
+    except RequestError as error:
         raise RefusedError(Reason.INVALID, f"spec: send the whole object as JSON ({error}).") from None
 
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import os
-import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,6 +13,7 @@ import grpc
 
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import ConfigError
+from weaveipam.system.files import remove_stale_socket
 
 PATH_BYTES_MAX = 107
 
@@ -36,7 +35,8 @@ def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o755)
         with _alone_in(path.parent):
-            _remove_stale(path)
+            if why := remove_stale_socket(path):  # grpcio would also remove that of a running server
+                raise _cannot(path, f"{why}, or set --listen")
             _bind(server, path)
     except OSError as error:
         raise _cannot(path, f"{error.strerror}. Set another path with --listen") from None
@@ -75,22 +75,6 @@ def _alone_in(directory: Path) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
-
-
-def _remove_stale(path: Path) -> None:
-    """Removes a socket on which nobody listens. grpcio alone would also remove that of a running server."""
-    if not path.is_socket():
-        if os.path.lexists(path):
-            raise _cannot(path, "it is not a socket. Remove it, or set --listen")
-        return
-    with socket.socket(socket.AF_UNIX) as asking:
-        asking.setblocking(False)
-        error = asking.connect_ex(str(path))
-    if error in {0, errno.EAGAIN}:
-        raise _cannot(path, "another program listens there. Stop it, or set --listen")
-    if error != errno.ECONNREFUSED:
-        raise OSError(error, os.strerror(error))
-    path.unlink()
 
 
 def _bind(server: grpc.aio.Server, path: Path) -> None:

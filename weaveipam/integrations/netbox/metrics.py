@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager
 
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
@@ -11,6 +11,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from weaveipam.integrations.netbox.main import Synchroniser
+from weaveipam.system.http_server import listening
 
 
 class _Metrics(Collector):
@@ -33,8 +34,7 @@ class _Metrics(Collector):
         yield written
 
 
-@asynccontextmanager
-async def serving(synchroniser: Synchroniser, host: str, port: int) -> AsyncIterator[int]:
+def serving(synchroniser: Synchroniser, host: str, port: int) -> AbstractAsyncContextManager[int]:
     """Answers `GET /metrics` and `GET /healthz` in this context. Returns the port; 0 chooses a free one."""
 
     async def metrics(_request: web.Request) -> web.Response:
@@ -48,10 +48,4 @@ async def serving(synchroniser: Synchroniser, host: str, port: int) -> AsyncIter
 
     application = web.Application()
     application.add_routes([web.get("/metrics", metrics), web.get("/healthz", healthz)])
-    runner = web.AppRunner(application, access_log=None)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, host or None, port).start()
-        yield runner.addresses[0][1]
-    finally:
-        await runner.cleanup()
+    return listening(application, host or None, port)

@@ -78,6 +78,12 @@ def test_rules_hold(copy: Path) -> None:
             "packages of the core",
             id="siblings",
         ),
+        pytest.param(
+            "weaveipam/controller/health.py",
+            "import weaveipam.daemon",
+            "its client",
+            id="controller-knows-daemon",
+        ),
         pytest.param("weaveipam/config/config.py", "import netaddr", "netaddr lives", id="second-netaddr"),
         pytest.param(
             "weaveipam/daemon/http/application.py", "import msgpack", "msgpack lives", id="second-msgpack"

@@ -36,7 +36,7 @@ class Client:
     """Sends requests to one daemon."""
 
     path: str
-    """Of the unix socket. With a token, HOST:PORT."""
+    """The path of the unix socket. With a token, HOST:PORT."""
     token: str | None = None
 
     @classmethod
@@ -96,7 +96,7 @@ class Client:
         Sends a request, and returns the decoded JSON of the answer.
 
         Args:
-            method: Of HTTP.
+            method: Such as `GET`.
             target: Path and query, quoted.
             body: Sent as JSON, unless it is None.
             waits_s: How long the daemon may wait before it answers, in addition to `TIMEOUT_S`.
@@ -173,7 +173,7 @@ class ListParser:
     def __init__(self) -> None:
         self._rest = ""
         self._name = ""
-        """Of the list that is being read; empty between lists."""
+        """The name of the list that is being read; empty between lists."""
         self.is_done = False
 
     def feed(self, piece: bytes) -> Iterator[tuple[str, Any]]:

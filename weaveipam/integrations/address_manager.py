@@ -1,4 +1,4 @@
-"""What the controller needs of another address manager. The calls are those of PureLB's external groups."""
+"""The controller's interface to another address manager. It has the calls of PureLB's external groups."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Manager(ABC):
     """
 
     can_list: bool = False
-    """Whether `holders` works. Then a release that was missed can be made up for."""
+    """Whether `holders` works. Then the controller can repeat a release that was missed."""
 
     @abstractmethod
     async def allocate(self, wanted: Wanted) -> Sequence[str]:

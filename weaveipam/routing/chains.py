@@ -28,9 +28,9 @@ POD_DEVICES = "veth"
 
 _ICMP: Mapping[int, str] = {4: "icmp", 6: "ipv6-icmp"}
 _REPLIES = "-m conntrack --ctdir REPLY -j RETURN"
-"""A client can have any port, also one of ours."""
+"""Matches replies. They must pass, because a client can have any port, also one of ours."""
 _PORTS_MAX = 15
-"""In one match `multiport`."""
+"""Most ports in one match `multiport`."""
 
 
 class Port(NamedTuple):

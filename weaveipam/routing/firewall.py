@@ -56,7 +56,7 @@ class Firewall:
         log: PlainLog,
         masquerade_except: Collection[Prefix] = (),
     ) -> None:
-        """The arguments but `log` are those of `RoutesConfig`."""
+        """All arguments except `log` are as in `RoutesConfig`."""
         self._masquerade = masquerade
         self._masquerade_except = masquerade_except
         self._forward_accept = forward_accept

@@ -104,58 +104,58 @@ class Host:
         underlay = read_underlay(self._netlink, own, tunnel)
         view, overlaps = self._routable(view, underlay)
         older = {node for name in view.older if (node := view.nodes.get(name)) is not None}
-        ways = NextHops(self._config.mode, underlay, own, sources, older=older)
+        hops = NextHops(self._config.mode, underlay, own, sources, older=older)
         others = {node for name, node in view.nodes.items() if node is not None and name != view.name}
         uplinks = self._uplinks(underlay, own, others, tunnel)
-        far = ways.far(others, {prefix.version for pool in view.pools for prefix in pool.prefixes})
+        far = hops.far(others, {prefix.version for pool in view.pools for prefix in pool.prefixes})
         mtu = self._mtu(own)
         # Routes to members without a known address stay, and may need the tunnel.
         needed = bool(far) or (tunnel > 0 and None in view.nodes.values())
         trouble = ""
         if needed and own is not None and self._config.mode != "direct":
             try:
-                ways.tunnel = self._keep_device(view, own, mtu)
+                hops.tunnel = self._keep_device(view, own, mtu)
             except OSError as error:
                 if tunnel or error.errno == errno.EPERM:
                     raise  # the present routes stay
                 trouble = f"the kernel cannot create a vxlan device: {error.strerror}"
-        if no_ipv6 := why_no_ipv6(mtu, has_tunnel=ways.tunnel > 0):
+        if no_ipv6 := why_no_ipv6(mtu, has_tunnel=hops.tunnel > 0):
             view = _without_ipv6(view, no_ipv6)
-            ways.sources = {version: source for version, source in sources.items() if version == Family.V4}
+            hops.sources = {version: source for version, source in sources.items() if version == Family.V4}
         self._tell_pools(view.unrouted, overlaps)
         prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
         keep_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
-        if ways.tunnel and own is not None:
-            ways.remotes = Remotes(self._netlink, ways.tunnel, own.version, has_ipv6=not no_ipv6)
-        refused = self._keep_routes(view, ways, far, why)
-        if tunnel and not ways.tunnel and delete_device(self._netlink):
+        if hops.tunnel and own is not None:
+            hops.remotes = Remotes(self._netlink, hops.tunnel, own.version, has_ipv6=not no_ipv6)
+        refused = self._keep_routes(view, hops, far, why)
+        if tunnel and not hops.tunnel and delete_device(self._netlink):
             self._log(Report.info("tunnel-deleted", why="no node needs it any more"))
-        self._tell_unreached(far, ways, trouble)
+        self._tell_unreached(far, hops, trouble)
         self._export(view, why)
         self.devices = frozenset(
-            {ways.tunnel, *uplinks, *(assigned.device for assigned in underlay.assigned)}
+            {hops.tunnel, *uplinks, *(assigned.device for assigned in underlay.assigned)}
         )
         pods = _pods(prefixes, {own, *others}, uplinks)
-        source_pools = self._needed_sources(view, far, ways)
+        source_pools = self._needed_sources(view, far, hops)
         return Comparison(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
 
-    def _keep_routes(self, view: View, ways: NextHops, far: frozenset[Address], why: str) -> int:
+    def _keep_routes(self, view: View, hops: NextHops, far: frozenset[Address], why: str) -> int:
         """Sets the routes, and the entries and addresses of the tunnel. Returns how many were refused."""
-        remotes, sources = ways.remotes, ways.sources.values()
+        remotes, sources = hops.remotes, hops.sources.values()
         if remotes is not None:
             # The kernel deletes an address together with all routes that use it as their source. So it is
             # removed after them.
             keep_addresses(
-                self._netlink, ways.tunnel, {*sources, *tunnel_addresses(self._netlink, ways.tunnel)}
+                self._netlink, hops.tunnel, {*sources, *tunnel_addresses(self._netlink, hops.tunnel)}
             )
             remotes.keep(far, others=True)
-        present = self._table.read(ways.tunnel)
+        present = self._table.read(hops.tunnel)
         routes = self._wanted(view, present, remotes)
-        refused = self._table.settle(present, routes, ways.hop, why)
+        refused = self._table.settle(present, routes, hops.hop, why)
         if remotes is not None:
-            through = {route.node for route in routes if route.node is not None and ways.hop(route).device}
+            through = {route.node for route in routes if route.node is not None and hops.hop(route).device}
             remotes.keep(far | through, others=False)
-            keep_addresses(self._netlink, ways.tunnel, sources)
+            keep_addresses(self._netlink, hops.tunnel, sources)
         return refused
 
     def _wanted(
@@ -234,7 +234,7 @@ class Host:
     def _uplinks(
         self, underlay: Underlay, own: Address | None, others: Collection[Address], tunnel: int
     ) -> set[int]:
-        """The devices that lead to nodes, and the one with this node's address. Notes the MTU of the ways."""
+        """The devices that lead to nodes, and the one with this node's address. Stores the MTU to them."""
         device = None if own is None else underlay.device_of(own)
         if own is None or device is None:
             return set()
@@ -263,7 +263,7 @@ class Host:
             self._log(Report.info("tunnel-changed", what=done, node=str(own), port=plan.port, mtu=mtu))
         return device
 
-    def _needed_sources(self, view: View, far: Collection[Address], ways: NextHops) -> dict[int, str]:
+    def _needed_sources(self, view: View, far: Collection[Address], hops: NextHops) -> dict[int, str]:
         """
         For each family, a pool whose addresses are reached through the tunnel.
 
@@ -274,22 +274,22 @@ class Host:
             prefix.version: pool.name
             for pool in reversed(named_first)
             for prefix in pool.prefixes
-            if ways.tunnel and ways.far(far, {prefix.version})
+            if hops.tunnel and hops.far(far, {prefix.version})
         }
 
-    def _tell_unreached(self, far: Collection[Address], ways: NextHops, trouble: str) -> None:
+    def _tell_unreached(self, far: Collection[Address], hops: NextHops, trouble: str) -> None:
         """
         Reports the nodes whose pods cannot be reached, and what to do.
 
         `trouble` is the error of the tunnel.
         """
         report = None
-        lost = [node for node in far if not ways.reaches(node, node.version)]
+        lost = [node for node in far if not hops.reaches(node, node.version)]
         if lost:
             why = (
                 trouble or "they are not on a network of this host, and routes.mode is direct: set it to auto"
             )
-            if ways.own is None:
+            if hops.own is None:
                 why = "this node's own address is not known: set routes.node_address"
             report = Report.error("nodes-unreachable", nodes=" ".join(sorted(map(str, lost))), why=why)
         self._log.update("unreachable", report)
@@ -308,7 +308,7 @@ def _without_ipv6(view: View, why: str) -> View:
 
 
 def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks: Collection[int]) -> Pods:
-    """Leaves out what would also match the packets of nodes, which arrive at `uplinks`."""
+    """How to recognise the packets of pods, without matching those of nodes, which arrive at `uplinks`."""
     alone = [prefix for prefix in prefixes if not any(node is not None and node in prefix for node in nodes)]
     return Pods(
         tuple(alone), not any(socket.if_indextoname(uplink).startswith(POD_DEVICES) for uplink in uplinks)

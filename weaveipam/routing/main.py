@@ -66,7 +66,7 @@ class RoutesLoop:
         config: The configuration.
         log: Gets each change, with its reason.
         ready: Called with the MTU of pods when all routes are set and the daemon can allocate.
-        findings: Returns further findings about the host, for each look at it.
+        findings: Returns further findings about the host, for each inspection.
     """
 
     def __init__(
@@ -89,9 +89,9 @@ class RoutesLoop:
         self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
         self._needs = Needs()
-        """Without the Services, which the announcer knows."""
+        """The needs of the firewall, without the Services, which the announcer knows."""
         self._ruled: Needs | None = None
-        """For which the rules of iptables were last set, or attempted."""
+        """The needs for which the rules of iptables were last set, or attempted."""
         self._comparisons = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
         self._inspection = HostInspector(config, log, self._repair, findings)
@@ -162,7 +162,7 @@ class RoutesLoop:
             time.sleep(_LOCK_PAUSE_S)
 
     def _why_unknown(self, view: View) -> str:
-        """What the daemon waits for until it knows the owners of addresses. The events of the pod show it."""
+        """Why the daemon does not know the owners of addresses yet. The events of the pod show it."""
         why = None
         with suppress(DaemonError):
             why = self._client.status()["why_not_ready"]
@@ -217,7 +217,7 @@ class RoutesLoop:
                 self._ready(outcome.mtu)
 
     def _keep_rules(self) -> None:
-        """Runs in its own thread, because iptables waits while other programs change rules."""
+        """Sets the rules, in its own thread, because iptables waits while other programs change rules."""
         firewall = Firewall(
             masquerade=self._config.masquerade,
             masquerade_except=self._config.masquerade_except,

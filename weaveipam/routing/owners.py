@@ -24,7 +24,7 @@ from weaveipam.routing.prefixes import prefix_of
 from weaveipam.system.log import PlainLog
 
 GOSSIP_PORT = 6783
-"""The default of daemons."""
+"""The daemon's default port for peers."""
 WAIT_S = 30.0
 """Seconds for which the daemon may delay its answer if nothing has changed."""
 _PAUSES_S = (0.1, 0.3, 1.0)
@@ -38,7 +38,7 @@ _REST_S_MAX = 1.0
 
 class OwnersWatch:
     """
-    The latest answer of the daemon.
+    Keeps the latest routing view of the daemon.
 
     Args:
         client: Connected to the daemon.
@@ -61,7 +61,7 @@ class OwnersWatch:
         self.trouble = "the daemon has not answered yet"
         """Why `view` may be outdated; empty if it is not."""
         self.gossip_ports = frozenset({GOSSIP_PORT})
-        """Those that the daemon listens on and advertises. They are read before `view`."""
+        """The ports that the daemon listens on and advertises. They are read before `view`."""
 
     def start(self) -> None:
         """Starts the thread, which runs until the process ends."""

@@ -94,7 +94,7 @@ def _as_before(
 
 
 def _rank(hop: _Hop) -> tuple[int, int]:
-    """None first, then by family and address, so that equal answers give equal routes."""
+    """Sorts None first, then by family and address, so that equal answers give equal routes."""
     return (0, 0) if hop is None or hop is _UNKNOWN else (hop.version, int(hop))
 
 

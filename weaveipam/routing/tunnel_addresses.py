@@ -52,7 +52,7 @@ class TunnelAddresses:
         self._rounds = Rounds(self._news.set)
         self._complete = True
         self.addresses: Mapping[int, Address] = {}
-        """By family, 4 and 6."""
+        """This node's addresses by family, 4 and 6."""
 
     def start(self, present: Mapping[int, Address]) -> None:
         """Starts to keep the addresses. `present` are those that the tunnel has already."""

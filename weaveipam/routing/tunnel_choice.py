@@ -14,7 +14,7 @@ from weaveipam.routing.underlay import Underlay
 
 @dataclass(slots=True)
 class NextHops:
-    """The ways from this host to others."""
+    """The next hops from this host to other nodes."""
 
     mode: str
     """As in `RoutesConfig`."""
@@ -55,7 +55,7 @@ class NextHops:
         return bool(through) or self.is_direct(node, version)
 
     def hop(self, route: NodeRoute) -> Hop:
-        """The kernel's next hop for a route. Without a way to the node, the addresses are unreachable."""
+        """The kernel's next hop for a route. If the node cannot be reached, neither can its addresses."""
         version = route.prefix.version
         if route.node is None or not self.reaches(route.node, version):
             return Hop(None)

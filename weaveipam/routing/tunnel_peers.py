@@ -62,7 +62,7 @@ def hop_through(device: int, node: Address, version: int, source: Address | None
 
 
 class Remotes:
-    """The entries of a tunnel."""
+    """The neighbour and forwarding entries of a tunnel."""
 
     def __init__(self, netlink: Netlink, device: int, version: int, *, has_ipv6: bool = True) -> None:
         """

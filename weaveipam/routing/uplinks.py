@@ -1,5 +1,5 @@
 """
-Finds the devices through which this host sends to the other nodes, and the MTU of these ways.
+Finds the devices through which this host sends to the other nodes, and the MTU of these paths.
 
 The device with the node's address does not tell: with BGP to each host, that is `lo` or a dummy device.
 """
@@ -22,7 +22,7 @@ _UNICAST = 1
 _FIB_MATCH = 0x2000
 """Asks for the route as it was set: with all its hops, and without an MTU that was learned for a while."""
 _HOST_BITS = {4: 8, 6: 64}
-"""Nodes that differ only in these last bits are taken to have the same way."""
+"""Nodes that differ only in these last bits are taken to have the same route."""
 _ELSEWHERE = {4: ip_address("198.51.100.1"), 6: ip_address("2001:db8::1")}
 """Addresses for documentation, which only a default route leads to. No packet is sent to them."""
 
@@ -31,7 +31,7 @@ def read_uplinks(
     netlink: Netlink, own: Address, device: int, nodes: Iterable[Address], tunnel: int
 ) -> dict[int, int]:
     """
-    The MTU in bytes by the index of each device that leads to nodes. Empty if no way is known.
+    The MTU in bytes by the index of each device that leads to nodes. Empty if no route is known.
 
     While no route leads to a node, the result has the device on which later nodes are expected.
 

@@ -1,5 +1,5 @@
 """
-Writes the reports of the routes process, in the same format as the daemon's log.
+Writes the reports of `weaveipam routes` and `weaveipam netbox`, in the same format as the daemon's log.
 
 The daemon's reporter would need a quarter more memory on each node, because it loads structlog, rich and all
 messages between daemons.

@@ -62,7 +62,7 @@ SHUTDOWN_S = 2.0
 """Seconds for running requests to finish when the daemon stops."""
 
 TOKEN_HINT = "The token of this port is in the file http.token, in the data directory of the daemon."  # noqa: S105 - no token
-"""For a person who opens the page."""
+"""The sign-in form shows this sentence."""
 
 _PUBLIC = ("/healthz", "/readyz", "/metrics")
 QUESTIONS: Mapping[str, Request] = {
@@ -146,7 +146,7 @@ def application(
 
 
 async def _inquire(ask: Ask, question: Request) -> Answer:
-    """A check shows the present, so the node first looks at its network again."""
+    """Asks the node. Before a check, the node inspects its network again."""
     if isinstance(question, GetCheck):
         await inspect_here(ask)
     return await ask(question)

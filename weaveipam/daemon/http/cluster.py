@@ -134,7 +134,7 @@ class _Handlers:
         return as_json({"pools": pools, "unanswered": _unanswered(answers)})
 
     async def check(self, request: web.Request) -> web.Response:
-        """The state and the problems of every member. Each looks at its network again, unless `cached`."""
+        """The state and the problems of every member. Each inspects its network again, unless `cached`."""
         asked = parameters(request, "wait", "cached")
         inspection = Inspection() if switch(asked, "cached") else new_inspection(Depth.HOST)
         return await self._inspected(inspection, _wait_s(asked))

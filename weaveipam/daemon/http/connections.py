@@ -91,7 +91,7 @@ class Connection(web.RequestHandler):
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        """Forgets the connection."""
+        """Removes the connection from the open ones."""
         self._connections.present.discard(self)
         self._heard()
         super().connection_lost(exc)

@@ -274,7 +274,7 @@ def _pool_of(pool: Pool) -> dict[str, Any]:
 
 
 def _listed(uses: Iterable[PoolUse]) -> list[dict[str, Any]]:
-    """All pools that somebody has created."""
+    """All pools except the automatic ones for names."""
     return [_pool(use) for use in uses if not is_automatic(use.pool)]
 
 

@@ -19,7 +19,7 @@ from aiohttp import web
 from weaveipam.daemon.http.replies import problem_reply
 
 TOKEN_CHARACTERS_MAX = 1024
-"""Longer ones are wrong without a look."""
+"""Longer tokens are refused without a comparison."""
 
 HEADERS = {
     "Content-Security-Policy": (
@@ -32,7 +32,7 @@ HEADERS = {
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
-"""Of all files: the page loads nothing from elsewhere, and no other page can show it in a frame."""
+"""For all files. The page loads nothing from elsewhere, and no other page can show it in a frame."""
 
 _TYPES = {"html": "text/html", "js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
 _SIGN_IN = "/sign-in"
@@ -45,7 +45,7 @@ class Login:
     Signs browsers in, and recognises them.
 
     Args:
-        token: What a person has to know.
+        token: The secret with which a person signs in.
         hint: Tells a person where the token is, in plain text.
         once: Whether the token works only once. If not, the cookie stays valid until the token changes.
     """

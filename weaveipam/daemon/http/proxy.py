@@ -1,5 +1,5 @@
 """
-Serves the page for one person on this host, and passes what it reads on to the daemon's socket.
+Serves the page for one person on this host, and passes its requests on to the daemon's socket.
 
 Only GET requests pass. Requests for another host are refused, because a foreign page could have its own name
 point here.
@@ -21,7 +21,7 @@ from weaveipam.daemon.http.page import Login, routes
 from weaveipam.daemon.http.replies import problem_reply
 
 ANSWER_S = 60.0
-"""Until the daemon begins to answer. A request can say how long other members have."""
+"""Seconds until the daemon begins to answer. A request can say how long other members have."""
 HELD_BYTES = 1 << 20
 """This much of an answer is held back. If the daemon stops meanwhile, the browser can still be told so."""
 _HERE = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)

@@ -22,9 +22,9 @@ from weaveipam.integrations.nephio.errors import PlanError
 DETAIL_BYTES_MAX = 2000
 """The sentence travels in a header, where a byte can take three. Clients drop headers of more than 8 KiB."""
 REQUEST_BYTES_MAX = 1 << 20
-"""As for HTTP."""
+"""The same limit as in the HTTP API."""
 TYPE_TRAILER = "weaveipam-type"
-"""Has the `type` that HTTP has in its problem document."""
+"""The trailer with the `type` of the problem document."""
 
 Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 Fields: TypeAlias = Mapping[str, object]
@@ -67,7 +67,7 @@ class Handlers:
     admit: Admit | None = None
 
     def of(self, served: Served) -> grpc.GenericRpcHandler:
-        """For `grpc.aio.server`."""
+        """The handler of a service, for `grpc.aio.server`."""
         methods = {
             name: self._stream(method, served.streams[name])
             if name in served.streams

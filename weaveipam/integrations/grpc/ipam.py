@@ -17,13 +17,13 @@ from weaveipam.integrations.grpc.schemas import Message
 from weaveipam.integrations.grpc.watch import Selection, Watchers
 
 WAIT_S_MAX = 60.0
-"""A request that waits occupies one of few connections to the daemon."""
+"""The longest wait, because a waiting request occupies one of few connections to the daemon."""
 MARGIN_S = 0.5
 """The daemon gives up this long before a deadline, so that the client gets its reason."""
 PAGE_CHARACTERS_MAX = 1 << 18
-"""Clients refuse messages of more than 4 MiB by default."""
+"""The size of a page. Clients refuse messages of more than 4 MiB by default."""
 TEXT_BYTES_MAX = 2048
-"""Of a field that goes into a URL. No valid value is longer, and the daemon cannot read very long URLs."""
+"""Most bytes of a field in a URL. No valid value is longer, and the daemon cannot read very long URLs."""
 
 _DUAL = 10
 _COUNTS = ("size", "used", "cooling", "free", "set_apart", "unreachable")

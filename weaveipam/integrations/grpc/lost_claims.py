@@ -44,7 +44,7 @@ class LostClaims:
         self._unchecked: set[InstanceName] = set()
         """Instances whose check is due, or was refused."""
         self._expiry_refusal: PlanError | None = None
-        """Of the last sweep."""
+        """The refusal of the last attempt to delete expired claims."""
 
     def note(self, holding: Holding, header: Message) -> None:
         """Watches an answer from now on."""

@@ -49,7 +49,7 @@ class GrpcSettings:
     """The socket of the daemon's HTTP API."""
     listen: Path | None = None
     group: int | None = None
-    """Its members may connect to `listen`."""
+    """The group whose members may connect to `listen`."""
     tcp: TlsPort | None = None
     insecure_nephio: Endpoint | None = None
     """A port without TLS and authentication, for Nokia's service only."""

@@ -2,7 +2,7 @@
 The service `resource.Resource` of Nokia's k8s-ipam, on the planner.
 
 Source: nokia/k8s-ipam, pkg/proxy. As there, the object in `spec` names a claim and its owner. The header
-only chooses the kind of resource, and the watchers that hear of the claim.
+only chooses the kind of resource, and the watchers that get the claim's events.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def served(planner: Planner, lost: LostClaims, *, expires: bool) -> Served:
 
     Args:
         planner: Carries out the claims.
-        lost: Learns of all claims, and tells the watchers.
+        lost: Gets all answered claims, and notifies the watchers.
         expires: Whether claims end at their `expiryTime`. Nokia's client sends one, but never refreshes.
     """
     calls = _Calls(planner, lost, expires=expires)

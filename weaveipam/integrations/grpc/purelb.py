@@ -79,7 +79,7 @@ def _service(text: str) -> tuple[str, str]:
 
 
 def _check_sharing_key(key: str) -> None:
-    """It is stored as a label."""
+    """Refuses a key that cannot be stored as a label."""
     if not key.isprintable() or len(key.encode()) > LABEL_BYTES_MAX:
         detail = f"sharing_key: expected one line of at most {LABEL_BYTES_MAX} bytes, not {key[:100]!r}"
         raise RefusedError(Reason.INVALID, detail)

@@ -1,5 +1,5 @@
 """
-Which Service has which addresses. All of it is stored at the daemons, and nothing in this process.
+Stores the addresses of PureLB's Services at the daemons, and nothing in this process.
 
 A Service has one key for each pool and family. Without a sharing key, this key has the address. With one, the
 address has a key of its own, and the key of each Service is a *share*: an allocation of a dummy address whose
@@ -52,7 +52,7 @@ class PoolService:
 
 
 class ServiceStore:
-    """Gives and takes addresses. Calls for one Service or sharing key run one after the other."""
+    """Allocates and releases addresses. Calls for one Service or sharing key run one after the other."""
 
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[tuple[str, ...], asyncio.Lock] = WeakValueDictionary()
@@ -80,7 +80,7 @@ class ServiceStore:
             await _to_its_end(self._release(holder, wanted))
 
     async def addresses(self, holder: PoolService) -> dict[Family, str]:
-        """What a Service has. Raises `RefusedError`."""
+        """The addresses of a Service. Raises `RefusedError`."""
         return {family: address for family in Family if (address := await _address(holder, family))}
 
     async def _allocate(

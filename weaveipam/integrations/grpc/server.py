@@ -23,7 +23,7 @@ def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:
     Adds a socket to a server that has not started yet. The server removes the socket when it stops.
 
     Args:
-        server: Of gRPC.
+        server: The gRPC server.
         path: Its directory is created if it is missing.
         group: Its members may connect. None: only this user and root.
 
@@ -68,7 +68,7 @@ def listen_tcp(server: grpc.aio.Server, endpoint: Endpoint, tls: grpc.ServerCred
 
 @contextmanager
 def _alone_in(directory: Path) -> Iterator[None]:
-    """Of two servers that start at once, the second one waits, and then finds the socket of the first."""
+    """Locks a directory. So if two servers start at once, the second one finds the socket of the first."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

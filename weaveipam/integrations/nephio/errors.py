@@ -8,7 +8,7 @@ from weaveipam.errors import WeaveipamError
 
 
 class Reason(StrEnum):
-    """The cause of a refusal, as one word that a front can show or map to its own codes."""
+    """The cause of a refusal, as one word that a caller can show or map to its own codes."""
 
     INVALID = "Invalid"
     """The document has an error, whatever the instance contains."""

@@ -31,10 +31,10 @@ SYSTEM_LABELS = frozenset(
 )
 """Labels that the planner sets. Clients of k8s-ipam send some of them, and they are dropped."""
 LABELS_MAX = 32
-"""An allocation can have twice as many. The others are for its owner."""
+"""Most labels of a user. An allocation can have twice as many, and the others name its owner."""
 TEXT_CHARACTERS_MAX = 253
 FREE_TEXTS_CHARACTERS_MAX = 500
-"""Of `free_texts`. They are stored in up to 13 labels."""
+"""Most characters of `free_texts`. They are stored in up to 13 labels."""
 _OPERATORS = {
     "In": Operator.IN,
     "NotIn": Operator.NOT_IN,

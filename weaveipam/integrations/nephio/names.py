@@ -32,14 +32,14 @@ STATIC = f"{OWN_LABELS}static"
 EXPIRES = f"{OWN_LABELS}expires"
 REFERS = f"{OWN_LABELS}refers-to"
 HOST = f"{OWN_LABELS}host"
-"""Of a pool: the host part that its prefix was written with, as a number."""
+"""A pool's label for the host part that its prefix was written with, as a number."""
 GATEWAY = f"{OWN_LABELS}gateway"
-"""Of a pool: the host part of the gateway that an address claim has."""
+"""A pool's label for the host part of the gateway that an address claim has."""
 
 NAMES = IPv6Network("100::/64")
-"""For keys of the whole cluster."""
+"""The range for keys of the whole cluster."""
 RECORDS = IPv6Network("100:0:0:1::/64")
-"""For references and times to live. These are allocations whose address means nothing."""
+"""The range for references and times to live. These are allocations whose address means nothing."""
 
 _OWNER_LABELS = tuple(f"{OWN_LABELS}owner-{field}" for field in ("kind", "namespace", "name", "for"))
 _INSTANCE_LABELS = (f"{OWN_LABELS}instance-namespace", f"{OWN_LABELS}instance-name")

@@ -28,7 +28,7 @@ class PlanPrefix:
     kind: PrefixKind
     block: Block
     labels: Mapping[str, str]
-    """As stored."""
+    """The labels as the daemons store them."""
 
     @cached_property
     def owner(self) -> Owner:
@@ -75,11 +75,11 @@ class Address:
     node: str
     block: Block
     labels: Mapping[str, str]
-    """As stored."""
+    """The labels as the daemons store them."""
 
     @property
     def owner(self) -> Owner | None:
-        """None: no planner has made it."""
+        """Its owner. None: no planner has made it."""
         return names.owner_in(self.labels)
 
     @property
@@ -119,7 +119,7 @@ class InstancePlan:
 
     @cached_property
     def digest(self) -> str:
-        """Differs if a prefix differs."""
+        """A digest of all prefixes."""
         return names.digest([(str(prefix), prefix.labels) for prefix in self.prefixes])
 
     def of(self, owner: Owner) -> PlanPrefix | None:

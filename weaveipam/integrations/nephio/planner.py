@@ -1,4 +1,4 @@
-"""The interface of the planner, which all fronts use."""
+"""The interface of the planner, for gRPC, the controller and `weaveipam fill`."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ PAUSE_S = 0.05
 _RACES = frozenset(
     {Refusal.CONFLICT, Refusal.IN_USE, Refusal.NO_SUCH_POOL, Refusal.NOT_FOUND, Refusal.INVALID}
 )
-"""What the daemon answers to a step whose plan is out of date."""
+"""The daemon's refusals of a step whose plan is out of date."""
 
 
 class Planner:
@@ -97,11 +97,11 @@ class Planner:
         await _repeated(partial(self._check, claim))
 
     async def kept(self, claim: Claim) -> Holding | None:
-        """What the owner has, if `claim` would keep it. None: it would claim anew. Changes nothing."""
+        """The owner's holding, if `claim` would keep it. None: it would claim anew. Changes nothing."""
         return await _repeated(partial(self._lookup, claim.instance, claim.owner, claim))
 
     async def lookup(self, instance: InstanceName, owner: Owner) -> Holding | None:
-        """What an owner has. None: nothing. A missing instance is refused."""
+        """The prefix or address of an owner, or None. A missing instance is refused."""
         return await _repeated(partial(self._lookup, instance, owner))
 
     async def query(self, query: Query) -> Holding:
@@ -125,7 +125,7 @@ class Planner:
 
     async def stale(self, holdings: Iterable[Holding]) -> list[Holding]:
         """
-        Those of some earlier answers that are lost, or whose parent has changed. Their owners claim again.
+        The earlier answers that are lost, or whose parent has changed. Their owners claim again.
 
         It lists all claims of their instances. So call it when `revision` has changed, and after `expire`.
         """
@@ -228,7 +228,7 @@ class Planner:
     async def _replace(
         self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: PlanPrefix | Address
     ) -> Holding:
-        """An owner can have only one prefix or address. So the new one is tried before the old one goes."""
+        """Replaces the only prefix or address of an owner. It tries the new one before the old one goes."""
         await self._preview(plan, claim, held)
         await self._give_up(plan, held)
         try:

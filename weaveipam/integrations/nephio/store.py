@@ -39,19 +39,19 @@ class Listed(NamedTuple):
 
 
 class PlanStore:
-    """One daemon. Methods raise its RefusedError, and PlanError if members do not answer."""
+    """The plans at one daemon. Methods raise its RefusedError, and PlanError if members do not answer."""
 
     def __init__(self, daemon: Daemon) -> None:
         self.electors = ""
-        """Differs after the daemons have lost their stores. It is as old as the last `revision`."""
+        """A digest of the electors at the last `revision`. It changes if the daemons lose their stores."""
         self.members: list[tuple[str, str, bool]] = []
         """Name, incarnation and `removed` of each daemon. They are as old as the last `plans`."""
         self._daemon = daemon
         self._reading = asyncio.Lock()
         self._revision = ""
-        """At which the pools were read."""
+        """The revision at which the pools were read."""
         self._pools: Mapping[str, list[Pool]] = {}
-        """By network."""
+        """The pools of each network."""
         self._plans: dict[InstanceName, InstancePlan] = {}
 
     async def revision(self) -> str:

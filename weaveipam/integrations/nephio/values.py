@@ -1,4 +1,4 @@
-"""What users ask of the planner, and what they get."""
+"""The requests to the planner, and its answers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from weaveipam.core.protocol.selectors import Selector
 GROUP = "ipam.resource.nephio.org"
 VERSION = "v1alpha1"
 RETIRED_GROUPS = ("ipam.nephio.org", "ipam.alloc.nephio.org")
-"""Of earlier releases of k8s-ipam."""
+"""The API groups of earlier releases of k8s-ipam."""
 INSTANCE, PREFIX, CLAIM = "NetworkInstance", "IPPrefix", "IPClaim"
 RETIRED_CLAIM = "IPAllocation"
 DEFAULT_NAMESPACE = "default"
@@ -37,7 +37,7 @@ class InstanceName(NamedTuple):
 
 
 class Owner(NamedTuple):
-    """Names a claim within its instance. Make it with `of`, so that all fronts name a claim alike."""
+    """Names a claim within its instance. Make it with `of`, so that all callers name a claim alike."""
 
     kind: str
     """`IPClaim`, `IPPrefix`, `NetworkInstance`, or `KIND.VERSION.GROUP` of another object that claims."""
@@ -84,7 +84,7 @@ class Claim:
     static: Interface | None = None
     """Exactly this prefix or address. None: the planner chooses."""
     length: int | None = None
-    """Of a prefix that the planner chooses."""
+    """The length of a prefix that the planner chooses."""
     family: int | None = None
     """4 or 6. None: IPv4 if a matching prefix has it."""
     index: int | None = None
@@ -92,7 +92,7 @@ class Claim:
     labels: Mapping[str, str] = field(default_factory=dict)
     selector: Selector = field(default_factory=Selector)
     hint: Interface | None = None
-    """What the claim had before. It gets this again if it fits and is free."""
+    """The address or prefix that the claim had before. It gets this again if it fits and is free."""
     may_be_outermost: bool = False
     """Whether it is an aggregate that needs no prefix around it."""
 
@@ -120,7 +120,7 @@ class Instance:
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """What a claim has."""
+    """The prefix or address of a claim."""
 
     instance: InstanceName
     owner: Owner
@@ -129,7 +129,7 @@ class Holding:
     gateway: str | None = None
     """For `status.gateway`."""
     surroundings: str = ""
-    """Differs when a prefix around it has changed. It is only good for comparing."""
+    """A digest of the prefixes around it, which only serves to notice their changes."""
 
     @property
     def status(self) -> dict[str, str]:

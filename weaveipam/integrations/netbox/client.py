@@ -49,7 +49,7 @@ class RejectedError(ManagerError):
 
 
 class Answer(NamedTuple):
-    """What NetBox has sent."""
+    """An answer of NetBox."""
 
     status: int
     headers: Mapping[str, str]

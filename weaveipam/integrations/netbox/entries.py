@@ -20,7 +20,7 @@ _NO_HOSTS = ip_network("100::/63")
 
 
 class RecordPlace(NamedTuple):
-    """What only one record should have."""
+    """The kind, VRF and address of a record. No two records should have the same."""
 
     path: str
     vrf: str

@@ -43,7 +43,7 @@ class Synchroniser:
         self.added: list[str] = []
         """The ranges that pools have got."""
         self.problems: dict[str, list[str]] = {"source": [], "mirror": []}
-        """Of the last round of each part."""
+        """The problems in the last round of each part."""
 
     async def run(self) -> None:
         """Runs until it is cancelled. A long backlog of the mirror does not delay the sources."""

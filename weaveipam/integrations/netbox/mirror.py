@@ -51,7 +51,7 @@ class Mirror:
         """Our records in NetBox, by their id."""
         self._stored_until = 0.0
         self._blocked: dict[RecordPlace, Discrepancy] = {}
-        """What cannot be written. It is tried again when all records are read again."""
+        """The records that cannot be written. They are tried again when all records are read again."""
         self._interrupted: set[RecordPlace] = set()
         self._ids: dict[tuple[str, str], int] = {}
         self.hold = ""
@@ -94,7 +94,7 @@ class Mirror:
         return [place for place in self._differing() if place not in self._blocked]
 
     def blocked(self) -> list[Discrepancy]:
-        """The places that NetBox has refused, or where it has a record of somebody else."""
+        """The places that NetBox has refused, or where it has a record without our mark."""
         return list(self._blocked.values())
 
     async def differences(self) -> list[Discrepancy]:

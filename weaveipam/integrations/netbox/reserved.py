@@ -49,7 +49,7 @@ class _Note:
     services: Sequence[str] = ()
     sharing_key: str = ""
     description: str = ""
-    """What the record had before."""
+    """The description that the record had before."""
 
     def without(self, service: str) -> _Note:
         return replace(self, services=[name for name in self.services if name != service])

@@ -1,5 +1,5 @@
 """
-Judges the facts about a host: which of them keep packets from pods, and which command helps. Without I/O.
+Finds out from the facts about a host why pods lose packets, and which command helps. Without I/O.
 
 `weaveipam.routing.check.facts` reads them. A healthy host must have no finding, so a doubt counts as health.
 """
@@ -38,7 +38,7 @@ class RouteLookup(NamedTuple):
     protocol: int = 0
     is_local: bool = False
     is_blocked: bool = False
-    """Whether a route or a rule refuses it that is of another type than our routes."""
+    """Whether a route or rule of type `blackhole` or `prohibit` refuses the packet."""
 
 
 class Way(NamedTuple):
@@ -47,7 +47,7 @@ class Way(NamedTuple):
     member: str
     """The owner of the address."""
     prefix: Prefix
-    """Of the pool."""
+    """The range of the pool that contains the address."""
     address: Address
     to_address: RouteLookup
     node: Address | None = None
@@ -80,13 +80,13 @@ class Facts:
     """Whether a device has this address."""
     port: int
     mtu: int
-    """Of the tunnel and of new pods."""
+    """The MTU of the tunnel and of new pods."""
     protocol: int
-    """Of our routes."""
+    """The protocol number of our routes."""
     forward_accept: bool = True
     prefixes: Sequence[Prefix]
     ways: Sequence[Way]
-    """To some addresses all over the pools."""
+    """The paths to a sample of addresses from all over the pools."""
     borrows: bool = False
     """Whether pods here use IPv4 addresses that other nodes own."""
     not_forwarding: Collection[str] = ()
@@ -94,7 +94,7 @@ class Facts:
     strict: Collection[str] = ()
     """The devices of the ways whose reverse path filter is strict."""
     drops: Mapping[Packet, Drop] = field(default_factory=dict)
-    """Those of `packets` that a firewall drops."""
+    """The entries of `packets` that a firewall drops."""
 
 
 def diagnose(facts: Facts) -> list[Report]:

@@ -49,7 +49,7 @@ class Echo(NamedTuple):
     source: Address
     target: Address
     size_bytes: int
-    """With the IP header."""
+    """The size, including the IP header."""
 
 
 def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
@@ -99,7 +99,7 @@ def _open(stack: ExitStack, source: Address) -> socket.socket:
 
 
 def _request(echo: Echo, token: bytes, sequence: int) -> bytes:
-    """The kernel replaces the checksum in IPv6."""
+    """An echo request. In IPv6, the kernel replaces the checksum."""
     version = _VERSIONS[echo.source.version]
     data = token.ljust(echo.size_bytes - version.header_bytes - _ICMP.size, b"\0")
     identifier = int.from_bytes(token[:2], "big")

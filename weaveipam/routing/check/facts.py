@@ -114,7 +114,7 @@ def _route_mtu(route: Any) -> int | None:
 
 
 def _is_strict(device: str) -> bool:
-    """The kernel uses the higher of the two values."""
+    """Whether the reverse path filter is strict. The kernel uses the higher of two settings."""
     return max(_setting(f"conf/{name}/rp_filter") or 0 for name in ("all", device)) == 1
 
 
@@ -144,7 +144,7 @@ def read_drops(nftables: Nftables, packets: Collection[Packet], *, afresh: bool)
 
 
 def _filter_table(iptables: Iptables, version: int) -> FilterTable:
-    """`iptables-save -t filter` would read all of kube-proxy's rules in `nat` too."""
+    """Reads the table `filter`. `iptables-save -t filter` would read all of kube-proxy's `nat` too."""
     with suppress(IptablesError):
         return FilterTable(iptables.run(version, ["-t", "filter", "-S"]) or "")
     return FilterTable("")

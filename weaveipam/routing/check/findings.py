@@ -1,5 +1,5 @@
 """
-Findings: what keeps packets from pods or Services on this node. `weaveipam check` shows them. Without I/O.
+The problems that cut off pods or Services on this node. `weaveipam check` shows them. Without I/O.
 
 To add one, report a warning or an error with `PlainLog.update` or `update_all`, and end it there when its
 cause ends. The event is the kind of the finding. The field `why` has the cause and the command that helps.

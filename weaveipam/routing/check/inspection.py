@@ -22,7 +22,7 @@ from weaveipam.routing.model import Prefix, View
 from weaveipam.system.log import PlainLog
 
 LOOK_S = 60.0
-"""Seconds between two looks at the host while nobody runs a check."""
+"""Seconds between two inspections of the host while no check runs."""
 LOOK_AGAIN_S = 15.0
 """The same while the host has findings."""
 _PROBE_FIELDS = ProbeResult._fields[:-2]
@@ -38,7 +38,7 @@ class Routed(NamedTuple):
 
 class HostInspector:
     """
-    Looks at the host and sends probes, in the threads of the requests.
+    Inspects the host and sends probes, in the threads of the requests.
 
     Args:
         config: The configuration.
@@ -66,7 +66,7 @@ class HostInspector:
         self._has_tunnel = False
         self._results: Sequence[ProbeResult] = ()
         self.routed: Routed | None = None
-        """Set this after each comparison."""
+        """The main loop sets this after each comparison."""
 
     def answer(self, request: Any) -> Mapping[str, object]:
         """Does as much as the request's `depth` says, and returns the whole state."""

@@ -14,7 +14,7 @@ _WITHOUT_VERDICT = frozenset({"", "LOG", "NFLOG", "MARK", "CONNMARK", "TCPMSS", 
 _MODULES = frozenset({"tcp", "udp", "multiport", "comment", "conntrack", "state", "addrtype", "mark"})
 """Matches that depend on their options alone."""
 _KUBE_PROXY_MARK = "0x4000/0x4000"
-"""Only packets to Services have it."""
+"""The mark of kube-proxy. Only packets to Services have it."""
 
 
 class FilterTable:
@@ -75,7 +75,7 @@ def _options(words: Sequence[str]) -> Iterator[tuple[bool, str, str]]:
 
 
 def _matches(packet: Packet, option: str, value: str) -> bool | None:  # noqa: C901 - a case for each option
-    """None: it is not known."""
+    """Whether an option matches the packet. None: it is not known."""
     match option:
         case "-s" | "-d":
             return (packet.source if option == "-s" else packet.destination) in ip_network(value)

@@ -9,7 +9,7 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.tunnel import DEVICE
 
 COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500, 8896, 9000)
-"""Of VPNs, clouds and DSL. If large packets are lost, these are tried."""
+"""The usual MTUs of VPNs, clouds and DSL. If large packets are lost, these are tried."""
 
 
 class ProbeResult(NamedTuple):
@@ -22,7 +22,7 @@ class ProbeResult(NamedTuple):
     full_us: int | None = None
     skipped: str = ""
     device: str = ""
-    """By which the packets leave. Empty: there is no route."""
+    """The device by which the packets leave. Empty: there is no route."""
     passing_bytes: int = 0
     """The largest size that passes, if the full one does not. 0: none of those that were tried."""
 

@@ -95,7 +95,7 @@ class Nftables:
 
 
 def _hook(chain: Mapping[int, bytes]) -> Hook | None:
-    """None: only other chains call it, or it is no filter."""
+    """The hook of a chain. None: only other chains call it, or it is no filter."""
     return _HOOKS.get(number(attributes(chain[4], 0)[1])) if chain.get(7) == b"filter\0" else None
 
 

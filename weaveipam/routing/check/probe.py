@@ -1,7 +1,7 @@
 """
 Sends the packets of `weaveipam check --network`, between addresses that the nodes take from the pools.
 
-Such packets take the way of those of pods. A node with a tunnel has these addresses already. Any other takes
+They take the same path as packets of pods. A node with a tunnel has these addresses already. Any other takes
 them for a short time, and puts them on `lo`. Both the kernel and the daemon end them by themselves.
 """
 
@@ -29,7 +29,7 @@ from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel
 from weaveipam.routing.underlay import DeviceAddress, address_request
 
 LIFETIME_S = 40
-"""Of an address on `lo`. It is allocated for twice as long."""
+"""The lifetime of an address on `lo`. It is allocated for twice as long."""
 ANSWER_S = 3.0
 """Seconds after which packets count as lost. Routes to a new address need some of this time."""
 _SIZES_S = 0.6
@@ -153,6 +153,6 @@ def _in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Addres
 
 
 def _assignment(address: Address) -> Request:
-    """Other programs must not send from the address. So it has the scope `host`, or in IPv6 is deprecated."""
+    """Puts an address on `lo`: deprecated and with scope `host`, so that no other program sends from it."""
     assigned = DeviceAddress(ip_interface(address), socket.if_nametoindex("lo"))
     return address_request(RTM_NEWADDR, assigned, *expiring(LIFETIME_S, has_route=False), scope=_HOST_SCOPE)

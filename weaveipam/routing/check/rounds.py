@@ -17,7 +17,7 @@ class Rounds:
 
     @contextmanager
     def one(self) -> Iterator[None]:
-        """The loop does its work inside this."""
+        """Encloses one round of the loop."""
         with self._changed:
             self._begun += 1
         yield

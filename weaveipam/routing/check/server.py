@@ -75,7 +75,7 @@ def _is_allowed(connection: socket.socket, api: str) -> bool:
 
 
 def _answer(connection: socket.socket, answer: Answer) -> None:
-    """A request that cannot be read gets no answer. The daemon reports that."""
+    """Answers one connection. An unreadable request gets no answer. The daemon reports that."""
     with connection, connection.makefile("rb") as lines, suppress(OSError, ValueError, KeyError, TypeError):
         connection.settimeout(_TIMEOUT_S)
         document = answer(json.loads(lines.readline(_REQUEST_BYTES_MAX)))

@@ -35,7 +35,7 @@ class Packet(NamedTuple):
     destination: Address
     protocol: Literal["tcp", "udp"]
     port: int
-    """Of the destination."""
+    """The destination port."""
     incoming: Device = Device()
     outgoing: Device = Device()
     source_port: int = 49731
@@ -54,8 +54,8 @@ Steps: TypeAlias = Callable[[str], Iterable[Step]]
 """The steps of one packet in a chain, in the order of its rules."""
 
 
-class _Fate(NamedTuple):
-    """The ways on which a packet can leave a chain."""
+class _ChainResult(NamedTuple):
+    """The possible results of a chain for one packet."""
 
     may_pass: bool = False
     may_return: bool = False
@@ -64,27 +64,27 @@ class _Fate(NamedTuple):
 
 def dropping_chain(steps: Steps, base: str, *, policy_drops: bool) -> str | None:
     """The name of the chain that drops a packet which enters the chain `base`; None if it may pass."""
-    fate = _fate(steps, base, {}, 0)
-    if fate.may_pass or (fate.may_return and not policy_drops):
+    result = _result(steps, base, {}, 0)
+    if result.may_pass or (result.may_return and not policy_drops):
         return None
-    return base if fate.may_return else fate.dropped_in
+    return base if result.may_return else result.dropped_in
 
 
-def _fate(steps: Steps, chain: str, known: dict[str, _Fate], depth: int) -> _Fate:
+def _result(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int) -> _ChainResult:
     if depth > _DEPTH_MAX:
-        return _Fate(may_pass=True)
+        return _ChainResult(may_pass=True)
     may_return = False
     for step in steps(chain):
         if step.chain:
             if step.chain not in known:
-                known[step.chain] = _fate(steps, step.chain, known, depth + 1)
-            fate = known[step.chain]
+                known[step.chain] = _result(steps, step.chain, known, depth + 1)
+            result = known[step.chain]
         else:
-            fate = _Fate(step.action == "accept", step.action == "return", chain)
-        if fate.may_pass:
-            return fate
-        goes_on = step.action == "jump" and fate.may_return
-        may_return |= fate.may_return and not goes_on
+            result = _ChainResult(step.action == "accept", step.action == "return", chain)
+        if result.may_pass:
+            return result
+        goes_on = step.action == "jump" and result.may_return
+        may_return |= result.may_return and not goes_on
         if step.is_certain and not goes_on:
-            return _Fate(may_return=may_return, dropped_in=fate.dropped_in)
-    return _Fate(may_return=True)
+            return _ChainResult(may_return=may_return, dropped_in=result.dropped_in)
+    return _ChainResult(may_return=True)

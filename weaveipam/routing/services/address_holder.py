@@ -29,7 +29,7 @@ REMOTE_S = 60
 RENEWED_BELOW = 0.75
 """An address is renewed when this share of its lifetime is left."""
 OVERLAP_S = 2.0
-"""Seconds for which a node keeps an address that moves, because the next node may hear of it later."""
+"""Seconds for which a node keeps an address that moves, because the next node may learn of it later."""
 RETRY_S = 60.0
 """Seconds for which this node leaves an address that the kernel has refused to other nodes."""
 SETTLING_S = 3.0
@@ -57,7 +57,7 @@ class Choice(NamedTuple):
     length: int | None = None
     skips_dad: bool = False
     ports: frozenset[Port] | None = None
-    """Those of all its Services. None: not known."""
+    """The ports of all its Services. None: not known."""
     device: str | None = None
     """The interface for a local address if this node is chosen, also while another host has the address."""
     reason: str = ""
@@ -77,7 +77,7 @@ class AddressHolder:
         self.interfaces = Interfaces(config, netlink)
         self._probes = Probes(netlink)
         self._reported: frozenset[Address] = frozenset()
-        """The conflicts in the last report. The daemon has judged these."""
+        """The conflicts in the last report, which the daemon has taken into account."""
         self.own: frozenset[Address] = frozenset()
         """The host's own addresses at the last `look`."""
         self._dummy = 0
@@ -147,7 +147,7 @@ class AddressHolder:
         self._arp.send_due(self._announced, now)
         self._warn(choices, now)
         if failures != self._failures.keys() or self._reported != self._probes.conflicts.keys():
-            return now  # the daemon must hear of it
+            return now  # the daemon needs a new report
         return min([self._probes.due_at, self._arp.due_at, *self._leaving.values()])
 
     def _places(self, choices: Sequence[Choice], now: float) -> dict[DeviceAddress, Choice]:
@@ -171,7 +171,7 @@ class AddressHolder:
         return places
 
     def _local_place(self, choice: Choice) -> DeviceAddress | None:
-        """None if the daemon has chosen by the profile of its last process, with another interface."""
+        """Where a local address belongs. None if the daemon has chosen an interface from an old report."""
         device = self.interfaces.indices.get(choice.device or "")
         if device is None or device not in self.interfaces.links:
             return None

@@ -52,7 +52,7 @@ class _Probe:
     began_at: float
     due_at: float
     sent: int = 0
-    """In this round."""
+    """Probes that were sent in this round."""
 
 
 class Probes:
@@ -66,7 +66,7 @@ class Probes:
         self.free: set[Address] = set()
         """Addresses whose last round had no answer."""
         self.conflicts: dict[Address, AddressConflict] = {}
-        """Addresses whose last round had one."""
+        """Addresses whose last round had an answer."""
 
     @property
     def due_at(self) -> float:
@@ -75,7 +75,7 @@ class Probes:
 
     def keep(self, devices: Mapping[Address, int], now: float) -> None:
         """
-        Probes for these addresses, each on its Ethernet device, and forgets all others.
+        Probes for these addresses, each on its Ethernet device, and stops all other probes.
 
         Raises:
             OSError: the process lacks the capability NET_RAW, or a device is down.

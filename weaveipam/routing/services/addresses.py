@@ -58,7 +58,7 @@ class HostAddresses(NamedTuple):
 
     own: list[DeviceAddress]
     held: dict[DeviceAddress, HeldAddress]
-    """Those of Services."""
+    """The addresses of Services."""
 
 
 def read_all(netlink: Netlink) -> HostAddresses:

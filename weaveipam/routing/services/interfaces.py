@@ -20,7 +20,7 @@ from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes,
 RECOVERY_S = 10.0
 """Seconds for which a link that was down comes last, so that a loose cable does not move addresses about."""
 ROUTES_S = 30.0
-"""Most seconds between two looks at the default routes. The table has a route for each node."""
+"""Most seconds between two reads of the default routes. The table has a route for each node."""
 IPVS_DEVICE = "kube-ipvs0"
 """In IPVS mode, kube-proxy puts the addresses of all Services on this device."""
 
@@ -45,11 +45,11 @@ class Interfaces:
         self._config = config
         self._netlink = netlink
         self.indices: dict[str, int] = {}
-        """Of all devices, by name."""
+        """The indices of all devices, by name."""
         self.links: dict[int, Link] = {}
-        """By index; without our own devices, those of pods, and the ports of bridges and bonds."""
+        """The links by index, without our own devices, those of pods, and ports of bridges and bonds."""
         self.gateways: tuple[Address, ...] = ()
-        """Of the default routes."""
+        """The gateways of the default routes."""
         self._default = 0
         """The device of the best default route. It stays while there is none, as when its link is down."""
         self._routes_at = -math.inf

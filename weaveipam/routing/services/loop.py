@@ -30,13 +30,13 @@ from weaveipam.routing.services.address_holder import AddressHolder, Choice
 from weaveipam.system.log import PlainLog
 
 WAIT_S = 2.0
-"""Most seconds between two looks at the kernel's addresses."""
+"""Most seconds between two reads of the kernel's addresses."""
 IDLE_S = 30.0
 """The same while there are no Services."""
 _PAUSE_S = 0.5
 """Seconds to wait after a failure."""
 _RULES_S = 0.02
-"""Seconds between two looks while an address waits for its rules."""
+"""Seconds between two reads while an address waits for its rules."""
 
 
 class Announcer:
@@ -65,7 +65,7 @@ class Announcer:
         self.exported: frozenset[Prefix] = frozenset()
         """The networks of this node's remote addresses, if there is an `export_table`."""
         self.ports: ServicePorts | None = None
-        """Also of addresses on other nodes, so that a failover needs no new rule. None: not known yet."""
+        """The ports of all nodes' addresses, so that a failover needs no new rule. None: not known yet."""
         self.ruled: ServicePorts = {}
         """Set this to `ports` when their rules were set, or attempted. A new address waits for it."""
 
@@ -141,7 +141,7 @@ class Announcer:
         self._due_at = self._keep(holder) if answer["known"] else math.inf
 
     def _keep(self, holder: AddressHolder) -> float:
-        """Returns when it must be called again."""
+        """Adds and removes addresses. Returns when it must be called again."""
         ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
         early = self._publish(ports, holder).keys() - self.ruled.keys() - holder.held()
         now = time.monotonic()

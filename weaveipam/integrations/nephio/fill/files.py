@@ -24,12 +24,12 @@ class File:
     """A file as it was read, and the text that it should have."""
 
     name: str
-    """As the user knows it."""
+    """The name that messages show."""
     path: Path | None
-    """Without symbolic links. None for standard input."""
+    """The path without symbolic links. None for standard input."""
     content: bytes
     text: str = ""
-    """Without the byte order mark. Empty until `decode` is called."""
+    """The text without the byte order mark. Empty until `decode` is called."""
 
     def decode(self) -> None:
         """
@@ -51,7 +51,7 @@ class File:
         return any(word.encode(self._encoding()[1]) in self.content for word in words)
 
     def encoded(self) -> bytes:
-        """What the file should contain, in its own encoding."""
+        """The new content of the file, in its own encoding."""
         mark, encoding = self._encoding()
         return mark + self.text.encode(encoding) if self.text else self.content
 

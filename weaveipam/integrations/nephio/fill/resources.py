@@ -64,13 +64,13 @@ class Checkout:
         self.namespace = namespace
         self._seen: set[Path | None] = set()
         self.documents: dict[File, list[TextNode]] = {}
-        """Of the files with resources, and of Kptfiles."""
+        """The documents of the files with resources, and of Kptfiles."""
         self.resources: list[Resource] = []
         self.piped: File | None = None
         self.problems: list[str] = []
         """Files that cannot be read or written, and why."""
         self.notes: list[str] = []
-        """What users should know, although nothing has failed."""
+        """Sentences for the user that report no failure."""
 
     def read(self, names: Iterable[str], read_pipe: Callable[[], bytes]) -> None:
         """Reads files, everything below directories, and for `-` the pipe. Each file counts once."""

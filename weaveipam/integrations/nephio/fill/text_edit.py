@@ -32,7 +32,7 @@ def with_statuses(text: str, documents: Sequence[TextNode], statuses: Mapping[Te
 
     Args:
         text: YAML or JSON.
-        documents: What `parse` returns for it.
+        documents: The result of `parse` for it.
         statuses: The new status of each mapping. An empty one is removed.
 
     Raises:

@@ -14,7 +14,7 @@ from weaveipam.config.yaml import MERGE, TextError, events, merged, plain, repea
 __all__ = ["BREAK", "MERGE", "TextError", "TextNode", "merged", "parse"]
 
 BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
-"""What ends a line for the parser."""
+"""The line breaks that the parser accepts."""
 _SURROGATE = re.compile(r"\\u[dD][89a-fA-F][0-9a-fA-F]{2}")
 """JSON writes some characters as pairs of these, which YAML refuses."""
 

@@ -20,13 +20,13 @@ from weaveipam.kube.client import (
     NODES,
     PAGE,
     ApiError,
+    ApiUnreachableError,
     Client,
     ConflictError,
     ExistsError,
     ForbiddenError,
     Kind,
     NotFoundError,
-    UnreachableError,
 )
 
 pytestmark = pytest.mark.slow
@@ -110,7 +110,7 @@ async def test_a_missing_right_is_named(client: Client, tmp_path: Path) -> None:
 async def test_a_server_that_nobody_trusts_is_refused(client: Client) -> None:
     """The error has the reason why the certificate is invalid."""
     async with Client(Access(client.access.server)) as stranger:
-        with pytest.raises(UnreachableError, match="certificate verify failed"):
+        with pytest.raises(ApiUnreachableError, match="certificate verify failed"):
             await stranger.listing(NODES)
 
 
@@ -119,7 +119,7 @@ async def test_a_silent_server_is_given_up() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
         async with Client(Access(f"http://127.0.0.1:{port}"), timeout_s=0.2) as client:
-            with pytest.raises(UnreachableError, match=f"{port}/api/v1/nodes: no answer within 0.2 s"):
+            with pytest.raises(ApiUnreachableError, match=f"{port}/api/v1/nodes: no answer within 0.2 s"):
                 await client.listing(NODES)
 
 
@@ -129,7 +129,7 @@ async def test_a_broken_connection_is_an_unreachable_server() -> None:
     access = Access(f"http://127.0.0.1:{listening.getsockname()[1]}")
     async with broken_server(listening) as server, Client(access) as client:
         for _ in server.breaks():
-            with pytest.raises(UnreachableError):
+            with pytest.raises(ApiUnreachableError):
                 await client.listing(NODES)
 
 

@@ -13,7 +13,7 @@ from aiohttp import web
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.kube.access import Access, from_kubeconfig
-from weaveipam.kube.client import CONFIG_MAPS, Client, Object, UnreachableError
+from weaveipam.kube.client import CONFIG_MAPS, ApiUnreachableError, Client, Object
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.watch import follow
 from weaveipam.system.clock import Backoff
@@ -80,7 +80,7 @@ async def test_an_outage_hides_nothing(own_api_server: ApiServer) -> None:
             await client.create(CONFIG_MAPS, {"metadata": {"name": f"other-{number}"}}, "default")
         reading = asyncio.ensure_future(until(states, {"after"}))
         own_api_server.stop()
-        assert isinstance(await failures.get(), UnreachableError)
+        assert isinstance(await failures.get(), ApiUnreachableError)
         own_api_server.renew_certificate()
         await asyncio.to_thread(own_api_server.start)
         await client.delete(CONFIG_MAPS, "before", "default")

@@ -251,7 +251,7 @@ class Client:
                     busy = error
                     await asyncio.sleep(max(1, int(wait_s)))
         except TimeoutError:
-            raise busy or UnreachableError(f"{asked}: no answer within {self._timeout_s:g} s") from None
+            raise busy or ApiUnreachableError(f"{asked}: no answer within {self._timeout_s:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise unreachable(asked, error) from None
 
@@ -268,16 +268,16 @@ async def refused(asked: str, response: aiohttp.ClientResponse) -> ApiError:
     return refusal(asked, response.status, str(document.get("reason", "")), str(document.get("message", "")))
 
 
-def unreachable(asked: str, error: Exception) -> UnreachableError:
+def unreachable(asked: str, error: Exception) -> ApiUnreachableError:
     """The error for a failed connection."""
-    return UnreachableError(f"{asked}: {str(error) or type(error).__name__}")
+    return ApiUnreachableError(f"{asked}: {str(error) or type(error).__name__}")
 
 
 class ApiError(WeaveipamError):
     """The API server refused or failed."""
 
 
-class UnreachableError(ApiError):
+class ApiUnreachableError(ApiError):
     """No API server answered in time, or only one without a trusted certificate."""
 
 

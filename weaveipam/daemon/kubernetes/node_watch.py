@@ -23,11 +23,11 @@ from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
     NODES,
     ApiError,
+    ApiUnreachableError,
     Client,
     ForbiddenError,
     NotFoundError,
     Object,
-    UnreachableError,
 )
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.node import is_cordoned
@@ -109,7 +109,7 @@ class NodeWatch:
 
     def _warn(self, error: ApiError | ConfigError) -> None:
         """Reports each kind of refusal once. After the Node was read, only a missing right is reported."""
-        is_unread = self._labels is None and not isinstance(error, UnreachableError)
+        is_unread = self._labels is None and not isinstance(error, ApiUnreachableError)
         if (is_unread or isinstance(error, ForbiddenError)) and type(error) not in self._warned_of:
             self._warned_of.add(type(error))
             self._report(Report.warning("node-unread", node=self._name, detail=str(error)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -81,8 +81,9 @@ class HostInspector:
                 why = f"cannot inspect the network: {error!r}. If this goes on, report it"
                 self._tell("host", [Report.warning("inspection-failed", why=why)])
                 self._look_at = time.monotonic() + LOOK_AGAIN_S
+        reports = [report for report in self._log.standing() if matters(report, self._config.pools, routed)]
         return {
-            "findings": findings_of(report for report in self._log.standing() if self._matters(report)),
+            "findings": findings_of(reports),
             "settings": self._settings(),
             "addresses": addresses,
             "probes": [dict(zip(_PROBE_FIELDS, result, strict=False)) for result in self._results],
@@ -118,13 +119,9 @@ class HostInspector:
             settings |= {"vni": config.vni, "port": config.port}
         return [(name, str(value)) for name, value in settings.items()]
 
-    def _matters(self, report: Report) -> bool:
-        """False for a pool that does not exist, if `*` routes others. The manifests name `pods` beside it."""
-        routed = self.routed
-        if (
-            report.event != "pool-not-routed"
-            or "*" not in self._config.pools
-            or not (routed and routed.prefixes)
-        ):
-            return True
-        return dict(report.fields)["pool"] not in routed.view.missing
+
+def matters(report: Report, pools: Collection[str], routed: Routed | None) -> bool:
+    """False for a pool that does not exist, if `*` routes others. The manifests name `pods` beside it."""
+    if report.event != "pool-not-routed" or "*" not in pools or not (routed and routed.prefixes):
+        return True
+    return dict(report.fields)["pool"] not in routed.view.missing

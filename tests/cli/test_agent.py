@@ -1,4 +1,4 @@
-"""Real daemons with the real command line. Each has a new interpreter, as those of users have."""
+"""Real daemons as processes, with the real command line."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ import pytest
 
 from cni.install import program_path
 from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.processes import WEAVEIPAM, Process
 from simulations.testbeds.ports import free_port
 from support.patience import PATIENCE_S
 from weaveipam.client.blocking import Client
@@ -43,13 +44,15 @@ class Agent:
         self.directory = directory
         self.socket = directory / "run" / "api.sock"
         self.data = directory / "data"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
+        self.is_forked = True
+        """Otherwise it has a new interpreter, with its own imports, hash seed and exit."""
 
     def command(self, *more: str) -> list[str]:
         """The command that starts the daemon."""
         base = ["agent", "--name", "n1", "--bind", "127.0.0.1:0", "--preset", "test", "--log-format", "json"]
         places = ["--data-dir", str(self.data), "--socket", str(self.socket)]
-        return [sys.executable, "-m", "weaveipam", *base, *places, "--pool", "p=10.32.0.0/24", *more]
+        return [*WEAVEIPAM, *base, *places, "--pool", "p=10.32.0.0/24", *more]
 
     def launch(self, *more: str, before: Sequence[str] = (), **environ: str) -> None:
         """Starts the daemon, and receives its messages for systemd from then on."""
@@ -57,6 +60,9 @@ class Agent:
         self._notify.bind(str(self.directory / f"notify-{time.monotonic_ns()}"))
         self._notify.settimeout(PATIENCE_S)
         environ["NOTIFY_SOCKET"] = self._notify.getsockname()
+        if self.is_forked and not before:
+            self.process = forks.start(self.command(*more)[len(WEAVEIPAM) :], self.directory / "log", environ)
+            return
         with (self.directory / "log").open("ab") as log:
             command = [*before, *self.command(*more)]
             self.process = subprocess.Popen(command, cwd=HOME, env=environ, stderr=log)
@@ -147,6 +153,7 @@ def addresses(document: Any) -> list[str]:
 
 def test_an_address_is_allocated_and_released(agent: Agent) -> None:
     """Each command that shows or changes an allocation works."""
+    agent.is_forked = False
     agent.start()
 
     given = agent.ask("allocate", "--key", "web", "--pool", "p")
@@ -271,6 +278,7 @@ def call(agent: Agent, verb: str, container: str) -> None:
 @pytest.mark.parametrize("loop", ["--uvloop", "--no-uvloop"])
 def test_a_signal_ends_the_daemon(agent: Agent, number: signal.Signals, loop: str) -> None:
     """The exit status is 0, the sockets are removed, and the log has no error."""
+    agent.is_forked = False
     agent.start(loop)
 
     assert 0 == agent.end(number)
@@ -573,6 +581,7 @@ def test_systemd_hears_ready_before_there_is_a_cluster(agent: Agent) -> None:
 
 def test_messages_to_systemd(agent: Agent) -> None:
     """The daemon reports when it can allocate, that it is alive, and that it stops."""
+    agent.is_forked = False
     agent.launch(WATCHDOG_USEC="300000")
     assert "READY=1" in agent.hear(SERVES)
     assert agent.api("GET", "/readyz")["ready"]
@@ -592,6 +601,7 @@ def test_three_daemons_form_a_cluster(init: str, tmp_path: Path) -> None:
         for made, name, bind in zip(agents, names, endpoints, strict=True):
             made.directory.mkdir()
             joins = [part for endpoint in endpoints if endpoint != bind for part in ("--join", endpoint)]
+            made.is_forked = False
             made.launch("--name", name, "--bind", bind, "--init", init, *joins)
         for made in agents:
             made.hear(SERVES)

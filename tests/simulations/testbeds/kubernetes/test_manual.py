@@ -170,9 +170,12 @@ def other_network_is_used(user: User) -> None:
     for node in user.nodes:
         file = "/etc/cni/net.d/10-flannel.conflist"
         user.run(f"node {node.number} sh -c 'cat > {file}' <<'END'\n{OTHER_NETWORK}\nEND")
-    time.sleep(1)  # time for containerd to notice the new file
-    user.run("kubectl rollout restart daemonset/pods")
-    assert all(address.startswith(OTHER) for address in user.pods().values())
+    deadline = time.monotonic() + _PATIENCE_S
+    while True:  # containerd may not have noticed the new file yet
+        user.repeat("kubectl rollout restart daemonset/pods")
+        if all(address.startswith(OTHER) for address in user.pods().values()):
+            return
+        assert time.monotonic() < deadline, user.pods()
 
 
 def pods_were_moved(user: User) -> None:

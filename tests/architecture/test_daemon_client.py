@@ -13,7 +13,6 @@ MAY_NAME_ROUTES = (
     "daemon/http/",
     "cli/",  # commands print whole answers
     "daemon/offline.py",  # makes the answers of a stopped daemon for a support bundle
-    "controller/",
 )
 
 pytestmark = pytest.mark.sources

@@ -18,7 +18,7 @@ from support.patience import PATIENCE_S
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.address_manager import AbsentError
 from weaveipam.integrations.grpc.external import ExternalManager
-from weaveipam.integrations.grpc.main import GrpcSettings, running
+from weaveipam.integrations.grpc.main import ServerSettings, running
 
 pytestmark = pytest.mark.slow
 
@@ -66,7 +66,7 @@ async def test_it_takes_no_path_that_is_in_use(path: Path) -> None:
     file = path.with_name("file")
     file.touch()
     daemon = str(path.with_name("api.sock"))
-    async with running(GrpcSettings(daemon=daemon, listen=path), print):
+    async with running(ServerSettings(daemon=daemon, listen=path), print):
         before = os.lstat(path)
         for place, words in (
             (path, "another program listens"),
@@ -74,7 +74,7 @@ async def test_it_takes_no_path_that_is_in_use(path: Path) -> None:
             (path / ("x" * 99), "107"),
         ):
             with pytest.raises(ConfigError, match=words):
-                async with running(GrpcSettings(daemon=daemon, listen=place), print):
+                async with running(ServerSettings(daemon=daemon, listen=place), print):
                     pass
 
         assert (os.lstat(path).st_ino, stat.S_IMODE(before.st_mode)) == (before.st_ino, 0o600)

@@ -17,7 +17,7 @@ from weaveipam.errors import ConfigError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from weaveipam.integrations.grpc.main import GrpcSettings
+    from weaveipam.integrations.grpc.main import ServerSettings
 
 GROUP_MAX = (1 << 32) - 2
 PURELB_SOCKET = Path("/var/run/purelb/ipam.sock")
@@ -107,9 +107,9 @@ def grpc(*, log_format: str | None, **options: Any) -> None:
         asyncio.run(run(_settings(options), Reporter(log_format_of(log_format), Level.INFO, sys.stderr)))
 
 
-def _settings(options: Mapping[str, Any]) -> GrpcSettings:
+def _settings(options: Mapping[str, Any]) -> ServerSettings:
     """Refuses options that contradict each other."""
-    from weaveipam.integrations.grpc.main import GrpcSettings  # noqa: PLC0415 - it needs the extra
+    from weaveipam.integrations.grpc.main import ServerSettings  # noqa: PLC0415 - it needs the extra
     from weaveipam.integrations.grpc.tls import TlsPort  # noqa: PLC0415 - it needs the extra
 
     tcp, listen, plain = None, options["listen"], options["insecure_nephio"]
@@ -128,7 +128,7 @@ def _settings(options: Mapping[str, Any]) -> GrpcSettings:
         raise click.UsageError(
             "--nephio-namespace is for the port without TLS. Set --insecure-nephio HOST:PORT"
         )
-    return GrpcSettings(
+    return ServerSettings(
         daemon=client().path,
         listen=listen,
         group=options["group"],

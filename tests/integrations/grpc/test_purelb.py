@@ -19,7 +19,7 @@ from support.patience import PATIENCE_S
 from weaveipam.integrations.address_manager import AbsentError, FullError, ManagerError, Wanted
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
-from weaveipam.integrations.grpc.main import GrpcSettings, running
+from weaveipam.integrations.grpc.main import ServerSettings, running
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +61,7 @@ class Pool:
     async def at(self, node: str, name: str | None = None) -> AsyncIterator[ExternalManager]:
         """The client of a new server beside a daemon."""
         directory = self.cluster.daemons[node].plan.directory
-        settings = GrpcSettings(daemon=str(directory / "api.sock"), listen=directory / "grpc 100%.sock")
+        settings = ServerSettings(daemon=str(directory / "api.sock"), listen=directory / "grpc 100%.sock")
         async with running(settings, lambda _report: None):
             manager = ExternalManager(str(settings.listen), name or self.name, PATIENCE_S)
             yield manager

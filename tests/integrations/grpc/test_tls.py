@@ -20,7 +20,7 @@ from weaveipam.cli.grpc import grpc as command
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.main import GrpcSettings, running
+from weaveipam.integrations.grpc.main import ServerSettings, running
 from weaveipam.integrations.grpc.tls import TlsPort
 
 pytestmark = pytest.mark.slow
@@ -60,7 +60,7 @@ async def test_clients_need_a_certificate_of_the_authority(port: TlsPort, tmp_pa
     """A client with another certificate, or with none, gets no connection."""
     known, other = certify(tmp_path / "known"), certify(tmp_path / "other")
     async with running(
-        GrpcSettings(daemon=str(tmp_path / "none"), tcp=replace(port, client_ca=known[0])), print
+        ServerSettings(daemon=str(tmp_path / "none"), tcp=replace(port, client_ca=known[0])), print
     ):
         async with client(port, known) as health:
             assert (await health("Check")).status == 2
@@ -73,7 +73,7 @@ async def test_the_token_and_the_certificate_are_renewed(port: TlsPort, tmp_path
     """Every call needs the token. Unusable files change nothing, and usable ones apply without a restart."""
     token, reported = tmp_path / "token", asyncio.Queue[str]()
     token.write_bytes(b"\xef\xbb\xbffirst\r\n")
-    settings = GrpcSettings(daemon=str(tmp_path / "none"), tcp=replace(port, token=token))
+    settings = ServerSettings(daemon=str(tmp_path / "none"), tcp=replace(port, token=token))
 
     async def wait_for(event: str) -> None:
         while await asyncio.wait_for(reported.get(), PATIENCE_S) != event:
@@ -101,7 +101,7 @@ async def test_it_does_not_start_with_an_open_or_broken_port(port: TlsPort, tmp_
     empty = tmp_path / "empty"
     empty.touch()
     good, daemon = replace(port, client_ca=port.certificate), str(tmp_path / "none")
-    async with running(GrpcSettings(daemon=daemon, tcp=good), print):
+    async with running(ServerSettings(daemon=daemon, tcp=good), print):
         for bad, words in (
             (port, "must authenticate"),
             (replace(port, token=empty), "has no token"),
@@ -111,7 +111,7 @@ async def test_it_does_not_start_with_an_open_or_broken_port(port: TlsPort, tmp_
             (good, "a port that is free"),
         ):
             with pytest.raises(ConfigError, match=words):
-                async with running(GrpcSettings(daemon=daemon, tcp=bad), print):
+                async with running(ServerSettings(daemon=daemon, tcp=bad), print):
                     pass
 
 

@@ -13,7 +13,7 @@ import pytest
 from simulations.testbeds.hosts.processes import Daemon
 from support.patience import PATIENCE_S
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.main import GrpcSettings, running
+from weaveipam.integrations.grpc.main import ServerSettings, running
 
 
 @dataclass(frozen=True)
@@ -43,7 +43,7 @@ class Caller:
 async def serving(daemon: Daemon, **options: Any) -> AsyncIterator[Caller]:
     """A new server on a unix socket, and a client of our own service."""
     path = daemon.plan.directory / "grpc.sock"
-    settings = replace(GrpcSettings(daemon=str(daemon.socket), listen=path), **options)
+    settings = replace(ServerSettings(daemon=str(daemon.socket), listen=path), **options)
     async with running(settings, print), grpc.aio.insecure_channel(f"unix:{path}") as channel:
         yield Caller(channel, schemas.ipam())
 

@@ -42,7 +42,7 @@ OPTIONS = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GrpcSettings:
+class ServerSettings:
     """The options of the process."""
 
     daemon: str
@@ -93,7 +93,7 @@ class _Servers:
 
 
 @asynccontextmanager
-async def running(settings: GrpcSettings, report: Callable[[Report], None]) -> AsyncIterator[None]:
+async def running(settings: ServerSettings, report: Callable[[Report], None]) -> AsyncIterator[None]:
     """
     Serves during the `with` block. The daemon does not have to run yet.
 
@@ -140,7 +140,7 @@ def _beside(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
     stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack keeps the task
 
 
-async def run(settings: GrpcSettings, report: Callable[[Report], None]) -> None:
+async def run(settings: ServerSettings, report: Callable[[Report], None]) -> None:
     """Serves until SIGTERM or SIGINT. Raises as `running` does."""
     stopping = stop_event()
     async with running(settings, report):

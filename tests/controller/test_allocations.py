@@ -16,8 +16,8 @@ from weaveipam.client.asynchronous import Daemon as DaemonClient
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import (
     ANSWER_S,
-    Allocations,
     AwayError,
+    DaemonAllocations,
     TakenError,
 )
 from weaveipam.controller.events import EventRecorder
@@ -33,19 +33,19 @@ from weaveipam.system.clock import Clock
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
 
 
-Factory = Callable[[Daemon, AddressSet], Allocations]
+Factory = Callable[[Daemon, AddressSet], DaemonAllocations]
 
 
 @pytest.fixture
 async def allocations_at() -> AsyncIterator[Factory]:
     """Returns the allocations of a new leader at a daemon, for some addresses of the default network."""
 
-    def create(daemon: Daemon, wanted: AddressSet) -> Allocations:
+    def create(daemon: Daemon, wanted: AddressSet) -> DaemonAllocations:
         client, own, log = Client(Access("")), DaemonClient(str(daemon.socket)), Log(lambda _: None)
         stack.push_async_callback(own.aclose)
         recorder = EventRecorder(client, "", "test", log, Clock())
         manager = Manager(client=client, daemon=own, namespace="", recorder=recorder, log=log, clock=Clock())
-        return Allocations(manager, "claims", lambda: {"default": wanted})
+        return DaemonAllocations(manager, "claims", lambda: {"default": wanted})
 
     async with AsyncExitStack() as stack:
         yield create

@@ -42,7 +42,7 @@ class TakenError(Exception):
 
 
 class AwayError(RefusedError):
-    """The owner of the address cannot be reached. `Allocations.away` has all its addresses."""
+    """The owner of the address cannot be reached. `DaemonAllocations.away` has all its addresses."""
 
 
 class Away(NamedTuple):
@@ -68,7 +68,7 @@ class KeyAllocation(NamedTuple):
         return (self.ip, self.network) == (ip, network)
 
 
-class Allocations:
+class DaemonAllocations:
     """
     The allocations of one controller, as they were last seen. The methods raise as those of `Daemon`.
 

@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.allocations import Allocations, TakenError
+from weaveipam.controller.allocations import DaemonAllocations, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
-from weaveipam.controller.machine_claims.queue import Claimant
+from weaveipam.controller.machine_claims.waiting_line import Claimant
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ExistsError, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -36,7 +36,7 @@ class AddressReconciler:
     """Reconciles the address objects of one contract, and finds the one of a claim."""
 
     def __init__(
-        self, controller: Controller, form: ClaimFormat, pools: ClaimPools, allocations: Allocations
+        self, controller: Controller, form: ClaimFormat, pools: ClaimPools, allocations: DaemonAllocations
     ) -> None:
         self.form = form
         self.informer = controller.informer(Source(form.addresses))

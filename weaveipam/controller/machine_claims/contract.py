@@ -44,7 +44,7 @@ class PoolKey(NamedTuple):
 
 
 class ClaimProblem(Enum):
-    """Why a claim has no address."""
+    """The reasons for a claim to have no address."""
 
     POOL_MISSING = auto()
     POOL_NOT_READY = auto()
@@ -67,7 +67,7 @@ class ClaimProblem(Enum):
 
 
 class ClaimFailure(NamedTuple):
-    """Why a claim has no address."""
+    """The outcome for a claim that gets no address now."""
 
     problem: ClaimProblem
     message: str

@@ -10,14 +10,14 @@ from collections.abc import Mapping
 from functools import partial
 
 from weaveipam.client.errors import DaemonError
-from weaveipam.controller.allocations import RESYNC_S, Allocations
+from weaveipam.controller.allocations import RESYNC_S, DaemonAllocations
 from weaveipam.controller.machine_claims import cluster_api, metal3, spaces
 from weaveipam.controller.machine_claims.addresses import AddressReconciler
 from weaveipam.controller.machine_claims.contract import ClaimFormat, claim_for
 from weaveipam.controller.machine_claims.pool_objects import PoolReconciler
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
-from weaveipam.controller.machine_claims.queue import Claimant
 from weaveipam.controller.machine_claims.reconciler import ClaimReconciler, cluster_topic
+from weaveipam.controller.machine_claims.waiting_line import Claimant
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES, only_identity
 from weaveipam.kube.client import Client, Kind, Object
@@ -68,7 +68,7 @@ class MachineClaims:
         self._controller = controller
         self._separation = separation
         self._pools = pools = ClaimPools(pool_forms, self._enqueue, self._wake, self._count)
-        self._allocations = allocations = Allocations(controller.manager, "claims", pools.ranges)
+        self._allocations = allocations = DaemonAllocations(controller.manager, "claims", pools.ranges)
         self._pool_objects = {
             form.kind.name: PoolReconciler(controller, form, pools, allocations, clusters, self._locate)
             for form in pool_forms

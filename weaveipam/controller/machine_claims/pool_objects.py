@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.allocations import Allocations
+from weaveipam.controller.allocations import DaemonAllocations
 from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.contract import PoolFormat, is_paused, owner
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
@@ -39,7 +39,7 @@ class PoolReconciler:
         controller: Controller,
         form: PoolFormat,
         pools: ClaimPools,
-        allocations: Allocations,
+        allocations: DaemonAllocations,
         clusters: Informer | None,
         locate: Callable[[ClaimPool, Object], None],
     ) -> None:

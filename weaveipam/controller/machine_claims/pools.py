@@ -14,7 +14,7 @@ from typing import NamedTuple, TypeAlias
 from ring.address import Family, Range, union
 from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
-from weaveipam.controller.machine_claims.queue import Age, Claimant, Line
+from weaveipam.controller.machine_claims.waiting_line import Age, Claimant, WaitingLine
 from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
@@ -60,7 +60,7 @@ class ClaimPool:
         """The other pools of its address space that have some of its addresses."""
         self.shared: Counter[ClaimPool] = Counter()
         """How many addresses of this pool each of them uses. The free list holds these, too."""
-        self.line = Line()
+        self.line = WaitingLine()
         self.topic = Topic("pool", key)
         """The pool has other settings, or another state."""
 
@@ -321,9 +321,9 @@ class ClaimPools:
         age = pool.line.ages.get(claimant)
         if age is None:
             return False  # it was deleted just now
-        rivals = (pool, *(other for other in pool.neighbours if other.offers(ip)))
+        competing = (pool, *(other for other in pool.neighbours if other.offers(ip)))
         return (
-            sum(min(rival.line.before(age, rival.taking), rival.free_list.free) for rival in rivals)
+            sum(min(other.line.before(age, other.taking), other.free_list.free) for other in competing)
             < pool.free_list.free
         )
 

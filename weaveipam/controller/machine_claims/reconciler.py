@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import datetime
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.allocations import Allocations, AwayError, TakenError
+from weaveipam.controller.allocations import AwayError, DaemonAllocations, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.addresses import AddressReconciler
@@ -26,7 +26,7 @@ from weaveipam.controller.machine_claims.contract import (
     label_of,
 )
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
-from weaveipam.controller.machine_claims.queue import Age, Claimant
+from weaveipam.controller.machine_claims.waiting_line import Age, Claimant
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -65,7 +65,7 @@ class ClaimReconciler:
         controller: Controller,
         addresses: AddressReconciler,
         pools: ClaimPools,
-        allocations: Allocations,
+        allocations: DaemonAllocations,
         clusters: Mapping[Key, Object],
     ) -> None:
         self._form = addresses.form

@@ -67,7 +67,7 @@ def wanted(form: ClaimFormat, claim: Object, pool: ClaimPool) -> AddressRange | 
 
 
 def exhausted(pool: ClaimPool) -> ClaimFailure:
-    """Why a pool has no free address."""
+    """The failure of a claim whose pool has no free address."""
     name, total = f"pool {pool.key.name}", pool.free_list.total
     reasons = [sharing(pool)] if pool.shared else []
     if pool.blocked:
@@ -82,7 +82,7 @@ def exhausted(pool: ClaimPool) -> ClaimFailure:
 
 
 def in_use(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
-    """Why a claim does not get the one address that it must get."""
+    """The failure of a claim that needs one particular address, which is in use."""
     users = [other for other in pool.shared if ip in other.ips()]
     through = f" through {_pools(users)}" if users else ""
     message = f"{ip} is in use{through}. The claim gets it as soon as it is free"

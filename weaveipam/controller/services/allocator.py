@@ -8,7 +8,7 @@ from contextlib import suppress
 from weakref import WeakValueDictionary
 
 from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.controller.allocations import RESYNC_S, Allocations, Away, TakenError
+from weaveipam.controller.allocations import RESYNC_S, Away, DaemonAllocations, TakenError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.spec import AddressSet, address_set, texts_of
@@ -39,7 +39,7 @@ class ServiceAllocator:
         self._releases = controller.queue(self._release_unused, workers=WORKERS)
         self.table = AddressTable(services.wake, self._releases.add)
         self._ranges: AddressSet = {}
-        self._allocations = Allocations(
+        self._allocations = DaemonAllocations(
             manager, "services", lambda: {DEFAULT_NETWORK: self._ranges}, keys_name_addresses=True
         )
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
@@ -69,7 +69,7 @@ class ServiceAllocator:
         return any(key == key_for(user, ip) for user in self.table.users(ip).values())
 
     async def allocate(self, service: Service, ip: AddressRange) -> None:
-        """Allocates an address that the table has for a Service. Raises as `Allocations.allocate`."""
+        """Allocates an address that the table has for a Service. Raises as `DaemonAllocations.allocate`."""
         async with self._locks.setdefault(ip, asyncio.Lock()):
             if self.is_allocated(ip):
                 return

@@ -18,7 +18,7 @@ from weaveipam.controller.services.address_table import AddressTable
 from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.external_clients import ManagerClients
 from weaveipam.controller.services.service import ALLOCATED_FROM, Service, parse_ips
-from weaveipam.controller.services.sources import GrpcSettings, NetBoxSettings
+from weaveipam.controller.services.sources import GrpcPool, NetBoxTenant
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.address_manager import (
     AbsentError,
@@ -52,7 +52,7 @@ class ExternalGroup:
         self,
         controller: Controller,
         name: str,
-        settings: NetBoxSettings | GrpcSettings,
+        settings: NetBoxTenant | GrpcPool,
         clients: ManagerClients,
         services: Informer,
         queue: WorkQueue[Key],
@@ -83,9 +83,9 @@ class ExternalGroup:
     @property
     def can_list(self) -> bool:
         """Whether a release that was missed can be made up for. Otherwise Services need a finalizer."""
-        return isinstance(self.settings, NetBoxSettings)
+        return isinstance(self.settings, NetBoxTenant)
 
-    def use(self, settings: NetBoxSettings | GrpcSettings | None) -> None:
+    def use(self, settings: NetBoxTenant | GrpcPool | None) -> None:
         """Takes the present settings of the group. None: it is gone, and only releases are sent."""
         self._is_deleted = settings is None
         if settings and settings != self.settings:

@@ -7,7 +7,7 @@ import json
 import os
 from contextlib import suppress
 
-from weaveipam.controller.services.sources import GrpcSettings, NetBoxSettings
+from weaveipam.controller.services.sources import GrpcPool, NetBoxTenant
 from weaveipam.integrations.address_manager import AbsentError, Manager, ManagerError
 from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
 
@@ -23,19 +23,19 @@ class ManagerClients:
         """`namespace` is that of the controller."""
         self._client = client
         self._namespace = namespace
-        self._managers: dict[NetBoxSettings | GrpcSettings, Manager] = {}
+        self._managers: dict[NetBoxTenant | GrpcPool, Manager] = {}
         self._tokens: dict[str, str] = {}
         """By namespace."""
 
-    async def connect(self, settings: NetBoxSettings | GrpcSettings) -> Manager:
+    async def connect(self, settings: NetBoxTenant | GrpcPool) -> Manager:
         """The client for a manager, with the present token. Raises AbsentError if there can be none."""
-        if isinstance(settings, NetBoxSettings):
+        if isinstance(settings, NetBoxTenant):
             self._tokens[settings.namespace] = await self._token(settings.namespace)
         if settings not in self._managers:
             try:
                 made = (
                     await self._netbox(settings)
-                    if isinstance(settings, NetBoxSettings)
+                    if isinstance(settings, NetBoxTenant)
                     else _external(settings)
                 )
             except ManagerError as error:
@@ -48,7 +48,7 @@ class ManagerClients:
         for manager in self._managers.values():
             await manager.close()
 
-    async def _netbox(self, settings: NetBoxSettings) -> Manager:
+    async def _netbox(self, settings: NetBoxTenant) -> Manager:
         from weaveipam.integrations.netbox.reserved import ReservedAddresses  # noqa: PLC0415 - few clusters need it
 
         # It differs between clusters that use one tenant, and stays if weaveipam is installed again.
@@ -78,7 +78,7 @@ class ManagerClients:
         return token
 
 
-def _external(settings: GrpcSettings) -> Manager:
+def _external(settings: GrpcPool) -> Manager:
     try:
         from weaveipam.integrations.grpc.external import ExternalManager  # noqa: PLC0415 - it needs an extra
     except ImportError:

@@ -11,7 +11,7 @@ from weaveipam.controller.pools.spec import INTEGER_MAX
 from weaveipam.controller.services.external import ExternalGroup
 from weaveipam.controller.services.inventory import Inventory
 from weaveipam.controller.services.settings import NAMESPACES_KEY, SETTINGS, ServiceSettings
-from weaveipam.controller.services.sources import AddressSource, GrpcSettings
+from weaveipam.controller.services.sources import AddressSource, GrpcPool
 from weaveipam.kube.client import NotFoundError
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Informer, Key
@@ -89,9 +89,7 @@ def _counts(source: AddressSource) -> dict[str, Any]:
 
 
 def _managed_counts(external: ExternalGroup) -> dict[str, Any]:
-    name = (
-        external.settings.provider or "External" if isinstance(external.settings, GrpcSettings) else "NetBox"
-    )
+    name = external.settings.provider or "External" if isinstance(external.settings, GrpcPool) else "NetBox"
     fields: dict[str, Any] = {"ipam": name, "pendingReleases": len(external.backlog)}
     if usage := external.usage:
         fields["addresses"] = list(usage.ranges)

@@ -296,7 +296,7 @@ class ServiceReconciler:
         # Few Services are reconciled when others come and go, so that many can share one address.
         if events or shared_addresses.wants_local(service):
             plan.topics += [topics.address(ip) for ip in service.addresses]
-        events += shared_addresses.local_rivals(service, self._table)
+        events += shared_addresses.local_conflicts(service, self._table)
         for event in events:
             await self._recorder.record(SERVICES, service.item, event)
 

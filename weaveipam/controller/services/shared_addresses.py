@@ -67,7 +67,7 @@ def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:
     This is so if its user has changed the sharing key, or if neither has one.
     """
     key = service.sharing_key
-    rivals = [
+    competing = [
         other
         for other in others(service, ip, table)
         if other.is_marked
@@ -79,7 +79,7 @@ def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:
         is_allocated = table.allocated.get(ip) == key_for(user, ip)
         return not is_allocated, user.asks_anew, user.about.get("creationTimestamp", ""), user.name
 
-    return any(right(other) < right(service) for other in rivals)
+    return any(right(other) < right(service) for other in competing)
 
 
 def conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
@@ -96,17 +96,17 @@ def wants_local(service: Service) -> bool:
     return _is_local(service) and bool(service.sharing_key) and ALLOW_LOCAL not in service.annotations
 
 
-def local_rivals(service: Service, table: AddressTable) -> Iterator[Event]:
+def local_conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
     """A warning if the node that answers for a shared address may have no pod of a Service that needs one."""
-    rivals = (
+    competing = (
         other
         for ip in (service.addresses if wants_local(service) else ())
         for other in others(service, ip, table)
         if _is_local(other) and other.spec.get("selector") != service.spec.get("selector")
     )
-    if rival := next(rivals, None):
+    if found := next(competing, None):
         message = (
-            f"Service {rival.name} shares the address, and also has externalTrafficPolicy Local. The newer "
+            f"Service {found.name} shares the address, and also has externalTrafficPolicy Local. The newer "
             "Service is reached only while both have pods on one node. Set its policy to Cluster, or add the "
             f"annotation {ALLOW_LOCAL} to end this warning"
         )

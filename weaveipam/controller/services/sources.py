@@ -59,7 +59,7 @@ class Subrange:
         return ip.family is self.family and bool(meeting(self.ranges, ip.addresses))
 
 
-class NetBoxSettings(NamedTuple):
+class NetBoxTenant(NamedTuple):
     """The reserved addresses of a tenant in NetBox."""
 
     url: str
@@ -72,7 +72,7 @@ class NetBoxSettings(NamedTuple):
     """As JSON, so that the settings can be a key."""
 
 
-class GrpcSettings(NamedTuple):
+class GrpcPool(NamedTuple):
     """A pool of a gRPC server."""
 
     socket: str
@@ -89,7 +89,7 @@ class AddressSource:
     mode: Mode
     subranges: tuple[Subrange, ...] = ()
     """In the order in which they are used up. It is empty if a manager decides."""
-    manager: NetBoxSettings | GrpcSettings | None = None
+    manager: NetBoxTenant | GrpcPool | None = None
     length: int | None = None
     """As in `Announced`, for the addresses of a manager."""
     skips_dad: bool = False
@@ -179,12 +179,10 @@ def of_group(item: Object) -> AddressSource:
         if not url or not tenant:
             raise ValueError("netbox needs url and tenant. Write both")
         custom_fields = json.dumps(settings.get("customFields") or {}, sort_keys=True)
-        source.manager = NetBoxSettings(url, tenant, about["namespace"], settings.get("vrf"), custom_fields)
+        source.manager = NetBoxTenant(url, tenant, about["namespace"], settings.get("vrf"), custom_fields)
         source.length = _length(settings.get("aggregation"), Family.V6.bits)
     elif kind == "external":
-        source.manager = GrpcSettings(
-            settings.get("socket") or SOCKET, source.name, settings.get("provider", "")
-        )
+        source.manager = GrpcPool(settings.get("socket") or SOCKET, source.name, settings.get("provider", ""))
     else:
         source.subranges = tuple(_subranges(kind, settings, source.mode))
         if not source.subranges:

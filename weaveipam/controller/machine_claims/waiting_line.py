@@ -35,7 +35,7 @@ class Age(NamedTuple):
         return cls(about["creationTimestamp"], int(about["resourceVersion"]), about["uid"], claimant)
 
 
-class Line:
+class WaitingLine:
     """A claim in the line is awake while it is in the work queue, and asleep while it waits for `wake`."""
 
     def __init__(self) -> None:

@@ -103,6 +103,7 @@ TESTED_THROUGH = {
     "weaveipam.controller.services.settings": "tests/controller/services/test_controller.py",
     "weaveipam.controller.services.external_clients": "tests/controller/services/test_external.py",
     "weaveipam.controller.services.reconciler": "tests/controller/services/test_controller.py",
+    "weaveipam.controller.services.groups": "tests/controller/services/test_controller.py",
     "weaveipam.controller.services.allocator": "tests/controller/services/test_controller.py",
     "weaveipam.controller.services.patches": "tests/controller/services/test_controller.py",
     "weaveipam.controller.services.shared_addresses": "tests/controller/services/test_assignment.py",

@@ -30,7 +30,7 @@ ranges = ["10.32.0.0/16"]
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The directory of a daemon with pools p (10.32.0.0/24) and tiny (10.33.0.0/28)."""
     directory = tmp_path_factory.mktemp("daemon")

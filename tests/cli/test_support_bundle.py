@@ -17,6 +17,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.ports import free_port
+from support.lone_daemon import wait_settled
 from weaveipam.core.protocol.keyring import Key, format_keyring
 
 SHOWN = (
@@ -65,7 +66,7 @@ def texts(archive: Path) -> dict[str, str]:
         return {name: file.read().decode() for name, file in read.items() if file is not None}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     """A daemon with a key and a token, and an allocation. Its configuration has the key in a comment."""
     home = tmp_path_factory.mktemp("host")
@@ -85,13 +86,13 @@ def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
     )
     with Daemon(plan) as running:
         running.start()
-        running.wait_ready()
+        wait_settled(running)
         body = {"key": "cni/web/eth0", "labels": {"namespace": "db", "pod": "web-0"}}
         running.ask("POST", "/v1/allocations", body)
         yield running
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def bundle(daemon: Daemon) -> Path:
     """The bundle of the running daemon."""
     file = daemon.plan.directory / "up.tar.gz"

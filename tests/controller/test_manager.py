@@ -114,6 +114,31 @@ async def test_a_manager_that_resigns_ends_all_controllers() -> None:
     assert [("controller-failed", "pools")] == failures(run)
 
 
+async def test_a_controller_that_is_stopped_while_it_fails_does_not_restart() -> None:
+    """Otherwise it would work beside the next leader."""
+    is_ending, may_end = asyncio.Event(), asyncio.Event()
+
+    async def slow_to_end() -> None:
+        try:
+            await asyncio.Future()
+        finally:
+            is_ending.set()
+            await may_end.wait()
+
+    async def broken(controller: Controller) -> None:
+        controller.start(slow_to_end())
+        await asyncio.sleep(0)
+        raise KeyError("name")
+
+    async with managing(Client(Access("")), lambda manager: manager.add("pools", broken)) as run:
+        await is_ending.wait()
+        run.manager.resign()
+        await asyncio.sleep(0)  # the manager cancels the controller
+        may_end.set()
+        await until(lambda: run.task.done() or run.clock.timers)
+        assert not run.clock.timers
+
+
 async def test_periodic_work_pauses_between_calls() -> None:
     """Several requests for it during the pause are one call at its end."""
     calls: list[float] = []

@@ -130,6 +130,8 @@ class Manager:
                 self.log.failed(name, error)
             finally:
                 del self.controllers[name]
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise asyncio.CancelledError  # a task group that is failing drops the cancellation
             await self.clock.sleep(backoff.next_s())
 
     def share(

@@ -13,6 +13,7 @@ from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from support.manager import managing, until
 from weaveipam.client import asynchronous
+from weaveipam.client.documents import Document, Pool
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.log import Log
 from weaveipam.controller.manager import Controller
@@ -74,6 +75,32 @@ async def test_a_reading_names_only_the_changes_of_others(tmp_path: Path) -> Non
             await counts.refresh()
             await counts.refresh()
             assert [["a", "b"], []] == heard[-2:]
+
+
+class LateAnswer(asynchronous.Daemon):
+    """The answer to a patch of a pool arrives after a reading that shows the change."""
+
+    cache: PoolCache
+
+    async def patch_pool(self, name: str, change: Document, wait_s: float | None = None) -> Pool:
+        """As in `Daemon`."""
+        pool = await super().patch_pool(name, change, wait_s)
+        await self.cache.refresh()
+        return pool
+
+
+@pytest.mark.slow
+async def test_a_change_that_was_read_before_its_answer_is_named_once(daemon: Daemon) -> None:
+    """The answer has nothing new."""
+    heard: list[str] = []
+    async with aclosing(LateAnswer(str(daemon.socket))) as client:
+        client.cache = pools = PoolCache(client, Clock(), Log(lambda _: None))
+        with pools.subscribed(heard.extend):
+            await pools.refresh()
+            heard.clear()
+            await pools.patch("pods", {"cooldown": 5})
+
+    assert ["pods"] == heard
 
 
 @pytest.mark.slow

@@ -171,14 +171,16 @@ class PoolCache:
         return AWAY_S if name in self._unreachable else AGREE_S
 
     def _note(self, name: str, pool: Pool | None) -> None:
-        """Stores the answer to a change."""
+        """Stores the answer to a change. A reading may have been quicker."""
+        before = self.tables.get(name)
         if pool is None:
             self.tables.pop(name, None)
-        else:
+        elif pool["definition"] != before:
             self.tables[name] = pool["definition"]
         self._overtaken.add(name)
         self._refresh_soon()  # a reading may have seen a later change, which this answer has replaced
-        self._notify([name])
+        if self.tables.get(name) is not before:
+            self._notify([name])
 
     def _notify(self, names: Collection[str]) -> None:
         for changed in self._subscribers:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 
@@ -67,6 +68,22 @@ async def test_the_life_of_services(any_kubeconfig: Path, daemon: Daemon) -> Non
         assert (addresses_of(item), condition_of(item, CONDITION)) == ([], {})
         await cluster.eventually(lambda: cluster.keys() == {"service/life/c/192.0.2.10": "192.0.2.10"})
         assert announced_by(await cluster.served("c", "192.0.2.10"))[0].subnet == "192.0.2.0/24"
+
+
+async def test_many_new_pools_need_few_readings(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """Each reading has all pools, so one for each new pool would take quadratic time."""
+    heard: list[Collection[str]] = []
+    async with serving_services(any_kubeconfig, daemon, "readings") as cluster:
+        await cluster.settle()
+        assert cluster.leader is not None
+        pools = cluster.leader.manager.pools
+        with cluster.leader.clock.stopped(), pools.subscribed(heard.append):
+            for number in range(10):
+                name = f"p{number}"
+                await pools.put(name, {"name": name, "ranges": [f"10.7.{number}.0/24"], "network": "default"})
+                await cluster.settle()
+
+    assert sum(not names for names in heard) < 5
 
 
 async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:

@@ -26,6 +26,8 @@ RETRY_S = 2.0
 """Seconds until something that has failed is tried again."""
 MEMBERS_S = 10.0
 """Seconds from a change of the members until a resync. Their allocations appear, move, or are gone."""
+POOLS_S = 0.5
+"""Seconds from a change of a pool until all pools are read again. So many changes need few readings."""
 BLOCKED_S = 0.05
 """Seconds for each blocked address, until Services try all of them again."""
 
@@ -51,7 +53,8 @@ class ServiceAllocator:
         """As `PoolCache.members`, at the last `refresh`. None: the next listing is still to come."""
         self._resyncs = controller.queue(self._resync, longest_retry_s=MEMBERS_S)
         self._resyncs.add_after(None, RESYNC_S)
-        self._sync_pools_now = controller.every(RESYNC_S, self._sync_pools, at_start=True)
+        self._pool_syncs = controller.queue(self._sync_pools)
+        self._pool_syncs.add(None)
         controller.every(RETRY_S, self._retry)
         controller.watch_pools(self._pools_changed)
 
@@ -136,7 +139,7 @@ class ServiceAllocator:
 
     async def _resync(self, _key: None) -> Result:
         await self.refresh()
-        self._sync_pools_now()  # the pool can lose addresses that were in use before
+        self._pool_syncs.add(None)  # the pool can lose addresses that were in use before
         self._enqueue_unallocated()
         return Result(RESYNC_S)
 
@@ -148,15 +151,15 @@ class ServiceAllocator:
         """Has the addresses of all groups added to the pools of the cluster."""
         self._ranges = ranges
         self._note_unpooled("")
-        self._sync_pools_now()
+        self._pool_syncs.add(None)
 
     def _pools_changed(self, names: Collection[str]) -> None:
         if names:
-            self._sync_pools_now()
+            self._pool_syncs.add_after(None, POOLS_S)
         if self._members not in {None, self._manager.pools.members}:
             self._resyncs.add_after(None, MEMBERS_S)
 
-    async def _sync_pools(self) -> Result | None:
+    async def _sync_pools(self, _key: None) -> Result:
         try:
             await self._allocations.sync_pools()
         except DaemonError as error:
@@ -164,7 +167,7 @@ class ServiceAllocator:
             self._note_unpooled(f"the daemons cannot add the addresses of the group yet: {error}")
             return Result(RETRY_S)
         self._note_unpooled("")
-        return None
+        return DONE
 
     def _note_unpooled(self, why: str) -> None:
         before, self._unpooled = self._unpooled, Away(self._allocations.unpooled(), why)

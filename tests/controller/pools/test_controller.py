@@ -18,10 +18,12 @@ from simulations.testbeds.installation import install_controller
 from support.loopback import own_place
 from support.manager import ManagerRun, managing, until
 from support.patience import PATIENCE_S
-from weaveipam.controller.manager import RETRY_S
+from weaveipam.controller.manager import RETRY_S, Manager
+from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.controller.pools.controller import register
 from weaveipam.controller.pools.deletion import POOLS, WHEN_UNUSED
 from weaveipam.controller.pools.reservations import RESERVATIONS
+from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import EVENTS, Client, Kind, NotFoundError, Object
@@ -113,7 +115,9 @@ class Cluster:
 
 
 @asynccontextmanager
-async def controlled(kubeconfig: Path, daemon: Daemon, own: Path) -> AsyncIterator[Cluster]:
+async def controlled(
+    kubeconfig: Path, daemon: Daemon, own: Path, register: Callable[[Manager], None] = register
+) -> AsyncIterator[Cluster]:
     """Runs the controller with the rights of its own account."""
     reports: list[Report] = []
     # A kubeconfig in another directory needs the whole path.
@@ -286,6 +290,52 @@ async def test_a_pool_works_while_its_change_waits(
         away.start()
         await cluster.until_reason("lan", "Ready")
         assert "10.1.0.0/26" in str(cluster.definition("lan")["ranges"])
+
+
+class OvertakenPools(PoolCache):
+    """Pools that a command changes just before each change of the controller reaches the daemon."""
+
+    async def put(self, name: str, table: Table) -> None:
+        """Sets the cooldown as a command does, reads the pools, and then makes the change."""
+        await self._daemon.patch_pool(name, {"cooldown": 6})
+        await self.refresh()
+        await super().put(name, table)
+
+
+async def test_an_object_follows_a_change_during_its_refusal(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """The command came after the edit, although the controller saw its result before the refusal."""
+
+    def overtaken(manager: Manager) -> None:
+        manager.pools = OvertakenPools(manager.daemon, manager.clock, manager.log)
+        register(manager)
+
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig", overtaken) as cluster:
+        await cluster.until_reason("pods", "Ready")
+        await cluster.client.patch(POOLS, "pods", {"spec": {"nodeSelector": "a b"}})
+
+        item = await cluster.until("pods", lambda item: item["spec"].get("cooldown") == 6)
+        assert "nodeSelector" not in item["spec"]
+        await cluster.until_told(item, {"Invalid", "Followed"})
+
+
+async def test_an_object_is_deleted_before_the_pools_are_read(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """Its pool is deleted as soon as the daemon answers. The other pool stays."""
+    daemon.kill()
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        await cluster.client.create(POOLS, {"kind": POOLS.name, **new("pods", ranges=["10.32.0.0/16"])})
+        await cluster.run.settle()
+        await cluster.client.delete(POOLS, "pods")
+        await cluster.run.settle()
+
+        daemon.start()
+        daemon.wait_ready()
+
+        await cluster.until("pods", lambda item: not item and not cluster.definition("pods"))
+        assert cluster.definition("Blue_Pool")
 
 
 async def test_an_outdated_definition_changes_no_pool(

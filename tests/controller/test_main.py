@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import signal
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
@@ -121,4 +123,17 @@ async def test_a_steady_cluster_is_checked_at_once_after_news(
             await wait(run, int(nodes.RESIGN_S - nodes.CHECK_S) - 2)
             assert not run.task.done()
             await wait(run, 3 * int(nodes.CHECK_S))
+            await until(run.task.done)
+
+
+async def test_a_leader_resigns_when_its_daemon_hangs(clients: tuple[Client, Client], daemon: Daemon) -> None:
+    """The time for which a request has waited counts, so no further request has to fail."""
+    assert daemon.pid is not None
+    os.kill(daemon.pid, signal.SIGSTOP)
+    async with recording(daemon) as (socket, requests), managing(clients[1], nodes.register, socket) as run:
+        await until(lambda: "/v1/status" in requests)
+        with run.clock.stopped():
+            run.clock.advance(nodes.RESIGN_S)
+            daemon.kill()
+
             await until(run.task.done)

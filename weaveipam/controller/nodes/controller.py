@@ -102,7 +102,7 @@ class NodeController:
         try:
             await self._check()
         finally:
-            if now >= self._heard_at + RESIGN_S:
+            if self._clock.now() >= self._heard_at + RESIGN_S:
                 self._manager.resign()
 
     async def _check(self) -> None:

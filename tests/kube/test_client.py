@@ -17,6 +17,7 @@ from support.broken_server import broken_server
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import (
     CONFIG_MAPS,
+    KEEPALIVE,
     NODES,
     PAGE,
     ApiError,
@@ -87,6 +88,24 @@ async def test_many_objects_come_in_pages(client: Client) -> None:
     listing = await client.listing(CONFIG_MAPS, "default", labels="of=many")
 
     assert sorted(names) == sorted(item["metadata"]["name"] for item in listing.items)
+
+
+async def test_a_version_of_the_future_gives_the_present_state(client: Client) -> None:
+    """A client has such a version after the server got an older backup."""
+    made = await client.create(NODES, {"metadata": {"name": "restored"}})
+    version = made["metadata"]["resourceVersion"]
+
+    for since in (version, f"{version}000"):
+        listing = await client.listing(NODES, fields="metadata.name=restored", since=since)
+        assert ["restored"] == [item["metadata"]["name"] for item in listing.items]
+
+
+async def test_the_kernel_probes_connections(client: Client) -> None:
+    """So a watch does not wait for minutes for a server that has lost its power."""
+    async with await client.request("GET", NODES.path(), {"watch": "1"}) as response:
+        connected = response.connection.transport.get_extra_info("socket")
+        assert connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert KEEPALIVE["TCP_KEEPIDLE"] == connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
 
 
 async def test_a_missing_right_is_named(client: Client, tmp_path: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import time
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -11,9 +13,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from support.patience import PATIENCE_S
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import NODES, ApiError, Client, Object
-from weaveipam.kube.watch import follow
+from weaveipam.kube.watch import _changes, follow
 
 EXPIRED = {"kind": "Status", "code": 410, "reason": "Expired", "message": "too old resource version"}
 
@@ -108,3 +111,41 @@ async def test_a_watch_goes_on_with_a_renewed_token(tmp_path: Path) -> None:
         assert [node("a")] == (await anext(changes)).items
 
     assert ["Bearer expired", "Bearer renewed"] == [request.headers["Authorization"] for request in requests]
+
+
+@pytest.mark.parametrize(("may_lag", "versions"), [(True, ["0", "5"]), (False, [None, None])])
+async def test_only_lists_that_may_lag_come_from_the_cache(versions: list[str], *, may_lag: bool) -> None:
+    """The second one is not older than the first. A limit beside a version would bypass the cache."""
+    answers = page("5", "old"), web.json_response(EXPIRED, status=410), page("9", "new")
+    async with (
+        answering(*answers) as (access, requests),
+        Client(access) as client,
+        aclosing(follow(client, NODES, may_lag=may_lag)) as changes,
+    ):
+        assert ["5", "9"] == [(await anext(changes)).version for _ in range(2)]
+
+    first, watch, second = (request.query for request in requests)
+    assert versions == [first.get("resourceVersion"), second.get("resourceVersion")]
+    assert may_lag != ("limit" in second)
+    assert 300 <= int(watch["timeoutSeconds"]) <= 600
+
+
+async def test_a_watch_ends_when_its_bookmarks_stop() -> None:
+    """The connection stays open, as to a proxy whose server is lost."""
+    over = asyncio.Event()
+
+    async def answer(request: web.BaseRequest) -> web.StreamResponse:
+        response = web.StreamResponse()
+        await response.prepare(request)
+        await response.write(json.dumps({"type": "BOOKMARK", "object": node("")}).encode() + b"\n")
+        await over.wait()
+        return response
+
+    async with (
+        RawTestServer(answer, host="127.0.0.1") as server,
+        Client(Access(f"http://127.0.0.1:{server.port}")) as client,
+        asyncio.timeout(PATIENCE_S),
+    ):
+        changes = _changes(client, NODES.path(), {"resourceVersion": "0"}, bookmark_s=0.01)
+        assert ["BOOKMARK"] == [change async for change, _ in changes]
+        over.set()

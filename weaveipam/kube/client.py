@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
@@ -25,6 +27,12 @@ TIMEOUT_S = 10.0
 
 PAGE = 500
 """Objects in one answer, the same number as kubectl uses."""
+
+ANY_VERSION = "0"
+"""For `Client.listing`: whatever the server's cache has, which may be outdated."""
+
+KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
+"""With these options of sockets, the kernel ends a silent connection to a lost server after 45 seconds."""
 
 Object = dict[str, Any]
 Keep = Callable[[Object], Object]
@@ -94,13 +102,23 @@ class _Connector(aiohttp.TCPConnector):
             transport.abort()
             self._transports.remove(transport)
         connection = await super().connect(*arguments, **more)
-        if connection.transport is not None:
+        if connection.transport is not None and connection.transport not in self._transports:
             self._transports.add(connection.transport)
+            _keep_alive(connection.transport.get_extra_info("socket"))
         return connection
 
     def abort(self) -> None:
         for transport in self._transports:
             transport.abort()
+
+
+def _keep_alive(connected: socket.socket | None) -> None:
+    if connected is None:  # it is closed already
+        return
+    connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in KEEPALIVE.items():
+        if hasattr(socket, name):  # commands also run on other systems than Linux
+            connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 class Client:
@@ -141,9 +159,10 @@ class Client:
         labels: str = "",
         fields: str = "",
         keep: Keep = lambda item: item,
+        since: str = "",
     ) -> Listing:
         """
-        Reads all objects that match the selectors, in pages.
+        Reads all objects that match the selectors.
 
         Args:
             kind: Of the objects.
@@ -151,8 +170,16 @@ class Client:
             labels: A label selector such as `app=weaveipam`.
             fields: A field selector such as `spec.nodeName=node-1`.
             keep: Removes parts of each object, page by page.
+            since: Empty: the present state, in pages. For this the server may read all objects of the kind
+                from etcd. Otherwise its cache answers in one piece, with this version or a later one.
         """
-        query = {"labelSelector": labels, "fieldSelector": fields, "limit": str(PAGE)}
+        query = {"labelSelector": labels, "fieldSelector": fields}
+        if since:
+            # With a limit, the server would look for exactly this version in etcd.
+            with suppress(GoneError):
+                page = await self._ask("GET", kind.path(namespace), {**query, "resourceVersion": since})
+                return Listing([*map(keep, page.get("items") or ())], page["metadata"]["resourceVersion"])
+        query["limit"] = str(PAGE)
         items: list[Object] = []
         while True:
             try:
@@ -245,7 +272,7 @@ class Client:
                             return answer
                         error = await refused(asked, response)
                         wait_s = response.headers.get("Retry-After", "")
-                    if not wait_s.isdecimal():
+                    if not wait_s.isdecimal() or isinstance(error, GoneError):
                         raise error
                     # The server has not processed the request, and says when to try again.
                     busy = error
@@ -298,7 +325,7 @@ class ExistsError(ApiError):
 
 
 class GoneError(ApiError):
-    """The server no longer has the changes since this version. List all objects again."""
+    """The server does not have this version: it is too old, or too new. List all objects again."""
 
 
 class InvalidError(ApiError):
@@ -327,4 +354,6 @@ def refusal(asked: str, status: int, reason: str, message: str) -> ApiError:
     """
     # Both a changed object and an existing one have the status 409.
     kind = ExistsError if reason == "AlreadyExists" else _BY_STATUS.get(status, ApiError)
+    if "Too large resource version" in message:  # its cache is late, or it got an older backup
+        kind = GoneError
     return kind(f"{asked} was refused ({status}): {message or reason or 'no reason was given'}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
 from weaveipam.errors import ConfigError
@@ -36,6 +37,8 @@ class Source(NamedTuple):
     """None: all namespaces."""
     labels: str = ""
     fields: str = ""
+    may_lag: bool = False
+    """As for `follow`. Not for controllers: a new leader must see all that the last one has written."""
 
 
 class Informer:
@@ -85,10 +88,9 @@ class Informer:
 
     async def run(self) -> None:
         """Works until cancelled."""
-        kind, keep, namespace, labels, fields = self.source
-        async for changes in follow(
-            self._client, kind, namespace, labels=labels, fields=fields, keep=keep, failed=self._fail
-        ):
+        kind, keep, namespace, labels, fields, may_lag = self.source
+        follow_kind = partial(follow, self._client, kind, namespace, labels=labels, fields=fields)
+        async for changes in follow_kind(keep=keep, failed=self._fail, may_lag=may_lag):
             self.take(changes)
 
     def _fail(self, error: ApiError | ConfigError) -> None:

@@ -19,6 +19,7 @@ import aiohttp
 
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
+    ANY_VERSION,
     TIMEOUT_S,
     ApiError,
     Client,
@@ -35,11 +36,15 @@ from weaveipam.system.clock import Backoff
 FIRST_S = 0.5
 LONGEST_S = 30.0
 
-WATCH_S = 60
-"""
-Seconds after which the server ends a watch. The next one continues where it ended.
+WATCH_S = 600
+"""Most seconds until the server ends a watch, and twice the least. The next one continues where it ended."""
 
-A watch may be silent all this time. So it is also how long a broken connection can stay unnoticed.
+BOOKMARK_S = 75.0
+"""
+Seconds of silence after which a watch is replaced, once it has got a bookmark with a later version.
+
+From then on the server sends one each minute. So this finds a server that hangs, or is lost behind a proxy,
+which `weaveipam.kube.client.KEEPALIVE` does not.
 """
 
 STEADY_S = 10.0
@@ -70,6 +75,7 @@ async def follow(
     fields: str = "",
     keep: Keep = lambda item: item,
     failed: Callable[[ApiError | ConfigError], None] = lambda _: None,
+    may_lag: bool = False,
 ) -> AsyncGenerator[Changes, None]:
     """
     All matching objects, and then each change. The cost of a change does not depend on their number.
@@ -84,15 +90,20 @@ async def follow(
         fields: A field selector.
         keep: Removes parts of each object.
         failed: Gets each failure. The objects may be outdated until the next yield.
+        may_lag: Whether lists may come from the server's cache, as they should if each node makes them. The
+            first one can then be outdated. A later one is never older than what was seen, except after the
+            server got an older backup.
     """
     backoff = Backoff(FIRST_S, LONGEST_S)
-    version = ""
+    version, is_listed = ANY_VERSION, False
     while True:
         since = time.monotonic()
         try:
-            if not version:
-                listing = await client.listing(kind, namespace, labels=labels, fields=fields, keep=keep)
-                version = listing.version
+            if not is_listed:
+                listing = await client.listing(
+                    kind, namespace, labels=labels, fields=fields, keep=keep, since=version if may_lag else ""
+                )
+                version, is_listed = listing.version, True
                 yield Changes(listing.items, version=version)
             query = {"labelSelector": labels, "fieldSelector": fields, "resourceVersion": version}
             async with aclosing(_changes(client, kind.path(namespace), query)) as changes:
@@ -103,7 +114,7 @@ async def follow(
                     elif change != "BOOKMARK":
                         yield Changes((keep(item),))
         except GoneError:
-            version = ""
+            is_listed = False
         except (ApiError, ConfigError) as error:
             failed(error)
         if time.monotonic() - since >= STEADY_S:
@@ -112,7 +123,7 @@ async def follow(
 
 
 async def _changes(
-    client: Client, path: str, query: Mapping[str, str]
+    client: Client, path: str, query: Mapping[str, str], bookmark_s: float = BOOKMARK_S
 ) -> AsyncGenerator[tuple[str, Object], None]:
     """The changes that the server sends until it ends the watch. Raises an `ApiError` if the watch fails."""
     asked = f"watching {client.access.server}{path}"
@@ -125,8 +136,8 @@ async def _changes(
         async with response:
             if not response.ok:
                 raise await refused(asked, response)
-            rest = b""
-            async for part in response.content.iter_any():
+            rest, silent_s = b"", None
+            while part := await _next_part(response, silent_s):
                 *lines, rest = (rest + part).split(b"\n")
                 for line in lines:
                     event = json.loads(line)
@@ -138,6 +149,20 @@ async def _changes(
                             status.get("reason", ""),
                             status.get("message", ""),
                         )
+                    version = event["object"]["metadata"]["resourceVersion"]
+                    if event["type"] == "BOOKMARK" and version != query["resourceVersion"]:
+                        silent_s = bookmark_s
                     yield event["type"], event["object"]
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise unreachable(asked, error) from None
+
+
+async def _next_part(response: aiohttp.ClientResponse, silent_s: float | None) -> bytes:
+    """Empty at the end of the answer, and after this much silence."""
+    try:
+        async with asyncio.timeout(silent_s) as limit:
+            return await response.content.readany()
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        return b""

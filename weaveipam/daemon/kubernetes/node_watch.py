@@ -52,6 +52,7 @@ class NodeWatch:
         self.addresses: Sequence[str] = ()
         """The addresses of the type `InternalIP` in the status of the Node."""
         self.retry_s = RETRY_S
+        # The list may not lag, as the first UID counts. The server reads only one object for it.
         self._informer = Informer(client, Source(NODES, _reduced, fields=f"metadata.name={name}"), self._warn)
         self._name = name
         self._data_dir = data_dir

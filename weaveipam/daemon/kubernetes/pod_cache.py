@@ -93,7 +93,8 @@ class PodCache:
         self.client = client
         self.wait_s = wait_s
         self._report = report
-        self._pods = Informer(client, Source(PODS, _reduced, fields=f"spec.nodeName={node}"), self._warn)
+        source = Source(PODS, _reduced, fields=f"spec.nodeName={node}", may_lag=True)
+        self._pods = Informer(client, source, self._warn)
         self._namespaces = Informer(client, Source(NAMESPACES, _reduced), self._warn)
         self._has_warned = False
 

@@ -147,7 +147,9 @@ class ServiceCache:
                     raise _RefusedError
 
         for kind in itertools.cycle(versions):
-            following = follow(self._client, kind, namespace, labels=labels, keep=keep, failed=failed)
+            following = follow(
+                self._client, kind, namespace, labels=labels, keep=keep, failed=failed, may_lag=True
+            )
             with contextlib.suppress(_OtherVersionError):
                 async with contextlib.aclosing(following):
                     async for changes in following:

@@ -144,7 +144,31 @@ def test_only_true_skips_the_check_of_the_server(tmp_path: Path, value: str, *, 
     assert from_kubeconfig([path]).verifies is verifies
 
 
-def test_login_programs_are_refused(tmp_path: Path) -> None:
-    """If a user needs a login program, the error says which method works instead."""
-    with pytest.raises(ConfigError, match="'exec', which weaveipam does not support; use a token"):
-        from_kubeconfig([kubeconfig(tmp_path / "config", "{exec: {command: aws}}")])
+@pytest.mark.parametrize(
+    ("user", "complaint"),
+    [
+        ("{auth-provider: {name: oidc}}", "'auth-provider', which weaveipam does not support; use a token"),
+        ("{token: abc, as: reader}", "'as', which weaveipam does not support"),
+        ("{token: abc, as-groups: [readers]}", "'as-groups', which weaveipam does not support"),
+        ("{exec: {command: aws}}", "user 'u': apiVersion in exec must be"),
+        ("{exec: {comand: aws}}", "Did you mean command"),
+        ("{exec: aws}", "exec must have keys"),
+    ],
+)
+def test_a_user_that_cannot_be_followed_is_refused(tmp_path: Path, user: str, complaint: str) -> None:
+    """The error names the key."""
+    with pytest.raises(ConfigError, match=complaint):
+        from_kubeconfig([kubeconfig(tmp_path / "config", user)])
+
+
+def test_a_token_comes_before_a_login_program(tmp_path: Path) -> None:
+    """So it does for kubectl."""
+    assert not from_kubeconfig([kubeconfig(tmp_path / "config", "{token: a, exec: {command: aws}}")]).program
+
+
+def test_a_socks_proxy_is_refused(tmp_path: Path) -> None:
+    """Requests must not take another way than the kubeconfig says."""
+    path = kubeconfig(tmp_path / "config", "{token: abc}")
+    path.write_text(path.read_text().replace("{server:", "{proxy-url: 'socks5://127.0.0.1:1080', server:"))
+    with pytest.raises(ConfigError, match="proxy-url must begin with http"):
+        from_kubeconfig([path])

@@ -19,13 +19,22 @@ from typing import Any
 from weaveipam.config.file_formats import read_table
 from weaveipam.core.protocol.wording import misspelling
 from weaveipam.errors import ConfigError
+from weaveipam.kube import login
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """Where the kubelet puts a pod's token, its namespace, and the certificate authority of the API server."""
 _KEYS = {
     "context": ("cluster", "user", "namespace"),
-    "cluster": ("server", "certificate-authority", "certificate-authority-data", "insecure-skip-tls-verify"),
+    "cluster": (
+        "server",
+        "certificate-authority",
+        "certificate-authority-data",
+        "insecure-skip-tls-verify",
+        "tls-server-name",
+        "proxy-url",
+    ),
     "user": (
+        "exec",
         "token",
         "tokenFile",
         "client-certificate",
@@ -35,6 +44,12 @@ _KEYS = {
     ),
 }
 """The keys that are read, for each kind of entry in a kubeconfig."""
+_UNSUPPORTED = {
+    **dict.fromkeys(("auth-provider", "username", "password"), "use a token, a client certificate or exec"),
+    **dict.fromkeys(("as", "as-uid", "as-groups", "as-user-extra"), "use the credentials of that user"),
+}
+"""Keys of a user that kubectl follows, each with advice."""
+_EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 
 
 @dataclass(slots=True)
@@ -56,7 +71,23 @@ class Access:
     """Namespace of the pod, or of the kubeconfig's context."""
     verifies: bool = True
     """Whether the server's certificate is checked."""
+    server_name: str | None = None
+    """The name that this certificate must have. None: the host in `server`."""
+    proxy: str | None = field(default=None, repr=False)
+    """URL of an HTTP proxy. It may have a password."""
+    program: login.Login | None = None
+    """Sets `token`, `certificate` and `key` in `log_in`."""
     _tls: tuple[tuple[str, ...], ssl.SSLContext] | None = field(default=None, repr=False)
+
+    async def log_in(self) -> None:
+        """
+        Gets valid credentials from the login program, if there is one.
+
+        Raises:
+            ConfigError: the program fails.
+        """
+        if self.program is not None:
+            self.token, self.certificate, self.key, _ = await self.program.credentials()
 
     def headers(self) -> dict[str, str]:
         """
@@ -127,7 +158,7 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
     If several define the same name, the first one counts.
 
     Raises:
-        ConfigError: a file cannot be read, lacks something, has a misspelt key, or needs a program to log in.
+        ConfigError: a file cannot be read, lacks something, or has a misspelt or unsupported key.
     """
     files = [(path, _table(path)) for path in paths]
     names = ":".join(str(path) for path, _ in files)
@@ -137,12 +168,16 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
     _, about = _named(files, "context", chosen)
     home, cluster = _named(files, "cluster", about.get("cluster", ""))
     place, user = _named(files, "user", about.get("user", ""))
-    if other := sorted({"exec", "auth-provider", "username"}.intersection(user)):
+    who = f"{names}: user {about.get('user', '')!r}"
+    for key, advice in _UNSUPPORTED.items():
+        if user.get(key):
+            raise ConfigError(f"{who} has the key {key!r}, which weaveipam does not support; {advice}")
+    proxy = str(cluster.get("proxy-url") or "")
+    if proxy and not proxy.startswith(("http://", "https://")):
         raise ConfigError(
-            f"{names}: user {about['user']!r} logs in by {other[0]!r}, which weaveipam does not support; "
-            "use a token or a client certificate"
+            f"{names}: proxy-url must begin with http:// or https://; weaveipam does not support SOCKS"
         )
-    return Access(
+    access = Access(
         str(cluster.get("server", "")).rstrip("/"),
         authority=_part(cluster, "certificate-authority", home),
         token=user.get("token") or (place / user["tokenFile"] if "tokenFile" in user else None),
@@ -150,7 +185,32 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
         key=_part(user, "client-key", place),
         namespace=about.get("namespace") or "default",
         verifies=cluster.get("insecure-skip-tls-verify") not in (True, "true"),
+        server_name=str(cluster.get("tls-server-name") or "") or None,
+        proxy=proxy or None,
     )
+    if user.get("exec") and not (access.token or access.certificate):  # kubectl prefers these too
+        try:
+            access.program = _program(user["exec"], place, cluster, access)
+        except ConfigError as error:
+            raise ConfigError(f"{who}: {error}") from None
+    return access
+
+
+def _program(settings: object, folder: Path, cluster: Mapping[str, Any], access: Access) -> login.Login:
+    if not isinstance(settings, dict):
+        raise ConfigError("exec must have keys, such as command")
+    if problem := misspelling(settings, login.KEYS):
+        raise ConfigError(f"exec: {problem}")
+    extensions = {entry.get("name"): entry.get("extension") for entry in cluster.get("extensions") or ()}
+    described = {
+        "server": access.server,
+        "tls-server-name": access.server_name,
+        "insecure-skip-tls-verify": not access.verifies,
+        "certificate-authority-data": base64.b64encode(_text(access.authority or "").encode()).decode(),
+        "proxy-url": access.proxy,
+        "config": extensions.get(_EXEC_EXTENSION),
+    }
+    return login.Login(settings, folder, {key: value for key, value in described.items() if value})
 
 
 def from_environment(environ: Mapping[str, str]) -> Access:
@@ -188,7 +248,7 @@ def _named(
         for entry in table.get(f"{kind}s") or ():
             if entry.get("name") == name:
                 settings = entry.get(kind) or {}
-                if problem := misspelling(settings, _KEYS[kind], ("username",)):
+                if problem := misspelling(settings, _KEYS[kind], _UNSUPPORTED):
                     raise ConfigError(f"{path}: {kind} {name!r}: {problem}")
                 return path.parent, settings
     raise ConfigError(f"{':'.join(str(path) for path, _ in files)} has no {kind} {name!r}")

@@ -12,6 +12,7 @@ import socket
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from http import HTTPStatus
 from types import TracebackType
 from typing import Any, Self
 
@@ -125,7 +126,7 @@ class Client:
     """
     Connections to one API server.  Use it in `async with`, which closes them.
 
-    Every method raises an `ApiError`, or a `ConfigError` if a token or certificate cannot be read.
+    Every method raises an `ApiError`, or a `ConfigError` if it gets no token or certificate.
     """
 
     def __init__(self, access: Access, timeout_s: float = TIMEOUT_S) -> None:
@@ -237,36 +238,43 @@ class Client:
         answer = await self._ask("DELETE", kind.path(namespace, name), body=body)
         return answer if answer["metadata"].get("finalizers") else None
 
-    def request(
+    async def request(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None, **more: Any
-    ) -> Any:
-        """Sends a request with the present credentials."""
+    ) -> aiohttp.ClientResponse:
+        """Sends a request with the present credentials. Call `Access.log_in` before its time limit begins."""
         assert self._session is not None, "use the client in `async with`"
         headers = self.access.headers()
         if body is not None:
             kind = "merge-patch+json" if method == "PATCH" else "json"
             kind = f"strategic-{kind}" if isinstance(body, StrategicPatch) else kind
             headers["Content-Type"] = f"application/{kind}"
-        return self._session.request(
+        is_secure = self.access.server.startswith("https:")
+        response = await self._session.request(
             method,
             self.access.server + path,
             params={name: value for name, value in (query or {}).items() if value},
             data=None if body is None else json.dumps(body),
             headers=headers,
-            ssl=self.access.tls() if self.access.server.startswith("https:") else True,
+            ssl=self.access.tls() if is_secure else True,
+            server_hostname=self.access.server_name if is_secure else None,
+            proxy=self.access.proxy,
             allow_redirects=False,
             **more,
         )
+        if response.status == HTTPStatus.UNAUTHORIZED and self.access.program is not None:
+            self.access.program.forget()
+        return response
 
     async def _ask(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None
     ) -> Object:
         asked = f"{method} {self.access.server}{path}"
         busy: ApiError | None = None
+        await self.access.log_in()
         try:
             async with asyncio.timeout(self._timeout_s):
                 while True:
-                    async with self.request(method, path, query, body) as response:
+                    async with await self.request(method, path, query, body) as response:
                         if response.ok:
                             answer: Object = await response.json()
                             return answer

@@ -66,7 +66,7 @@ class Changes(NamedTuple):
     """
 
 
-async def follow(
+async def follow(  # noqa: PLR0913 - most are keywords with defaults
     client: Client,
     kind: Kind,
     namespace: str | None = None,
@@ -130,6 +130,7 @@ async def _changes(
     lasts_s = int(WATCH_S * random.uniform(0.5, 1))
     query = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(lasts_s)}
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=lasts_s + 10)
+    await client.access.log_in()
     try:
         async with asyncio.timeout(TIMEOUT_S):  # `wait_for` of Python 3.11 can lose a cancellation
             response = await client.request("GET", path, query, timeout=timeout)

@@ -9,13 +9,23 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
 from support.clock import AdvancingClock
 from support.manager import until
-from weaveipam.controller.leader_election import LEASE_S, RENEW_S, RETRY_S, LeaderElection, LeaseRules
+from support.patience import PATIENCE_S
+from weaveipam.controller.leader_election import (
+    ATTEMPT_S,
+    LEASE_S,
+    RENEW_S,
+    RETRY_S,
+    LeaderElection,
+    LeaseRules,
+)
 from weaveipam.controller.log import Log
-from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import LEASES, Client
 
 WALL = datetime(2026, 1, 1, tzinfo=UTC)
@@ -194,3 +204,41 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, c
             await asyncio.wait([running])
 
     assert [True, False, False, True] == answers
+
+
+@pytest.mark.slow
+async def test_a_request_that_hangs_does_not_end_the_term(clock: AdvancingClock) -> None:
+    """The leader gives it up, and renews the Lease at once with another one."""
+    lease: dict[str, Any] = {"metadata": {"name": "slow", "namespace": "default"}}
+    hangs, over, terms = asyncio.Event(), asyncio.Event(), list[None]()
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        if terms and not hangs.is_set():
+            hangs.set()
+            clock.advance(ATTEMPT_S)
+            await over.wait()
+        lease.update(await request.json() if request.method == "PUT" else {})
+        return web.json_response(lease)
+
+    async def lead() -> None:
+        terms.append(None)
+        await over.wait()
+
+    async with (
+        RawTestServer(answer, host="127.0.0.1") as server,
+        Client(Access(f"http://127.0.0.1:{server.port}"), timeout_s=2 * PATIENCE_S) as client,
+        asyncio.timeout(PATIENCE_S),
+    ):
+        with clock.stopped():
+            election = LeaderElection(client, "default", "slow", "a", Log(lambda _report: None), clock)
+            running = asyncio.ensure_future(election.run(lead))
+            await until(lambda: clock.timers == 2)
+            taken = lease["spec"]
+            clock.advance(RETRY_S)
+            await until(lambda: lease["spec"] != taken and clock.timers == 2)
+            clock.advance(RENEW_S - RETRY_S - ATTEMPT_S)  # the end of the term without that renewal
+            assert await election.still_leads()
+            assert (True, 1) == (election.leads, len(terms))
+        over.set()
+        running.cancel()
+        await asyncio.wait([running])

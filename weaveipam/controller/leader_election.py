@@ -16,7 +16,16 @@ from typing import Any
 
 from weaveipam.controller.log import Log
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import LEASES, ApiError, Client, ConflictError, ExistsError, NotFoundError, Object
+from weaveipam.kube.client import (
+    LEASES,
+    ApiError,
+    ApiUnreachableError,
+    Client,
+    ConflictError,
+    ExistsError,
+    NotFoundError,
+    Object,
+)
 from weaveipam.system.clock import Clock
 
 LEASE_S = 15
@@ -29,6 +38,8 @@ This is shorter, so that there are never two leaders.
 """
 RETRY_S = 2.0
 """Seconds between two renewals, or two attempts to take over."""
+ATTEMPT_S = RENEW_S / 2
+"""Most seconds for one of them. If a request hangs, there is time for another before the term ends."""
 RELEASE_S = 3.0
 """Most seconds for releasing the Lease at the end, so that others can take over at once."""
 
@@ -168,8 +179,10 @@ class LeaderElection:
 
     async def _renew(self) -> None:
         """Renews the Lease at an interval. If another candidate has led meanwhile, this term expires."""
+        tried_at = self._clock.now()
         while True:
-            await self._clock.sleep(RETRY_S)
+            if (left_s := tried_at + RETRY_S - self._clock.now()) > 0:
+                await self._clock.sleep(left_s)
             tried_at = self._clock.now()
             if await self._try() and self._written == self._term and self._clock.now() < self._expires_at:
                 self._expires_at = tried_at + RENEW_S
@@ -183,16 +196,12 @@ class LeaderElection:
     async def _try(self) -> bool:
         """Takes or renews the Lease. Returns whether this candidate has it."""
         try:
-            lease = await self._read()
-            spec = self.rules.spec(lease, self._clock.now(), self._clock.wall())
-            if spec is None:
-                return False
-            if lease is None:
-                new = {"metadata": {"name": self._name}, "spec": spec}
-                written = await self._client.create(LEASES, new, self._namespace)
-            else:
-                written = await self._client.update(LEASES, {**lease, "spec": spec})
-            self._written = term_of(written)
+            await self._client.access.log_in()
+            async with asyncio.timeout(ATTEMPT_S):
+                return await self._write()
+        except TimeoutError:
+            self._log.api_failed(ApiUnreachableError(f"Lease {self._name}: no answer within {ATTEMPT_S:g} s"))
+            return False
         except (ConflictError, ExistsError):
             return False  # another candidate was faster
         except (ApiError, ConfigError) as error:
@@ -200,6 +209,18 @@ class LeaderElection:
             return False
         finally:
             self._tried_at = self._clock.now()
+
+    async def _write(self) -> bool:
+        lease = await self._read()
+        spec = self.rules.spec(lease, self._clock.now(), self._clock.wall())
+        if spec is None:
+            return False
+        if lease is None:
+            new = {"metadata": {"name": self._name}, "spec": spec}
+            written = await self._client.create(LEASES, new, self._namespace)
+        else:
+            written = await self._client.update(LEASES, {**lease, "spec": spec})
+        self._written = term_of(written)
         return True
 
     async def _read(self) -> Object | None:

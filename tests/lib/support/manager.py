@@ -74,7 +74,7 @@ class ManagerRun:
         return all([await self._has_all(informer) for informer in informers if informer.synced.is_set()])
 
     async def _has_all(self, informer: Informer) -> bool:
-        kind, _, namespace, labels, fields = informer.source
+        kind, _, namespace, labels, fields, _ = informer.source
         items = (await self.manager.client.listing(kind, namespace, labels=labels, fields=fields)).items
         cached = {key: item["metadata"]["resourceVersion"] for key, item in informer.objects.items()}
         return cached == {key_of(item): item["metadata"]["resourceVersion"] for item in items}

@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
@@ -95,7 +97,7 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(PODS, pod("known"), "default")
         await until(lambda: bool(directory.pods()))
-        await until(lambda: ("", "default") in directory._namespaces.objects)
+        await until(lambda: "default" in directory._namespaces)
         found = await directory.find("default", "known")
         directory.wait_s = SHORT_S
         own_api_server.stop()
@@ -156,3 +158,39 @@ async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
     (report,) = reports  # a wait would have added one
     assert "pods-unread" == report.event
     assert "cannot" in str(dict(report.fields)["detail"])
+
+
+async def test_a_new_pod_gets_its_namespace_as_it_is_now(any_kubeconfig: Path) -> None:
+    """An earlier pod has left another state in memory."""
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as client, following(access, []) as directory:
+        await client.create(NAMESPACES, {"metadata": {"name": "changing"}})
+        for count, name in enumerate(("first", "second"), 1):
+            await client.patch(NAMESPACES, "changing", {"metadata": {"labels": {"for": name}}})
+            await client.create(PODS, pod(name), "changing")
+            await until(lambda: len(directory.pods()) == count)  # noqa: B023 - awaited at once
+            namespace = (await directory.find("changing", name)).namespace
+            assert namespace is not None
+            assert name == namespace.labels["for"]
+        for name in ("first", "second"):
+            await client.delete(PODS, name, "changing")
+        await until(lambda: not directory.pods())
+
+
+async def test_the_pod_after_a_refusal_is_right() -> None:
+    """A server that starts can refuse. The watch has no list yet when the pod asks."""
+    about = {"namespace": "shop", "name": "web", "uid": "1", "annotations": {"weaveipam.io/pools": "fast"}}
+    reports = list[Report]()
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        is_list = request.path == PODS.path()
+        return web.json_response({}, status=403) if is_list else web.json_response({"metadata": about})
+
+    async with (
+        RawTestServer(answer, host="127.0.0.1") as server,
+        following(Access(f"http://127.0.0.1:{server.port}"), reports) as directory,
+    ):
+        await until(lambda: bool(reports))
+        found = await directory.find("shop", "web", "1")
+
+    assert [about["annotations"]] * 2 == [part and part.annotations for part in found]

@@ -1,26 +1,43 @@
 """
-The pods of one node and all namespaces, as the API server has them.
+The pods of one node and their namespaces, as the API server has them.
 
-Watches keep both in memory, so an answer is usually there before a pod asks for addresses. Only the parts
-that matter for addresses are kept.
+A watch keeps the pods in memory, and the namespace of each new pod is read at once. So an answer is usually
+there before a pod asks for addresses. Only the parts that matter for addresses are kept.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
+import math
+import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import NAMESPACES, PODS, ApiError, Client, ForbiddenError, NotFoundError, Object
-from weaveipam.kube.informer import Informer, Source
+from weaveipam.kube.client import (
+    NAMESPACES,
+    PODS,
+    ApiError,
+    Client,
+    ForbiddenError,
+    Kind,
+    NotFoundError,
+    Object,
+)
+from weaveipam.kube.informer import Informer, Key, Source
+from weaveipam.kube.watch import FIRST_S, LONGEST_S
+from weaveipam.system.clock import Backoff
 
 WAIT_S = 2.0
 """Seconds that `PodCache.find` may wait for the API server."""
 PAUSE_S = 0.1
 """Seconds after the first request that failed. Each further pause is twice as long."""
+REREAD_S = 5.0
+"""Age in seconds from which a namespace is read again after its use, for the next attempt of a pod."""
 MIRRORED = "kubernetes.io/config.mirror"
 """
 The annotation with the UID that the kubelet gives to a static pod.
@@ -76,12 +93,18 @@ class Found(NamedTuple):
     namespace: Namespace | None
 
 
+class _ReadNamespace(NamedTuple):
+    namespace: Namespace | None
+    asked_at: float
+
+
 class PodCache:
     """
-    The pods of one node, and all namespaces. `follow` keeps them up to date.
+    The pods of one node, and their namespaces. `follow` keeps them up to date.
 
     Args:
-        client: Connected to the API server. Needs the rights to get, list and watch pods and namespaces.
+        client: Connected to the API server. Needs the rights to get, list and watch pods, and to get
+            namespaces.
         node: The name of the Node.
         report: Gets warnings for operators.
         wait_s: Seconds that `find` may wait for the API server.
@@ -95,12 +118,35 @@ class PodCache:
         self._report = report
         source = Source(PODS, _reduced, fields=f"spec.nodeName={node}", may_lag=True)
         self._pods = Informer(client, source, self._warn)
-        self._namespaces = Informer(client, Source(NAMESPACES, _reduced), self._warn)
+        self._arrivals: dict[Key, tuple[str, float]] = {}
+        """The UID of each pod, and when it was first seen."""
+        self._namespaces: dict[str, _ReadNamespace] = {}
+        self._due: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
+        """Namespaces to read, unless that was done after this time."""
         self._has_warned = False
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
-        await asyncio.gather(self._pods.run(), self._namespaces.run())
+        with self._pods.subscribed(self._note_pod):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._pods.run())
+                await self._read_ahead()
+
+    def _note_pod(self, key: Key) -> None:
+        item = self._pods.objects.get(key)
+        if item is None:
+            self._arrivals.pop(key, None)
+            used = {namespace for namespace, _ in self._arrivals}
+            self._namespaces = {name: read for name, read in self._namespaces.items() if name in used}
+        elif item["metadata"]["uid"] != self._arrivals.get(key, ("",))[0]:
+            self._arrivals[key] = item["metadata"]["uid"], time.monotonic()
+            if not item["spec"]["hostNetwork"]:
+                self._due.put_nowait((key[0], time.monotonic()))
+
+    async def _read_ahead(self) -> None:
+        while True:
+            name, since = await self._due.get()
+            await self._read_namespace(name, since, Backoff(FIRST_S, LONGEST_S).next_s)
 
     def pods(self) -> tuple[Pod, ...]:
         """The pods in memory. While the API server is away, new ones are missing and deleted ones remain."""
@@ -121,7 +167,8 @@ class PodCache:
         The pod and its namespace.
 
         If they are not in memory, asks the API server for up to `wait_s`. It does not wait if the rights are
-        missing.
+        missing. The namespace is as it was when the pod came to this node, or later, unless that wait is in
+        vain.
 
         Args:
             namespace: The name of the namespace.
@@ -134,37 +181,64 @@ class PodCache:
             pod = _pod(item) if item else None
             return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
 
-        pod = wanted(self._pods.objects.get((namespace, name)))
-        space = self._namespaces.objects.get(("", namespace))
-        try:
-            async with asyncio.timeout(self.wait_s):
-                pod = pod or wanted(await self._read(self._pods, name, namespace))
-                space = space or await self._read(self._namespaces, namespace)
-        except TimeoutError:
+        async def read_pod() -> None:
+            nonlocal pod
+            with suppress(ForbiddenError):
+                pod = wanted(await self._read(PODS, name, namespace, _doubling()))
+
+        pod, now = wanted(self._pods.objects.get((namespace, name))), time.monotonic()
+        since = self._arrivals[namespace, name][1] if pod else now
+        is_late = False
+        if pod is None or self._asked_at(namespace) < since:
+            try:
+                async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
+                    group.create_task(self._read_namespace(namespace, since, _doubling()))
+                    if pod is None:
+                        await read_pod()
+            except TimeoutError:
+                is_late = True
+        elif self._asked_at(namespace) < now - REREAD_S:
+            self._due.put_nowait((namespace, now))
+        read = self._namespaces.get(namespace)
+        if is_late and not (pod and read):
             detail = (
                 f"the API server did not describe this pod within {self.wait_s:g} s. So its labels and "
                 "annotations, or those of its namespace, have no effect on its addresses"
             )
             self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))
-        return Found(pod, None if space is None else _namespace(space))
+        return Found(pod, read.namespace if read else None)
 
-    async def _read(self, informer: Informer, name: str, namespace: str | None = None) -> Object | None:
-        """
-        An object from the API server, which is asked again until it answers.
+    def _asked_at(self, namespace: str) -> float:
+        return self._namespaces[namespace].asked_at if namespace in self._namespaces else -math.inf
 
-        None: there is no such object, or the right to read it is missing.
+    async def _read_namespace(self, name: str, since: float, pause_s: Callable[[], float]) -> None:
+        """Reads a namespace, unless that was done after this time. After a refusal, its last state stays."""
+        if self._asked_at(name) < since:
+            asked_at = time.monotonic()
+            with suppress(ForbiddenError):
+                item = await self._read(NAMESPACES, name, None, pause_s)
+                if self._asked_at(name) < asked_at:
+                    self._namespaces[name] = _ReadNamespace(_namespace(item) if item else None, asked_at)
+
+    async def _read(
+        self, kind: Kind, name: str, namespace: str | None, pause_s: Callable[[], float]
+    ) -> Object | None:
         """
-        pause_s = PAUSE_S
-        while informer.synced.is_set() or not informer.answered.is_set():  # else the list was forbidden
+        An object from the API server, which is asked again until it answers. None: there is no such object.
+
+        Raises:
+            ForbiddenError: the right is missing. A server that starts can say so too, so it is not stored.
+        """
+        while True:
             try:
-                return _reduced(await self.client.get(informer.source.kind, name, namespace))
-            except (NotFoundError, ForbiddenError) as error:
+                return _reduced(await self.client.get(kind, name, namespace))
+            except NotFoundError:
+                return None
+            except ForbiddenError as error:
                 self._warn(error)
-                break
+                raise
             except (ApiError, ConfigError):
-                await asyncio.sleep(pause_s)
-                pause_s *= 2
-        return None
+                await asyncio.sleep(pause_s())
 
     def _warn(self, error: ApiError | ConfigError) -> None:
         """Reports once that a right is missing. Other errors are not reported."""
@@ -175,6 +249,11 @@ class PodCache:
                 "grant the rights, apply the manifest of this version"
             )
             self._report(Report.warning("pods-unread", detail=detail))
+
+
+def _doubling() -> Callable[[], float]:
+    """A function that returns the pauses of `PAUSE_S`."""
+    return (PAUSE_S * 2.0**number for number in itertools.count()).__next__
 
 
 def _reduced(item: Object) -> Object:

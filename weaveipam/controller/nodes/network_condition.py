@@ -10,6 +10,8 @@ addresses, and so no daemon should have it. It never sets True: pods start while
 
 from __future__ import annotations
 
+from collections import Counter
+
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.shared_kinds import ALL_NODES, only_identity
 from weaveipam.kube.client import NODES, PODS, Object, StrategicPatch
@@ -34,16 +36,22 @@ async def _setup(controller: Controller) -> None:
     pods = controller.informer(Source(PODS, _reduced_pod, manager.namespace, labels=_PODS))
     routed: dict[Key, str] = {}
     """The node of each pod that has set its routes."""
+    counts: Counter[str] = Counter()
+    """Of these pods, by node."""
 
     def note_pod(key: Key) -> None:
-        routed.pop(key, None)
+        if (name := routed.pop(key, None)) is not None:
+            counts[name] -= 1
+            if not counts[name]:
+                del counts[name]
         if (pod := pods.objects.get(key)) and pod["has_routes"]:
             routed[key] = pod["node"]
+            counts[pod["node"]] += 1
             queue.add(("", pod["node"]))
 
     async def reconcile(key: Key) -> Result:
         node, name = nodes.objects.get(key), key[1]
-        if node and condition_of(node, CONDITION).get("status") != "False" and name in routed.values():
+        if node and condition_of(node, CONDITION).get("status") != "False" and name in counts:
             cleared = _cleared(f"{manager.clock.wall():%Y-%m-%dT%H:%M:%SZ}")
             await manager.client.patch(
                 NODES, name, StrategicPatch(status={"conditions": [cleared]}), part="status"

@@ -75,6 +75,11 @@ rules:
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims/status]
     verbs: [patch]
+  # To notice when deploy/services is applied or deleted.
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterrolebindings]
+    resourceNames: [weaveipam-announce]
+    verbs: [list, watch]
   # `weaveipam check` counts the policies that have no effect.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]

@@ -15,10 +15,13 @@ import pytest_asyncio
 from ring.ring import Peer
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install
+from support.patience import PATIENCE_S
 from weaveipam.config.config import load
+from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.records import Born, Record
-from weaveipam.core.protocol.values import Birth
+from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.values import Birth, Endpoint
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.errors import ConfigError
@@ -134,6 +137,30 @@ async def test_a_lost_or_damaged_secret_changes_no_key(clients: Clients, tmp_pat
 
     assert ring == await look(member, client, is_member=True)
     assert SecretContent(ring) == await KeySecret(client).read()
+
+
+async def test_a_member_reads_the_secret_again_after_a_check(clients: Clients, tmp_path: Path) -> None:
+    """Until then it sends no request."""
+    _, client = clients
+    member, ring = start(tmp_path, BORN, preset="test"), KeyRing((new_key(),))
+    seen: asyncio.Queue[KeyRing] = asyncio.Queue()
+    checks = iter((0.0, 0.0, 20.0))
+
+    async def ask(request: object) -> Any:
+        if not isinstance(request, GetForming):
+            return None
+        seen.put_nowait(member.first_ring())
+        if seen.qsize() == 2:
+            await secret.write(SecretContent(ring))
+        return Forming(10.0, Peer("node", 1), Endpoint("192.0.2.1", 6783), "c1", 0, (), next(checks, 20.0))
+
+    secret = KeySecret(client)
+    await secret.read()
+    async with in_background(member.follow(client, ask)), asyncio.timeout(PATIENCE_S):
+        while seen.qsize() < 4:  # noqa: ASYNC110 - it only counts
+            await asyncio.sleep(0.05)
+
+    assert [UNSEALED, UNSEALED, UNSEALED, ring] == [seen.get_nowait() for _ in range(4)]
 
 
 async def test_daemons_have_no_other_secret(clients: Clients) -> None:

@@ -76,6 +76,7 @@ DAEMON_SETS = Kind("daemonsets", "apps", name="DaemonSet")
 NAMESPACES = Kind("namespaces")
 NODES = Kind("nodes", name="Node")
 PODS = Kind("pods")
+_REVIEWS = Kind("selfsubjectaccessreviews", "authorization.k8s.io")
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,6 +238,12 @@ class Client:
             body = {"preconditions": {key: about[key] for key in ("uid", "resourceVersion")}}
         answer = await self._ask("DELETE", kind.path(namespace, name), body=body)
         return answer if answer["metadata"].get("finalizers") else None
+
+    async def may(self, verb: str, kind: Kind, name: str = "") -> bool:
+        """Whether this client has a right in all namespaces, as `kubectl auth can-i` tells."""
+        wanted = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
+        review = await self.create(_REVIEWS, {"spec": {"resourceAttributes": wanted}})
+        return bool(review["status"]["allowed"])
 
     async def request(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None, **more: Any

@@ -208,3 +208,22 @@ def test_a_failure_is_followed_by_a_pause() -> None:
     assert isinstance(place.formation.next_step(place.node), Pause)
     assert isinstance(place.next(2.0), Pause)
     assert "" == place.formation.trouble
+
+
+def test_a_single_node_asks_rarely() -> None:
+    """It never sees another member, and its requests in an hour are few."""
+    place = Place(Entry("1", "", CLUSTER))
+    place.node = replace(place.node, cluster_id=CLUSTER)
+    formation, asked_at = place.formation, []
+    while place.node.now < 3 * 3600:
+        step = formation.next_step(place.node)
+        if isinstance(step, Pause):
+            place.node = replace(place.node, now=place.node.now + step.seconds)
+            continue
+        asked_at.append(place.node.now)
+        if isinstance(step, ReadEntry):
+            formation.entry_read(Entry("1", "", CLUSTER))
+        else:
+            formation.agents_listed(())
+
+    assert 10 <= sum(at >= 2 * 3600 for at in asked_at) <= 17

@@ -83,6 +83,7 @@ class Queries:
         self._routing = Routing(self._me.name, self._host_of)
         self._meant: frozenset[Peer] = frozenset()
         """The identities that the last request for a removal named, without those removed before."""
+        self._checked_at = 0.0
         self.on_kubernetes = False
         """As in `NodeSettings`."""
 
@@ -126,6 +127,7 @@ class Queries:
             case GetRouting():
                 return self._routes(query, now)
             case GetReport():
+                self._checked_at = now if query.check else self._checked_at
                 return self._report(query, now)
             case _ if not self._cluster_id:
                 return Refusal(Reason.NOT_READY, self._formation.why())
@@ -353,7 +355,7 @@ class Queries:
         me = self._gossip.members.me
         alive = self._gossip.members.alive_count if self._cluster_id else 0
         answered = () if self._cluster_id else self._formation.answered()
-        return Forming(now, self._me, me.endpoint, self._cluster_id.hex(), alive, answered)
+        return Forming(now, self._me, me.endpoint, self._cluster_id.hex(), alive, answered, self._checked_at)
 
     def _state(self, now: float) -> tuple[str, str]:
         if not self._cluster_id:

@@ -78,15 +78,15 @@ COMPLETE_S = 60.0
 RETRY_S = 8.0
 """Most seconds until a daemon without a cluster uses the API server again after an error."""
 REVIEW_S = 60.0
-"""
-Seconds between two checks of a member whether the object names its cluster, for up to ten members.
-
-It is also the longest wait of a member after an error of the API server.
-"""
+"""The same for a member. It also looks for a missing object at this interval."""
+IDLE_S = 360.0
+"""Seconds between two checks of a member whether the object names its cluster, for up to 60 members."""
 CHECK_S = 10.0
 """Seconds between two checks of a member whether it sees others."""
 ALONE_S = 10.0
 """Seconds without other members after which a member asks the API server for their addresses."""
+ALONE_MAX_S = 600.0
+"""Most seconds until it asks again. It waits half as long as it was alone, as it may be the only node."""
 ASKED = 8
 """Listed daemons that a daemon asks for a cluster. The first daemon by name asks all."""
 
@@ -287,7 +287,7 @@ class FormationPlanner:
         assert self._entry_at is not None
         if node.others_alive or self._seen_at == math.inf:
             self._seen_at = node.now
-        if self.entry is None or self._entry_at + REVIEW_S * max(1, node.others_alive / 10) <= node.now:
+        if self.entry is None or self._entry_at + IDLE_S * max(1, node.others_alive / 60) <= node.now:
             if not self.missing or self._entry_at + REVIEW_S <= node.now:
                 return ReadEntry()
         elif not self.entry.cluster and not (self.entry.founder and self.entry.ended == node.cluster_id):
@@ -295,7 +295,8 @@ class FormationPlanner:
                 return ReadEntry()  # the founder may have written the id meanwhile
             return WriteEntry(replace(self.entry, cluster=node.cluster_id))
         alone = self._seen_at + ALONE_S <= node.now
-        if alone and self._agents_at + max(CHECK_S, self._pause_s) <= node.now:
+        pause_s = max(CHECK_S, self._pause_s, min((self._agents_at - self._seen_at) / 2, ALONE_MAX_S))
+        if alone and self._agents_at + pause_s <= node.now:
             return ListAgents()
         return Pause(CHECK_S)
 

@@ -2,12 +2,16 @@
 Keeps the keys of a daemon on Kubernetes equal to those in the Secret that `weaveipam.kube.keys` describes.
 
 The data directory has a copy, so the daemon starts without the API server.
+
+A member that has the keys of the Secret reads it rarely. But `weaveipam keyring rotate` checks the cluster
+until all members have the next keys, and a member reads the Secret after each such check.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable, Sequence
 
 from weaveipam.config.config import Config
@@ -26,6 +30,8 @@ from weaveipam.kube.keys import KeySecret, Role, to_write
 
 READ_S = 8.0
 """Seconds between two reads of the Secret in a small cluster. The first reads of a daemon follow faster."""
+IDLE_S = 600.0
+"""The same for a member that has its keys, while no check asks for them."""
 
 
 class SharedKeys:
@@ -63,17 +69,24 @@ class SharedKeys:
 
     async def follow(self, client: Client, ask: Ask) -> None:
         """Gives the node the keys of the Secret, until it is cancelled."""
-        pause_s = PAUSE_S
+        pause_s, idle_since = PAUSE_S, -math.inf
         while True:
             answer = await ask(GetForming())
             node = answer if isinstance(answer, Forming) else None
-            try:
-                await self.look(client, ask, is_member=node is not None and bool(node.cluster_id))
-                self._trouble = ""
-            except ConflictError:
-                continue  # another daemon was faster
-            except (ApiError, ConfigError) as error:
-                await self._complain(ask, error)
+            member = node if node is not None and node.cluster_id else None
+            if member is None or member.checked_at >= idle_since or member.now >= idle_since + IDLE_S:
+                idle_since = -math.inf
+                try:
+                    await self.look(client, ask, is_member=member is not None)
+                    self._trouble = ""
+                except ConflictError:
+                    continue  # another daemon was faster
+                except (ApiError, ConfigError) as error:
+                    await self._complain(ask, error)
+                # The roles of an earlier release lack the right for good.
+                is_lasting = self._trouble == ForbiddenError.__name__ and pause_s >= self._read_s
+                if member is not None and (is_lasting or not self._trouble):
+                    idle_since = member.now
             await asyncio.sleep(max(pause_s, node.others_alive / LOOKS_PER_S if node else 0))
             pause_s = min(2 * pause_s, self._read_s)
 

@@ -142,3 +142,5 @@ class Forming:
     """Members that this daemon sees, without itself."""
     answered: tuple[UnformedPeer, ...]
     """Sorted by name. Empty once the daemon belongs to a cluster."""
+    checked_at: float = 0.0
+    """When a check of the cluster last asked this daemon for its problems and keys."""

@@ -1,7 +1,7 @@
 """
 Follows the Services that nodes announce, their endpoints, and the nodes that can announce them.
 
-Without the rights of `deploy/services`, this costs one refused request in about 20 seconds.
+Without the rights of `deploy/services` it reads nothing; see `weaveipam.daemon.kubernetes.services.rights`.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, DaemonPod
+from weaveipam.daemon.kubernetes.services.rights import ServiceRights
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.kube.discovery import SERVICE, SLICES, node_of
@@ -44,6 +45,7 @@ LENGTH_MIN = 8
 
 _SERVICE_NAME = "kubernetes.io/service-name"
 _ANNOUNCED = f"{LABEL}=true"
+_ADVICE = "apply deploy/services to announce the addresses of Services"
 _API_SERVER = f"{_SERVICE_NAME}=kubernetes"
 
 
@@ -83,6 +85,8 @@ class ServiceCache:
         self._allowed, self._needed = asyncio.Event(), asyncio.Event()
         """Set when the Services were listed, and when there is one."""
         self._is_off = False
+        self._denied_at = math.inf
+        """Since when the API server says that the rights are missing."""
         self.trouble = "the API server has not answered yet"
         """Why Services cannot be read; empty if they can."""
         self.is_refused = False
@@ -103,7 +107,38 @@ class ServiceCache:
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
-        namespace, daemons = self._client.access.namespace, f"{_SERVICE_NAME}={SERVICE}"
+        namespace = self._client.access.namespace
+        reading: asyncio.Task[None] | None = None
+
+        def answered(is_allowed: bool, is_confirmed: bool) -> None:
+            nonlocal reading
+            if is_allowed:
+                self._denied_at = math.inf
+                reading = reading or group.create_task(self._read(namespace))
+                return
+            self._denied_at = min(self._denied_at, time.monotonic())
+            if is_confirmed or time.monotonic() >= self._denied_at + self._refused_s:
+                if reading is not None:
+                    reading.cancel()
+                reading = None
+                self._turn_off()
+            if "services" not in self._objects:
+                self.trouble, self.is_refused = f"{_ADVICE}: this daemon may not list them", True
+                self._changed()
+
+        def failed(error: ApiError | ConfigError) -> None:
+            self._denied_at = math.inf
+            if isinstance(error, ForbiddenError):  # it may not even ask, so it has to try
+                answered(is_allowed=True, is_confirmed=False)
+            elif reading is None and not self._is_off:
+                self.trouble, self.is_refused = str(error), False
+                self._changed()
+
+        async with asyncio.TaskGroup() as group:
+            await ServiceRights(self._client, answered, failed).run()
+
+    async def _read(self, namespace: str) -> None:
+        daemons = f"{_SERVICE_NAME}={SERVICE}"
         while True:
             try:
                 async with asyncio.TaskGroup() as group:
@@ -116,10 +151,13 @@ class ServiceCache:
                     group.create_task(self._watch("daemons", SLICES, daemons, _daemons, namespace))
                     group.create_task(self._watch("excluded", (NODES,), EXCLUDED, _named))
             except* _RefusedError:
-                self._objects, self._is_off = {}, True
-                self._allowed.clear()
-                self._needed.clear()
-                self._changed()
+                self._turn_off()
+
+    def _turn_off(self) -> None:
+        self._objects, self._is_off = {}, True
+        self._allowed.clear()
+        self._needed.clear()
+        self._changed()
 
     async def _watch(
         self,
@@ -138,7 +176,7 @@ class ServiceCache:
                 raise _OtherVersionError
             is_refusal, now = isinstance(error, ForbiddenError), time.monotonic()
             if name not in self._objects:
-                advice = "apply deploy/services to announce the addresses of Services: " if is_refusal else ""
+                advice = f"{_ADVICE}: " if is_refusal else ""
                 self.trouble, self.is_refused = f"{advice}{error}", is_refusal
                 self._changed()
             if is_refusal and not self._is_off:

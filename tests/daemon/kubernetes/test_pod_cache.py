@@ -18,7 +18,7 @@ from aiohttp.test_utils import RawTestServer
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pod_cache import LAST_APPLIED, MIRRORED, PAUSE_S, PodCache
+from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL, LAST_APPLIED, MIRRORED, PAUSE_S, PodCache
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 
@@ -194,3 +194,19 @@ async def test_the_pod_after_a_refusal_is_right() -> None:
         found = await directory.find("shop", "web", "1")
 
     assert [about["annotations"]] * 2 == [part and part.annotations for part in found]
+
+
+async def test_the_daemon_knows_whether_its_pod_is_ready(any_kubeconfig: Path) -> None:
+    """A pod that is being deleted is not."""
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as client, following(access, []) as directory:
+        new = pod("daemon", labels=dict([DAEMON_LABEL]), finalizers=["example.org/keep"])
+        await client.create(PODS, new, access.namespace)
+        await until(lambda: not directory.is_daemon_ready())
+        status = {"conditions": [{"type": "Ready", "status": "True"}]}
+        await client.patch(PODS, "daemon", {"status": status}, access.namespace, part="status")
+        await until(directory.is_daemon_ready)
+        await client.delete(PODS, "daemon", access.namespace)
+        await until(lambda: not directory.is_daemon_ready())
+        await client.patch(PODS, "daemon", {"metadata": {"finalizers": None}}, access.namespace)
+        await until(lambda: not directory.pods())

@@ -78,6 +78,8 @@ class Abilities(NamedTuple):
     """Whether the node has the label that excludes it, and does not ignore it."""
     selectors: tuple[int, ...] = ()
     """The CRC-32 of each selector for announcers that the node matches."""
+    is_ready: bool = True
+    """Whether the daemon's pod is ready, and is not being deleted."""
 
 
 def document_of(abilities: Abilities) -> dict[str, Any]:
@@ -104,7 +106,7 @@ def abilities_of(document: Any) -> Abilities:
     """
     try:
         values = Abilities._field_defaults | document
-        switches = ("ignores_label", "needs_endpoints", "is_running", "is_excluded")
+        switches = ("ignores_label", "needs_endpoints", "is_running", "is_excluded", "is_ready")
         return Abilities(
             links=tuple(_link(*entry[: len(Link._fields)]) for entry in values["links"]),
             gateways=tuple(map(_address, values["gateways"])),

@@ -29,6 +29,7 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.informer import Informer, Key, Source
+from weaveipam.kube.objects import condition_of
 from weaveipam.kube.watch import FIRST_S, LONGEST_S
 from weaveipam.system.clock import Backoff
 
@@ -46,6 +47,9 @@ The pod's object at the API server has another UID.
 """
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 """The annotation of `kubectl apply` with a copy of the object, which can be large."""
+
+DAEMON_LABEL = ("app.kubernetes.io/name", "weaveipam")
+"""Of the pods of the DaemonSet."""
 
 RENAMING = ("DaemonSet", "Job", "ReplicaSet", "ReplicationController")
 """Kinds of controllers that give each new pod another name. Deployments have ReplicaSets."""
@@ -120,6 +124,8 @@ class PodCache:
         self._pods = Informer(client, source, self._warn)
         self._arrivals: dict[Key, tuple[str, float]] = {}
         """The UID of each pod, and when it was first seen."""
+        self._daemon_pods: dict[Key, bool] = {}
+        """Whether each is ready. In an update there can be two."""
         self._namespaces: dict[str, _ReadNamespace] = {}
         self._due: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
         """Namespaces to read, unless that was done after this time."""
@@ -134,6 +140,9 @@ class PodCache:
 
     def _note_pod(self, key: Key) -> None:
         item = self._pods.objects.get(key)
+        self._daemon_pods.pop(key, None)
+        if item and key[0] == self.client.access.namespace and DAEMON_LABEL in _pod(item).labels.items():
+            self._daemon_pods[key] = item["is_ready"]
         if item is None:
             self._arrivals.pop(key, None)
             used = {namespace for namespace, _ in self._arrivals}
@@ -151,6 +160,10 @@ class PodCache:
     def pods(self) -> tuple[Pod, ...]:
         """The pods in memory. While the API server is away, new ones are missing and deleted ones remain."""
         return tuple(map(_pod, self._pods.objects.values()))
+
+    def is_daemon_ready(self) -> bool:
+        """Whether the pod of this daemon is ready, and is not being deleted. True if it is not known."""
+        return not self._daemon_pods or any(self._daemon_pods.values())
 
     async def list_pods(self) -> tuple[Pod, ...]:
         """
@@ -268,6 +281,7 @@ def _reduced(item: Object) -> Object:
         },
         "spec": {"hostNetwork": spec.get("hostNetwork", False)},
         "status": {"phase": status.get("phase", ""), "podIPs": status.get("podIPs") or []},
+        "is_ready": condition_of(item, "Ready").get("status") == "True" and "deletionTimestamp" not in about,
     }
 
 

@@ -53,7 +53,9 @@ async def start_kubernetes(
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
     node = NodeWatch(client, config.name, config.data_dir, ask, report)
     pods = PodCache(client, config.name, report)
-    services = ElectionLoop(client, config.name, config.data_dir, ask, lambda: node.addresses)
+    services = ElectionLoop(
+        client, config.name, config.data_dir, ask, lambda: node.addresses, pods.is_daemon_ready
+    )
     advertised.is_of_service = services.has
     metrics.count_unannounced = services.outages
     run_beside(stack, pods.follow(), "pods of kubernetes")

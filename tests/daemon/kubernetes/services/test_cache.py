@@ -143,6 +143,7 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
     )  # as earlier releases stored them
     assert snapshot._replace(servers=()) == read_snapshot(file)
     limited = snapshot._replace(services=[service._replace(announcers=(Announcers("dmz", ("eth1",)),))])
+    limited = limited._replace(hosts={"b": "192.0.2.2"})
     write_snapshot(file, limited)
     assert limited == read_snapshot(file)
     write_snapshot(file, Snapshot((), {}))

@@ -144,10 +144,10 @@ def test_policies(services: list[AnnouncedService], live: str, node: str | None,
 
 def test_a_pod_that_is_not_ready_comes_last() -> None:
     """Its routes process may not run, so another node is chosen if one can serve."""
-    nodes = {**NODES, "b": NODES["b"]._replace(is_ready=False)}
+    hosts = {**HOSTS, "b": HOSTS["b"]._replace(is_ready=False)}
 
-    assert "a" == choice(service("b"), nodes=nodes, live="ab").node
-    assert "b" == choice(service("b", is_local=True), nodes=nodes).node
+    assert "a" == choice(service("b"), hosts=hosts, live="ab").node
+    assert "b" == choice(service("b", is_local=True), hosts=hosts).node
 
 
 def test_an_excluded_node_announces_nothing() -> None:

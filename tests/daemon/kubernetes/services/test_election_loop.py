@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 from ipaddress import ip_interface
 from pathlib import Path
 from typing import cast
@@ -11,16 +12,21 @@ from typing import cast
 import pytest
 
 from ring.ring import Peer
+from simulations.testbeds.installation import NAMESPACE, install
+from support.manager import until
 from support.patience import PATIENCE_S
+from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.abilities import Abilities, Link, content_of
 from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList, MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Snapshot, write_snapshot
+from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Snapshot, read_snapshot, write_snapshot
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, DaemonPod
 from weaveipam.daemon.kubernetes.services.election_loop import SUSPECT_S, ElectionLoop, live_names
+from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import Client
-from weaveipam.kube.service_status import Announced
+from weaveipam.kube.service_status import LABEL, SERVICES, Announced
 
 
 @pytest.mark.parametrize(
@@ -80,3 +86,83 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
 
     assert ["b", "a"] == [json.loads(answer.body)["addresses"][0]["node"] for answer in (before, after)]
     assert isinstance(logged[0], ZeroDivisionError)
+
+
+def profile(number: int, *, is_ready: bool = True) -> Abilities:
+    """The profile of the node with the address 192.0.2.NUMBER."""
+    return Abilities((Link("eth0", (ip_interface(f"192.0.2.{number}/24"),)),), is_ready=is_ready)
+
+
+class Gossip:
+    """The members as the daemon `a` sees them. The node `b` has the next address."""
+
+    def __init__(self, **profiles: Abilities | None) -> None:
+        self.profiles = {name: content_of(node, 999) if node else b"" for name, node in profiles.items()}
+
+    async def ask(self, request: Request) -> Answer:
+        """Answers as the node does."""
+        places = {"a": Endpoint("192.0.2.1", 6783), "b": Endpoint("192.0.2.2", 6783)}
+        if isinstance(request, GetForming):
+            return Forming(0, Peer("a", 1), places["a"], "cluster", 1, ())
+        if isinstance(request, SetProfile):
+            self.profiles["a"] = request.content
+        views = (
+            MemberView(Peer(name, 1), places[name], MemberState.ALIVE, 60, 0, name == "a", profile=content)
+            for name, content in self.profiles.items()
+        )
+        return MemberList(tuple(views))
+
+
+@pytest.mark.parametrize(
+    ("other", "chosen"),
+    [({}, "b"), ({"b": None}, "b"), ({"b": profile(2)}, "b"), ({"b": profile(2, is_ready=False)}, "a")],
+    ids=["not heard of", "profile not learnt", "ready", "not ready"],
+)
+async def test_a_daemon_that_starts_takes_no_address_of_another(
+    tmp_path: Path, other: dict[str, Abilities | None], chosen: str
+) -> None:
+    """It needs no list of the daemons' pods for this. Only `b` has an endpoint."""
+    service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
+    write_snapshot(tmp_path / FILE_NAME, Snapshot([service], {}, hosts={"b": "192.0.2.2"}))
+
+    async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
+        loop = ElectionLoop(client, "a", tmp_path, Gossip(a=None, **other).ask)
+        async with in_background(loop.follow()):
+            answer = await loop.answer(profile(1), None, 0)
+
+    assert chosen == json.loads(answer.body)["addresses"][0]["node"]
+
+
+async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
+    """A new pod corrects the profile of the last one, before `weaveipam routes` has reported."""
+    service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
+    write_snapshot(tmp_path / FILE_NAME, Snapshot([service], {}))
+    gossip, is_ready = Gossip(a=profile(1)), asyncio.Event()
+
+    async with Client(Access("")) as client:
+        loop = ElectionLoop(client, "a", tmp_path, gossip.ask, is_ready=is_ready.is_set)
+        async with in_background(loop.follow()):
+            await until(lambda: gossip.profiles["a"] == content_of(profile(1, is_ready=False), 999))
+            is_ready.set()
+            await loop.answer(profile(1), None, 0)
+            await until(lambda: gossip.profiles["a"] == content_of(profile(1), 999))
+
+
+@pytest.mark.nightly
+async def test_pods_of_daemons_are_read_only_beside_the_previous_release(
+    any_kubeconfig: Path, tmp_path: Path
+) -> None:
+    """Its daemons have no profile. The file on the disk shows what is read."""
+    gossip = Gossip(a=None, b=None)
+
+    def stored() -> Snapshot:
+        return read_snapshot(tmp_path / FILE_NAME) or Snapshot((), {})
+
+    async with Client(replace(from_kubeconfig([any_kubeconfig]), namespace=NAMESPACE)) as client:
+        await install(client, {"a": "192.0.2.1", "b": "192.0.2.2"})
+        about = {"name": "web", "labels": {LABEL: "true"}}
+        await client.create(SERVICES, {"metadata": about, "spec": {"ports": [{"port": 80}]}}, "default")
+        async with in_background(ElectionLoop(client, "a", tmp_path, gossip.ask).follow()):
+            await until(lambda: {"a", "b"} == stored().nodes.keys())
+            gossip.profiles["b"] = content_of(profile(2), 999)
+            await until(lambda: "b" in stored().hosts and not stored().nodes)

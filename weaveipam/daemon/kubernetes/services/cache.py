@@ -1,5 +1,8 @@
 """
-Follows the Services that nodes announce, their endpoints, and the nodes that can announce them.
+Follows the Services that nodes announce, and their endpoints.
+
+Daemons of the previous release choose nodes by the pods of all daemons. These are read only beside such a
+daemon, because each node gets each change of them.
 
 Without the rights of `deploy/services` it reads nothing; see `weaveipam.daemon.kubernetes.services.rights`.
 """
@@ -45,6 +48,7 @@ LENGTH_MIN = 8
 
 _SERVICE_NAME = "kubernetes.io/service-name"
 _ANNOUNCED = f"{LABEL}=true"
+_OF_NODES = ("daemons", "excluded")
 _ADVICE = "apply deploy/services to announce the addresses of Services"
 _API_SERVER = f"{_SERVICE_NAME}=kubernetes"
 
@@ -54,8 +58,11 @@ class Snapshot(NamedTuple):
 
     services: Sequence[AnnouncedService]
     nodes: Mapping[str, DaemonPod]
+    """Empty unless the pods of all daemons are read."""
     servers: Sequence[str] = ()
     """The addresses of the API server."""
+    hosts: Mapping[str, str] = {}
+    """Only on the disk: the address of each member with a profile."""
 
 
 class _RefusedError(Exception):
@@ -85,6 +92,9 @@ class ServiceCache:
         self._allowed, self._needed = asyncio.Event(), asyncio.Event()
         """Set when the Services were listed, and when there is one."""
         self._is_off = False
+        self.reads_nodes = False
+        """Whether `Snapshot.nodes` are read. `read_nodes` changes it."""
+        self._switched = asyncio.Event()
         self._denied_at = math.inf
         """Since when the API server says that the rights are missing."""
         self.trouble = "the API server has not answered yet"
@@ -92,16 +102,23 @@ class ServiceCache:
         self.is_refused = False
         """Whether `trouble` is about missing rights."""
 
+    def read_nodes(self, *, is_on: bool) -> None:
+        """Starts or ends the watches for `Snapshot.nodes`."""
+        if is_on != self.reads_nodes:
+            self.reads_nodes = is_on
+            self._switched.set()
+            self._changed()
+
     def snapshot(self) -> Snapshot | None:
         """The present state; None until all kinds are listed."""
         objects = self._objects
         texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
         if self._is_off or objects.get("services") == {}:
             return Snapshot((), {}, tuple(sorted(set(texts))))
-        if not objects.keys() >= {"services", "slices", "daemons", "excluded", "servers"}:
+        if not objects.keys() >= {"services", "slices", "servers", *(_OF_NODES if self.reads_nodes else ())}:
             return None
         services = _services(objects["services"].values(), objects["slices"].values())
-        nodes = _nodes(objects["daemons"].values(), objects["excluded"].values())
+        nodes = _nodes(objects["daemons"].values(), objects["excluded"].values()) if self.reads_nodes else {}
         texts += _addresses([urlsplit(self._client.access.server).hostname])
         return Snapshot(services, nodes, sorted(set(texts)))
 
@@ -110,7 +127,7 @@ class ServiceCache:
         namespace = self._client.access.namespace
         reading: asyncio.Task[None] | None = None
 
-        def answered(is_allowed: bool, is_confirmed: bool) -> None:
+        async def answered(is_allowed: bool, is_confirmed: bool) -> None:
             nonlocal reading
             if is_allowed:
                 self._denied_at = math.inf
@@ -120,6 +137,7 @@ class ServiceCache:
             if is_confirmed or time.monotonic() >= self._denied_at + self._refused_s:
                 if reading is not None:
                     reading.cancel()
+                    await asyncio.wait([reading])
                 reading = None
                 self._turn_off()
             if "services" not in self._objects:
@@ -128,9 +146,7 @@ class ServiceCache:
 
         def failed(error: ApiError | ConfigError) -> None:
             self._denied_at = math.inf
-            if isinstance(error, ForbiddenError):  # it may not even ask, so it has to try
-                answered(is_allowed=True, is_confirmed=False)
-            elif reading is None and not self._is_off:
+            if reading is None and not self._is_off:
                 self.trouble, self.is_refused = str(error), False
                 self._changed()
 
@@ -138,7 +154,6 @@ class ServiceCache:
             await ServiceRights(self._client, answered, failed).run()
 
     async def _read(self, namespace: str) -> None:
-        daemons = f"{_SERVICE_NAME}={SERVICE}"
         while True:
             try:
                 async with asyncio.TaskGroup() as group:
@@ -148,10 +163,25 @@ class ServiceCache:
                     group.create_task(self._watch("servers", SLICES, _API_SERVER, _servers, "default"))
                     await self._needed.wait()
                     group.create_task(self._watch("slices", SLICES, _ANNOUNCED, _slice))
-                    group.create_task(self._watch("daemons", SLICES, daemons, _daemons, namespace))
-                    group.create_task(self._watch("excluded", (NODES,), EXCLUDED, _named))
+                    await self._watch_nodes(group, namespace)
             except* _RefusedError:
                 self._turn_off()
+
+    async def _watch_nodes(self, group: asyncio.TaskGroup, namespace: str) -> None:
+        """Runs two more watches whenever `reads_nodes` is set."""
+        daemons = f"{_SERVICE_NAME}={SERVICE}"
+        tasks: list[asyncio.Task[None]] = []
+        while True:
+            self._switched.clear()
+            if self.reads_nodes and not tasks:
+                tasks.append(group.create_task(self._watch("daemons", SLICES, daemons, _daemons, namespace)))
+                tasks.append(group.create_task(self._watch("excluded", (NODES,), EXCLUDED, _named)))
+            elif not self.reads_nodes:
+                while tasks:
+                    tasks.pop().cancel()
+                for name in _OF_NODES:
+                    self._objects.pop(name, None)
+            await self._switched.wait()
 
     def _turn_off(self) -> None:
         self._objects, self._is_off = {}, True
@@ -319,6 +349,7 @@ def read_snapshot(file: Path) -> Snapshot | None:
         ]
         services = [service._replace(announcers=announcers_from(service.announcers)) for service in services]
         nodes = {name: DaemonPod(*node) for name, node in stored[1].items()}
-        return Snapshot(services, nodes, *map(_addresses, stored[2:3]))  # earlier releases stored no servers
+        servers, hosts = (*stored[2:], (), ())[:2]  # earlier releases stored none
+        return Snapshot(services, nodes, servers and _addresses(servers), dict(hosts))
     except (OSError, ValueError, TypeError, LookupError, AttributeError):
         return None

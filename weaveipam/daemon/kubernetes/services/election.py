@@ -53,6 +53,7 @@ class ClusterView(NamedTuple):
     """The nodes as one daemon knows them, by their names."""
 
     nodes: Mapping[str, DaemonPod]
+    """From the API server while a member has no profile, and otherwise from the profiles."""
     live: Collection[str]
     """The members that are alive."""
     profiles: Mapping[str, Abilities]
@@ -96,7 +97,7 @@ class NodeElection:
         self._profiles = profiles = cluster.profiles
         self._rules = rules
         self._is_mixed = cluster.is_mixed
-        ready = {name for name, node in cluster.nodes.items() if node.is_ready}
+        ready = {name for name, node in profiles.items() if node.is_ready}
         self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts)
         self._earlier = _EarlierRelease(me, cluster)
         self._owners = _owners(me, cluster)

@@ -8,7 +8,7 @@ import hashlib
 import json
 import math
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from ipaddress import ip_address
 from pathlib import Path
@@ -36,7 +36,12 @@ from weaveipam.daemon.kubernetes.services.cache import (
     write_snapshot,
 )
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.election import ClusterView, NodeElection, without_own_conflicts
+from weaveipam.daemon.kubernetes.services.election import (
+    ClusterView,
+    DaemonPod,
+    NodeElection,
+    without_own_conflicts,
+)
 from weaveipam.kube.client import Client
 
 LOOK_S = 0.2
@@ -46,6 +51,8 @@ SUSPECT_S = 2.0
 """Seconds after which a suspect loses its addresses. A member that runs refutes much sooner."""
 MEETING_S = 5.0
 """Seconds for which a daemon that has just started counts nodes as alive that it has not heard of."""
+PROFILE_S_PER_MEMBER = 0.004
+"""Seconds that it may need to learn the profile of each member."""
 STARTING_S = 3.0
 """Seconds after its start until a daemon publishes that `weaveipam routes` has not reported."""
 ABSENT_S = 7.0
@@ -84,6 +91,7 @@ class ElectionLoop:
         data_dir: The daemon's data directory.
         ask: Sends requests to the node.
         reported: Returns the addresses that the kubelet reports for this node.
+        is_ready: Returns whether the pod of this daemon is ready.
     """
 
     def __init__(
@@ -93,17 +101,24 @@ class ElectionLoop:
         data_dir: Path,
         ask: Ask,
         reported: Callable[[], Sequence[str]] = tuple,
+        is_ready: Callable[[], bool] = lambda: True,
     ) -> None:
         self._name = name
         self._file = data_dir / FILE_NAME
         self._ask = ask
         self._reported = reported
+        self._is_ready = is_ready
         self._due = asyncio.Event()
         self._unstored = asyncio.Event()
         self._services = ServiceCache(client, self._note_change)
         self._has_changed = False
         """Whether the Services may differ from `_snapshot`. Collecting them takes long in a large cluster."""
-        self._snapshot = read_snapshot(self._file)
+        stored = read_snapshot(self._file)
+        self._snapshot = stored and stored._replace(hosts={})
+        self._hosts = stored.hosts if stored else {}
+        """As in `Snapshot`. They stay as stored until this daemon has met the members."""
+        self._member_count = 0
+        self._services.read_nodes(is_on=bool(stored and stored.nodes))
         self._report: Abilities | None = None
         """The last one of `weaveipam routes`."""
         self._started_at = time.monotonic()
@@ -154,15 +169,17 @@ class ElectionLoop:
                     self._due.clear()
                     await self._take_snapshot()
                 await self._look()
-                await asyncio.sleep(
-                    LOOK_S + LOOK_S_PER_MEMBER * len(self._snapshot.nodes if self._snapshot else ())
-                )
+                await asyncio.sleep(LOOK_S + LOOK_S_PER_MEMBER * self._member_count)
                 if not self._has_services and time.monotonic() > self._started_at + 2 * STARTING_S:
                     await self._due.wait()
 
     @property
     def _has_services(self) -> bool:
         return self._snapshot is not None and bool(self._snapshot.services)
+
+    @property
+    def _is_meeting(self) -> bool:
+        return time.monotonic() < self._joined_at + MEETING_S
 
     def _note_change(self) -> None:
         self._has_changed = True
@@ -193,7 +210,7 @@ class ElectionLoop:
         while await self._unstored.wait():
             self._unstored.clear()
             assert self._snapshot is not None
-            await asyncio.to_thread(write_snapshot, self._file, self._snapshot)
+            await asyncio.to_thread(write_snapshot, self._file, self._snapshot._replace(hosts=self._hosts))
             await asyncio.sleep(STORE_S)
 
     async def _look(self) -> None:
@@ -202,32 +219,67 @@ class ElectionLoop:
         is_on = self._has_services or not self._services.is_refused
         members = await self._members() if is_on or self._profile else ()
         own = self._own(report) if is_on else None
-        live = self._live(members or (), snapshot.nodes if snapshot else ())
+        if not is_on:
+            self._joined_at = math.inf  # members publish their profiles when they get the rights
+        elif members and snapshot is not None:
+            self._note_members(members)
+        live = self._live(members or (), (snapshot.nodes or self._hosts) if snapshot else ())
+        strangers = self._strangers(members or ())
         views = [
             (view.peer.name, view.endpoint.host, view.profile, _is_earlier(view)) for view in members or ()
         ]
         gateways, reported = report.gateways if report else (), self._reported()
-        given = (snapshot, own, gateways, why, members is None, live, views, self._pools, reported)
+        given = (snapshot, own, gateways, why, members is None, live, views, self._pools, reported, strangers)
         answer = self._answer
         if given != self._input:
             self._input = given
             self._gateways, self._node_addresses = gateways, tuple(filter(None, map(_address, reported)))
-            answer, self._profile = await asyncio.to_thread(self._choose, snapshot, own, members, live, why)
+            choose = partial(self._choose, snapshot, own, members, live, strangers, why)
+            answer, self._profile = await asyncio.to_thread(choose)
         published = next((member.profile for member in members or () if member.is_self), self._profile)
         if published != self._profile and (own is not None or not is_on):
             await self._ask(SetProfile(self._profile))
+        elif own is None and (last := _abilities(published)) and last.is_ready and not self._is_ready():
+            await self._ask(SetProfile(content_of(last._replace(is_ready=False), CONTENT_BYTES_MAX)))
         async with self._answered:
             self._answer, self._answer_for = answer, report
             self._answered.notify_all()
+
+    def _note_members(self, members: Sequence[MemberView]) -> None:
+        """Stores their addresses, and has the pods of all daemons read while a member needs that."""
+        self._member_count = len(members)
+        if self._is_meeting:
+            return
+        hosts = {view.peer.name: view.endpoint.host for view in members if view.profile}
+        if hosts != self._hosts:
+            self._hosts = hosts
+            self._unstored.set()
+        others = [view for view in members if not (view.profile or view.is_self)]
+        if not others:
+            self._services.read_nodes(is_on=False)
+        elif time.monotonic() >= self._joined_at + PROFILE_S_PER_MEMBER * len(members):
+            self._services.read_nodes(is_on=self._services.reads_nodes or any(map(_is_earlier, others)))
+
+    def _strangers(self, members: Sequence[MemberView]) -> dict[str, str]:
+        """
+        The addresses of nodes whose profile this daemon may not have learnt yet, just after its start.
+
+        They count as ready daemons of the previous release. Otherwise this one would take their addresses.
+        """
+        if not self._is_meeting:
+            return {}
+        known = {view.peer.name for view in members if view.profile} | {self._name}
+        hosts = {**self._hosts, **{view.peer.name: view.endpoint.host for view in members}}
+        return {name: host for name, host in hosts.items() if name not in known}
 
     def _own(self, report: Abilities | None) -> Abilities | None:
         """The abilities of this node. None just after a start, while the last process's profile counts."""
         now = time.monotonic()
         if report is not None and self._snapshot is not None:
-            return report._replace(is_running=now < self._absent_at)
+            return report._replace(is_running=now < self._absent_at, is_ready=self._is_ready())
         if now < self._started_at + STARTING_S:
             return None
-        return (report or Abilities())._replace(is_running=False)
+        return (report or Abilities())._replace(is_running=False, is_ready=self._is_ready())
 
     def _choose(
         self,
@@ -235,6 +287,7 @@ class ElectionLoop:
         own: Abilities | None,
         members: Sequence[MemberView] | None,
         live: Collection[str],
+        strangers: Mapping[str, str],
         why: str,
     ) -> tuple[EncodedAnswer, bytes]:
         """The answer, and this daemon's profile."""
@@ -253,7 +306,8 @@ class ElectionLoop:
             # As the others see it, so that all choose alike. But no conflict may be left out here.
             shown = (_abilities(profile) or own)._replace(conflicts=own.conflicts, failures=own.failures)
             cluster = cluster._replace(profiles={**profiles, self._name: shown})
-        cluster = cluster._replace(gateways=self._gateways)
+        nodes = known.nodes or _nodes_of(cluster, strangers)
+        cluster = cluster._replace(nodes=nodes, gateways=self._gateways)
         if self._election is None or self._election[0] != (cluster, pools, others):
             self._election = (cluster, pools, others), NodeElection(self._name, cluster, rules)
         election = self._election[1]
@@ -279,9 +333,20 @@ class ElectionLoop:
 
     def _live(self, members: Sequence[MemberView], nodes: Collection[str]) -> frozenset[str]:
         live = live_names(members)
-        if time.monotonic() < self._joined_at + MEETING_S:  # otherwise it would take all addresses
+        if self._is_meeting:  # otherwise it would take all addresses
             live |= {*nodes} - {member.peer.name for member in members}
         return live
+
+
+def _nodes_of(cluster: ClusterView, strangers: Mapping[str, str]) -> dict[str, DaemonPod]:
+    """The pods of the daemons as gossip shows them. Each has the addresses of the interface of its daemon."""
+    nodes = {name: DaemonPod([host] if _address(host) else []) for name, host in strangers.items()}
+    for name, profile in cluster.profiles.items():
+        host = cluster.hosts.get(name)
+        links = ([own.ip for own in link.addresses] for link in profile.links)
+        addresses = next((own for own in links if host in own), [host] if host else [])
+        nodes[name] = DaemonPod([*map(str, addresses)], profile.is_ready, profile.is_excluded)
+    return nodes
 
 
 @lru_cache(maxsize=1 << 13)

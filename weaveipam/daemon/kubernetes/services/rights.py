@@ -11,10 +11,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import ApiError, Client, Kind, Object
+from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind, Object
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.service_status import SERVICES
 from weaveipam.kube.watch import FIRST_S, LONGEST_S
@@ -43,7 +43,7 @@ class ServiceRights:
     def __init__(
         self,
         client: Client,
-        answered: Callable[[bool, bool], None],
+        answered: Callable[[bool, bool], Awaitable[None]],
         failed: Callable[[ApiError | ConfigError], None],
     ) -> None:
         self._client = client
@@ -63,13 +63,16 @@ class ServiceRights:
                         await self._watch_binding(group)
                         self._changed.clear()
                         is_allowed = await self._client.may("list", SERVICES)
+                    except ForbiddenError:  # it may not even ask, so it has to try
+                        await self._answered(True, False)
+                        pause_s = min(pause_s, UNWATCHED_S)
                     except (ApiError, ConfigError) as error:
                         self._failed(error)
                         pause_s = min(pause_s, LONGEST_S)
                     else:
                         is_watched = self._binding.synced.is_set()
                         is_confirmed = is_watched and is_allowed == bool(self._binding.objects)
-                        self._answered(is_allowed, is_confirmed)
+                        await self._answered(is_allowed, is_confirmed)
                         pause_s, before = pause_s if is_allowed == before else FIRST_S, is_allowed
                         longest_s = WATCHED_S if is_watched else UNWATCHED_S
                         pause_s = longest_s if is_confirmed else min(pause_s, longest_s)

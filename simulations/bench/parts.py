@@ -12,6 +12,7 @@ from typing import TypeAlias
 
 from simulations.bench import (
     allocating,
+    api_load,
     blocks,
     claims,
     cni,
@@ -24,6 +25,7 @@ from simulations.bench import (
     inside,
     mass_start,
     moving,
+    node_changes,
     outage,
     podnet,
     ring,
@@ -60,6 +62,8 @@ PARTS: Mapping[str, Part] = {
     "claiming": Part("Claims of machines", claims.measure),
     "balancing": Part("A Service gets its address", services.measure),
     "failover": Part("A Service loses its node", failover.measure),
+    "watching": Part("The load on the API server", api_load.measure),
+    "noting": Part("A Node changes", node_changes.measure),
     "exhausting": Part("A full pool", exhausting.measure),
     "gossiping": Part("Busy gossip", gossiping.measure),
     "flood": Part("Under a flood of datagrams", flood.measure),

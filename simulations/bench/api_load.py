@@ -1,0 +1,243 @@
+"""The load of daemons on the API server, by its own metrics: when idle, in an update, after a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import re
+import time
+from collections.abc import Awaitable
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+from ring.ring import Peer
+from simulations.bench.bench import Bench
+from simulations.bench.claims import for_each
+from simulations.bench.results import Row, Table
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.installation import NAMESPACE, apply, install, slice_of
+from weaveipam.config.config import load
+from weaveipam.controller.manager import in_background
+from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList
+from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
+from weaveipam.daemon.kubernetes.node_watch import NodeWatch
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.kube.access import Access, from_kubeconfig
+from weaveipam.kube.client import CONFIG_MAPS, NAMESPACES, NODES, PODS, Client, Object
+from weaveipam.kube.discovery import OBJECT, SLICES
+from weaveipam.kube.service_status import LABEL, SERVICES
+
+RIGHTS = Path("deploy/services/node-rights.yaml")
+SLICE = 100
+"""Endpoints in one EndpointSlice, as Kubernetes fills them."""
+NAMESPACE_PODS = 100
+CLUSTER = "0123456789abcdef"
+WATCHES_MAX = 3
+REQUESTS_MAX = 1
+"""In a minute, of an idle daemon without Services."""
+_READ = 'resource="(pods|nodes|namespaces|services|endpointslices|secrets|configmaps|clusterrolebindings)"'
+_SAMPLE = re.compile(r"^(\w+)\{(.*)\} (\S+)$", re.MULTILINE)
+
+
+class Sizes(NamedTuple):
+    """The size of a run."""
+
+    nodes: int = 5_000
+    pods: int = 50_000
+    daemons: int = 200
+    """Nodes with a copy of those parts of a daemon that use the API server."""
+    idle_s: float = 620.0
+    """Longer than the longest watch."""
+    calm_s: float = 40.0
+    """Seconds that daemons get after a change. Longer than their longest wait after a failure."""
+
+
+class Load(NamedTuple):
+    """Counters of the API server."""
+
+    requests: float
+    """Of the daemons' account. The others also count the work of the server itself."""
+    refused: float
+    objects: float
+    """Read from etcd or from the cache, for lists."""
+    sent_bytes: float
+    watches: float
+
+    def without(self, other: Load) -> Load:
+        """The difference."""
+        return Load(*(mine - theirs for mine, theirs in zip(self, other, strict=True)))
+
+
+def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
+    """
+    Measure one API server. By default, the share of the work applies to the numbers of objects and daemons.
+
+    Raises:
+        FileNotFoundError: the programs of Kubernetes are not installed.
+    """
+    missing = {*PROGRAMS} - find_programs(os.environ).keys()
+    if missing:
+        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+    whole = Sizes()
+    sizes = sizes or Sizes(bench.rounds(whole.nodes), bench.rounds(whole.pods), bench.rounds(whole.daemons))
+    (bench.directory / "kubernetes").mkdir()
+    with ApiServer(bench.directory / "kubernetes") as server:
+        loads = asyncio.run(_measure(bench, server, sizes))
+    each = [Load(*(max(0.0, count) / sizes.daemons for count in total)) for total in loads.values()]
+    rest = [None] * (len(each) - 1)
+    rows = [
+        Row(text="requests", unit="", values=[one.requests for one in each], bar=[REQUESTS_MAX, *rest]),
+        Row(text="refused requests", unit="", values=[one.refused for one in each], bar=0),
+        Row(text="objects read for lists", unit="", values=[one.objects for one in each]),
+        Row(text="bytes sent", unit="B", values=[one.sent_bytes for one in each]),
+        Row(
+            text="watches at the end", unit="", values=[one.watches for one in each], bar=[WATCHES_MAX, *rest]
+        ),
+    ]
+    text = (
+        f"An API server has {sizes.nodes:,} Nodes and {sizes.pods:,} pods. {sizes.daemons:,} nodes run those"
+        " parts of a daemon that use it, with the rights of the manifests. All counts are from the server's"
+        f" metrics, for one daemon. The idle time is {sizes.idle_s:g} s. In a rolling update each daemon"
+        " restarts, and the endpoint of each node changes twice. Only the last column has a Service."
+    )
+    return [Table(title="For each node", text=text, columns=[*loads], rows=rows)]
+
+
+async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, Load]:
+    access = from_kubeconfig([server.kubeconfig])
+    async with Client(access, timeout_s=60) as admin, AsyncExitStack() as stack:
+        bench.tell(f"creating {sizes.nodes:,} Nodes and {sizes.pods:,} pods")
+        token = await _fill(admin, sizes)
+        access = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE)
+        running = [await stack.enter_async_context(AsyncExitStack()) for _ in range(sizes.daemons)]
+
+        async def restart_server() -> Load:
+            await asyncio.to_thread(server.stop)
+            await asyncio.to_thread(server.start)
+            await asyncio.sleep(sizes.calm_s)
+            return await _load(admin)
+
+        async def update() -> Load:
+            before = await _load(admin)
+            for number in range(sizes.nodes):
+                await _write_slice(admin, sizes, number, is_serving=False)
+                if number < sizes.daemons:
+                    await running[number].aclose()
+                    await _start(running[number], access, bench.directory, number, sizes)
+                await _write_slice(admin, sizes, number, is_serving=True)
+            await asyncio.sleep(sizes.calm_s)
+            after = await _load(admin)
+            return after.without(before)._replace(watches=after.watches - alone.watches)
+
+        bench.tell("restarting the server without daemons")
+        alone = await restart_server()
+        bench.tell("a rolling update")
+        updated = await update()
+        bench.tell(f"idle for {sizes.idle_s:g} s")
+        before = await _load(admin)
+        await asyncio.sleep(sizes.idle_s)
+        idle = Load(*(count * 60 / sizes.idle_s for count in (await _load(admin)).without(before)))
+        loads = {"an idle minute": idle._replace(watches=updated.watches), "a rolling update": updated}
+        bench.tell("restarting the server")
+        loads["a restart of the server"] = (await restart_server()).without(alone)
+        bench.tell("a rolling update with a Service")
+        await apply(admin, RIGHTS)
+        service = {"metadata": {"name": "web", "labels": {LABEL: "true"}}, "spec": {"ports": [{"port": 80}]}}
+        await admin.create(SERVICES, service, "default")
+        await asyncio.sleep(sizes.calm_s)
+        return {**loads, "a rolling update with a Service": await update()}
+
+
+async def _fill(admin: Client, sizes: Sizes) -> str:
+    """Creates all objects. Returns a token of the daemons' account."""
+
+    def create_pod(number: int) -> Awaitable[Object]:
+        spec = {"nodeName": f"node-{number % sizes.nodes}", "containers": [{"name": "main", "image": "none"}]}
+        new = {"metadata": {"name": f"pod-{number}"}, "spec": spec}
+        return admin.create(PODS, new, f"space-{number // NAMESPACE_PODS}")
+
+    token = await install(admin, {})
+    await admin.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": CLUSTER}}, NAMESPACE)
+    for first in range(0, sizes.nodes, SLICE):
+        await admin.create(SLICES[0], _slice(sizes, first), NAMESPACE)
+    for kind, prefix, count in (
+        (NODES, "node", sizes.nodes),
+        (NAMESPACES, "space", sizes.pods / NAMESPACE_PODS),
+    ):
+        for number in range(math.ceil(count)):
+            await admin.create(kind, {"metadata": {"name": f"{prefix}-{number}"}})
+    await for_each(range(sizes.pods), create_pod)
+    return token
+
+
+def _address(number: int) -> str:
+    return f"198.18.{number // 250}.{number % 250 + 1}"
+
+
+def _slice(sizes: Sizes, number: int) -> Object:
+    """The EndpointSlice with the daemon of a node."""
+    first = number - number % SLICE
+    part = slice_of(
+        {f"node-{other}": _address(other) for other in range(first, min(first + SLICE, sizes.nodes))}
+    )
+    part["metadata"]["name"] = f"daemons-{first}"
+    return part
+
+
+async def _write_slice(admin: Client, sizes: Sizes, number: int, *, is_serving: bool) -> None:
+    part = _slice(sizes, number)
+    part["endpoints"][number % SLICE]["conditions"] = {"serving": is_serving}
+    await admin.patch(SLICES[0], part["metadata"]["name"], {"endpoints": part["endpoints"]}, NAMESPACE)
+
+
+async def _start(stack: AsyncExitStack, access: Access, directory: Path, number: int, sizes: Sizes) -> None:
+    """Runs the parts of one daemon until the stack ends. It is a member, and sees the other copies."""
+    name = f"node-{number}"
+    (folder := directory / name).mkdir(exist_ok=True)
+    config = load({"kubernetes": True, "data_dir": str(folder)}, {}, None, host_name=name)
+    here = Endpoint(_address(number), 6783)
+
+    async def ask(request: Request) -> Answer:
+        if isinstance(request, GetForming):
+            return Forming(time.monotonic(), Peer(name, 1), here, CLUSTER, sizes.daemons - 1, ())
+        return MemberList(())
+
+    def report(_: object) -> None:
+        """The counts show failures."""
+
+    client = await stack.enter_async_context(Client(access))
+    keys = SharedKeys(config, (), report)
+    for work in (
+        PodCache(client, name, report).follow(),
+        NodeWatch(client, name, folder, ask, report).run(),
+        ElectionLoop(client, name, folder, ask).follow(),
+        keys.follow(client, ask),
+        Bootstrap(client, config, ask, report, tuple).run(keys),
+    ):
+        await stack.enter_async_context(in_background(work))
+
+
+async def _load(admin: Client) -> Load:
+    async with await admin.request("GET", "/metrics") as response:
+        response.raise_for_status()
+        samples = _SAMPLE.findall(await response.text())
+
+    def total(*names: str, label: str = "") -> float:
+        return sum(
+            float(value) for name, labels, value in samples if name in names and re.search(label, labels)
+        )
+
+    return Load(
+        total("apiserver_flowcontrol_dispatched_requests_total", label="kube-system-service-accounts"),
+        total("authorization_attempts_total", label="denied|no-opinion"),
+        total("apiserver_storage_list_fetched_objects_total", "apiserver_cache_list_fetched_objects_total"),
+        total("apiserver_response_sizes_sum", "apiserver_watch_events_sizes_sum", label=_READ),
+        total("apiserver_longrunning_requests", label='verb="WATCH"'),
+    )

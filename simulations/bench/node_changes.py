@@ -1,0 +1,104 @@
+"""The processor time of the controller for one change of a Node, beside few and many Nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import time
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from statistics import median
+
+from simulations.bench.bench import Bench
+from simulations.bench.claims import lead
+from simulations.bench.daemons import alone, start
+from simulations.bench.results import Row, Table
+from simulations.bench.services import MANIFEST
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.installation import apply
+from weaveipam.controller.log import Log
+from weaveipam.controller.manager import Manager
+from weaveipam.controller.nodes import controller as nodes
+from weaveipam.controller.nodes import network_condition
+from weaveipam.controller.services import controller as services
+from weaveipam.controller.shared_kinds import ALL_NODES
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import Client, Object
+from weaveipam.kube.watch import Changes
+
+COUNTS = (50, 5_000)
+ROUNDS = 15
+CHANGES = 200
+"""In one round."""
+SLOWER_MAX = 1.5
+_CONTROLLERS = {"nodes", "network", "services"}
+
+
+def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
+    """
+    Measure the controllers that follow Nodes. The numbers of Nodes take turns.
+
+    Raises:
+        FileNotFoundError: the programs of Kubernetes are not installed.
+    """
+    missing = {*PROGRAMS} - find_programs(os.environ).keys()
+    if missing:
+        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+    (bench.directory / "kubernetes").mkdir()
+    with ApiServer(bench.directory / "kubernetes") as server, alone(bench.directory) as daemon:
+        start(daemon)
+        taken = asyncio.run(_measure(bench, server, str(daemon.socket), counts))
+    ratios = [each / taken[0] for each in taken]
+    rows = [
+        Row(text="processor time", unit="s", values=taken),
+        Row(text=f"beside {counts[0]:,}", unit="x", values=ratios, bar=SLOWER_MAX),
+    ]
+    text = (
+        "From the informer's new state of a Node until the controllers have handled it; medians."
+        " The benchmark puts the Nodes into the informer, so the network and JSON are not included."
+    )
+    return [Table(title="One change", text=text, columns=[*counts], rows=rows, across="Nodes")]
+
+
+async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequence[int]) -> list[float]:
+    managers: list[Manager] = []
+
+    def register(manager: Manager) -> None:
+        managers.append(manager)
+        for module in (nodes, network_condition, services):
+            module.register(manager)
+
+    async with Client(from_kubeconfig([server.kubeconfig])) as client, AsyncExitStack() as stack:
+        await apply(client, MANIFEST)
+        await lead(stack, register, client, socket, Log(lambda _: None))
+        running = managers[0].controllers
+        while {name for name, it in running.items() if it.started.is_set()} != _CONTROLLERS:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        informer = next(it for it in running["network"].informers if it.source == ALL_NODES)
+        (queue,) = running["network"].queues
+        versions = itertools.count(1 << 40)
+
+        async def take(changes: Changes) -> None:
+            informer.take(changes)
+            while not queue.is_idle:  # noqa: ASYNC110 - a timer would be measured too
+                await asyncio.sleep(0)
+
+        taken: list[list[float]] = [[] for _ in counts]
+        for _ in range(bench.rounds(ROUNDS)):
+            for count, times in zip(counts, taken, strict=True):
+                items = [_node(number, next(versions)) for number in range(count)]
+                await take(Changes(items, version=str(next(versions))))
+                began = time.thread_time()
+                for number in range(CHANGES):
+                    await take(Changes([_node(number % count, next(versions))]))
+                times.append((time.thread_time() - began) / CHANGES)
+        return [median(times) for times in taken]
+
+
+def _node(number: int, version: int) -> Object:
+    name = f"node-{number}"
+    about = {"name": name, "uid": name, "creationTimestamp": "2026-01-01T00:00:00Z"}
+    addresses = [{"type": "InternalIP", "address": f"198.18.{number // 250}.{number % 250 + 1}"}]
+    status = {"addresses": addresses, "conditions": [{"type": "Ready", "status": "True"}]}
+    return ALL_NODES.keep({"metadata": {**about, "resourceVersion": str(version)}, "status": status})

@@ -94,7 +94,7 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
     rest = [None] * (len(each) - 1)
     rows = [
         Row(text="requests", unit="", values=[one.requests for one in each], bar=[REQUESTS_MAX, *rest]),
-        Row(text="refused requests", unit="", values=[one.refused for one in each], bar=0),
+        Row(text="refused requests", unit="", values=[one.refused for one in each], bar=[0, 0, None, 0]),
         Row(text="objects read for lists", unit="", values=[one.objects for one in each]),
         Row(text="bytes sent", unit="B", values=[one.sent_bytes for one in each]),
         Row(
@@ -106,6 +106,7 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
         " parts of a daemon that use it, with the rights of the manifests. All counts are from the server's"
         f" metrics, for one daemon. The idle time is {sizes.idle_s:g} s. In a rolling update each daemon"
         " restarts, and the endpoint of each node changes twice. Only the last column has a Service."
+        " A server that starts refuses all requests until it has read the roles."
     )
     return [Table(title="For each node", text=text, columns=[*loads], rows=rows)]
 

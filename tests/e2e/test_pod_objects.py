@@ -153,7 +153,7 @@ class Host:
 
         async def delete(client: Client) -> None:
             path = PODS.path("default", name)
-            async with client.request("DELETE", path, body=options) as response:
+            async with await client.request("DELETE", path, body=options) as response:
                 assert response.ok
 
         self.administer(delete)

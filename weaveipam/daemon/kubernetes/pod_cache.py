@@ -194,11 +194,6 @@ class PodCache:
             pod = _pod(item) if item else None
             return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
 
-        async def read_pod() -> None:
-            nonlocal pod
-            with suppress(ForbiddenError):
-                pod = wanted(await self._read(PODS, name, namespace, _doubling()))
-
         pod, now = wanted(self._pods.objects.get((namespace, name))), time.monotonic()
         since = self._arrivals[namespace, name][1] if pod else now
         is_late = False
@@ -206,8 +201,8 @@ class PodCache:
             try:
                 async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
                     group.create_task(self._read_namespace(namespace, since, _doubling()))
-                    if pod is None:
-                        await read_pod()
+                    with suppress(ForbiddenError):
+                        pod = pod or wanted(await self._read(PODS, name, namespace, _doubling()))
             except TimeoutError:
                 is_late = True
         elif self._asked_at(namespace) < now - REREAD_S:

@@ -107,6 +107,7 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
         f" metrics, for one daemon. The idle time is {sizes.idle_s:g} s. In a rolling update each daemon"
         " restarts, and the endpoint of each node changes twice. Only the last column has a Service."
         " A server that starts refuses all requests until it has read the roles."
+        " Except in a restart, objects and bytes include the server's own work, divided by the daemons."
     )
     return [Table(title="For each node", text=text, columns=[*loads], rows=rows)]
 

@@ -73,7 +73,11 @@ async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequenc
         await apply(client, MANIFEST)
         await lead(stack, register, client, socket, Log(lambda _: None))
         running = managers[0].controllers
-        while {name for name, it in running.items() if it.started.is_set()} != _CONTROLLERS:  # noqa: ASYNC110
+
+        def started() -> set[str]:
+            return {name for name, controller in running.items() if controller.started.is_set()}
+
+        while started() != _CONTROLLERS:  # noqa: ASYNC110 - the manager has no event for new controllers
             await asyncio.sleep(0.05)
         informer = next(it for it in running["network"].informers if it.source == ALL_NODES)
         (queue,) = running["network"].queues

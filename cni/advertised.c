@@ -72,11 +72,6 @@ static void keep_devices(void)
         fclose(table);
 }
 
-static int is_true(struct json value)
-{
-    return value.size == strlen("true") && *value.at == 't';
-}
-
 static int forwards(struct json network)
 {
     static const char *const NAMES[] = {"type", "isGateway", "isDefaultGateway"};
@@ -85,7 +80,7 @@ static int forwards(struct json network)
     if (!json_members(network, 3, NAMES, found) || json_string(found[0], type, sizeof type) <= 0)
         return 0;
     return strcmp(type, "ptp") == 0 ||
-           (strcmp(type, "bridge") == 0 && (is_true(found[1]) || is_true(found[2])));
+           (strcmp(type, "bridge") == 0 && (json_is_true(found[1]) || json_is_true(found[2])));
 }
 
 static int has_ipv6(struct json result)

@@ -16,7 +16,8 @@ The error codes of CNI, the exception with them, and the code for each refusal o
 | 102 | another daemon owns the address | |
 | 103 | the container already has another address, or two daemons claim the address | |
 | 104 | CHECK: the container has no address | |
-| 105 | CHECK: the container has another address than the result says | |
+| 105 | CHECK: the container's addresses, interface or routes differ from the result | |
+| 106 | the main plugin cannot connect the container: the kernel or `portmap` refuses | |
 """
 
 from __future__ import annotations

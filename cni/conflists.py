@@ -2,7 +2,8 @@
 The example configurations that `weaveipam cni install` writes, and how they are recognised.
 
 `bridge` connects the pods of one node on a layer 2 segment.  `routed` connects the pods of all nodes if a
-program keeps the nodes' routes, such as `weaveipam routes`.
+program keeps the nodes' routes, such as `weaveipam routes`.  `veth` is the same network, and our program
+connects the pods in place of the standard plugins.
 """
 
 from __future__ import annotations
@@ -18,12 +19,24 @@ from weaveipam.system import files
 PROGRAM = "weaveipam"
 """The type of the plugin, which is also the name of its program."""
 
+MAIN_PROGRAM = "weaveipam-veth"
+"""
+The type of the main plugin, and the name of a second copy of the program.
+
+After a rollback, `weaveipam` is a program that cannot connect pods. The copy stays, and works with
+daemons of all releases.
+"""
+
+STATUS_GRACE_S = 300
+"""Seconds for which a node stays ready without its daemon: enough to pull an image and restart."""
+
 
 class NetworkKind(StrEnum):
     """How pods are connected."""
 
     BRIDGE = "bridge"
     ROUTED = "routed"
+    VETH = "veth"
 
 
 STANDARD_PLUGINS: Mapping[NetworkKind, Sequence[str]] = {
@@ -31,6 +44,8 @@ STANDARD_PLUGINS: Mapping[NetworkKind, Sequence[str]] = {
     NetworkKind.BRIDGE: (),
     # Runtimes call `loopback` for every pod, with any configuration.
     NetworkKind.ROUTED: ("loopback", "portmap", "ptp"),
+    # A configuration that was changed by hand is kept, and may still need `ptp`.
+    NetworkKind.VETH: ("loopback", "portmap", "ptp"),
 }
 """The standard plugins that `install` provides for each kind."""
 
@@ -62,6 +77,11 @@ class Example(NamedTuple):
         if self.pools:  # otherwise a pool with both families would only give an IPv4 address
             ipam["family"] = "all"
         ipam["routes"] = list(_DEFAULT_ROUTES)
+        if self.network is NetworkKind.VETH:
+            main = {"type": MAIN_PROGRAM, **interface, "statusGraceSeconds": STATUS_GRACE_S}
+            main |= {"capabilities": {"portMappings": True}, "ipam": ipam}
+            # Runtimes take the latest version that they know. Those before 2024 read only `cniVersion`.
+            return {"cniVersions": ["0.4.0", "1.0.0", "1.1.0"], **_document("0.4.0", main)}
         # Only the pod and its node are on this link, so no other host can have the same IPv6 address.
         ipam["skipDad"] = True
         ptp = {"type": "ptp", "ipMasq": False, **interface, "ipam": ipam}

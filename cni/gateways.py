@@ -121,6 +121,8 @@ def refuse_unrouted(network: Network, allocation: Allocation) -> None:
     """
     Checks that a pod of the `ptp` plugin only has routed addresses, because other nodes need routes to it.
 
+    The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `shim.c`.
+
     `weaveipam routes` says which addresses it routes.  If it does not run on this host, another program keeps
     the routes, and every address is accepted.
 

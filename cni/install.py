@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from cni.conflists import PROGRAM, STANDARD_PLUGINS, is_example, read_example
+from cni.conflists import MAIN_PROGRAM, PROGRAM, STANDARD_PLUGINS, is_example, read_example
 from cni.conflists import Example as Example  # noqa: PLC0414 - commands import it from here
 from cni.conflists import NetworkKind as NetworkKind  # noqa: PLC0414 - as above
 from cni.standard import copy_plugins, find_plugins, forget_copies, list_copies
@@ -59,7 +59,7 @@ def install_programs(bin_dir: Path, network: NetworkKind = NetworkKind.BRIDGE) -
         network: The kind.
 
     Returns:
-        The paths of our files: the CNI program first, then the copied standard plugins.
+        The paths of our files: the CNI program under its names first, then the copied standard plugins.
 
     Raises:
         ConfigError: a program cannot be found. Nothing was written.
@@ -68,8 +68,12 @@ def install_programs(bin_dir: Path, network: NetworkKind = NetworkKind.BRIDGE) -
     program, plugins = program_path().read_bytes(), find_plugins(bin_dir, STANDARD_PLUGINS[network])
     bin_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
     copied = copy_plugins(bin_dir, plugins)
-    files.put(bin_dir / PROGRAM, program, 0o755)
-    return [bin_dir / PROGRAM, *copied]
+    ours = [bin_dir / PROGRAM]
+    if network is NetworkKind.VETH or (bin_dir / MAIN_PROGRAM).exists():
+        ours.append(bin_dir / MAIN_PROGRAM)
+    for path in ours:
+        files.put(path, program, 0o755)
+    return [*ours, *copied]
 
 
 def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -> Path | None:
@@ -90,7 +94,7 @@ def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -
     config = conf_dir / CONFLIST
     if config.exists() and not force and not is_example(config.read_bytes()):
         return None
-    if example.mtu is None and example.network is NetworkKind.ROUTED:
+    if example.mtu is None and example.network is not NetworkKind.BRIDGE:
         example = example._replace(mtu=overlay_mtu())
     conf_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
     files.put(config, example.content(), 0o644)
@@ -132,7 +136,7 @@ def uninstall(bin_dir: Path, conf_dir: Path, *, force: bool = False) -> tuple[li
     Raises:
         OSError: a file cannot be removed.
     """
-    target, config = bin_dir / PROGRAM, conf_dir / CONFLIST
+    config = conf_dir / CONFLIST
     removed: list[Path] = []
     kept: dict[Path, str] = {}
     if config.exists():
@@ -141,7 +145,7 @@ def uninstall(bin_dir: Path, conf_dir: Path, *, force: bool = False) -> tuple[li
         else:
             kept[config] = "it was changed by hand"
     programs = [bin_dir / name for name in list_copies(bin_dir)]
-    if target.exists():
+    for target in filter(Path.exists, (bin_dir / MAIN_PROGRAM, bin_dir / PROGRAM)):
         if force or _MARK in target.read_bytes():
             programs.insert(0, target)
         else:

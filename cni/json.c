@@ -270,8 +270,10 @@ struct json json_next(struct json array, struct json previous)
 int json_members(struct json text, size_t count, const char *const names[], struct json found[])
 {
     struct search search = {count, names, found};
-    const char *end = text.at + text.size, *at = skip_space(text.at, end);
     memset(found, 0, count * sizeof *found);
+    if (text.at == NULL)
+        return 0;
+    const char *end = text.at + text.size, *at = skip_space(text.at, end);
     if (at < end && *at == '{') {
         at = skip_object(at, end, 1, &search);
         if (at != NULL && skip_space(at, end) == end)
@@ -279,4 +281,45 @@ int json_members(struct json text, size_t count, const char *const names[], stru
     }
     memset(found, 0, count * sizeof *found);
     return 0;
+}
+
+struct json json_member(struct json text, const char *name)
+{
+    struct json found;
+    json_members(text, 1, &name, &found);
+    return found;
+}
+
+size_t json_unclosed(struct json object)
+{
+    size_t size = object.size;
+    while (size > 0 && object.at[--size] != '}')
+        continue;
+    return size;
+}
+
+int json_is(struct json value, const char *text)
+{
+    char decoded[NAME_BYTES];
+    return json_string(value, decoded, sizeof decoded) > 0 && strcmp(decoded, text) == 0;
+}
+
+int json_is_true(struct json value)
+{
+    return value.at != NULL && *value.at == 't';
+}
+
+int json_u32(struct json value, uint32_t *to)
+{
+    uint64_t number = 0;
+    for (size_t i = 0; i < value.size; i++) {
+        if (value.at[i] < '0' || value.at[i] > '9')
+            return 0;
+        number = number * 10 + (uint64_t)(value.at[i] - '0');
+        if (number > UINT32_MAX)
+            return 0;
+    }
+    if (value.size > 0)
+        *to = (uint32_t)number;
+    return value.size > 0;
 }

@@ -4,6 +4,7 @@
 #define WEAVEIPAM_JSON_H
 
 #include <stddef.h>
+#include <stdint.h>
 
 /* A part of the input, not ended by NUL; `at` is NULL if there is none. */
 struct json {
@@ -22,6 +23,12 @@ struct json {
  */
 int json_members(struct json text, size_t count, const char *const names[], struct json found[]);
 
+/* One member, as `json_members` finds it. */
+struct json json_member(struct json text, const char *name);
+
+/* The size of a well-formed object without its closing brace, so that members can be appended. */
+size_t json_unclosed(struct json object);
+
 /* The value behind `previous` in a well-formed array, or its first one if `previous` is absent. */
 struct json json_next(struct json array, struct json previous);
 
@@ -31,5 +38,13 @@ struct json json_next(struct json array, struct json previous);
  * Returns 0 if the value is absent, empty or no string, and -1 if the string does not fit or contains NUL.
  */
 int json_string(struct json value, char *to, size_t room);
+
+/* Whether a value is this string, which has at most 31 bytes. */
+int json_is(struct json value, const char *text);
+
+int json_is_true(struct json value);
+
+/* Whether a value is a whole number that fits. Otherwise `to` stays as it is. */
+int json_u32(struct json value, uint32_t *to);
 
 #endif

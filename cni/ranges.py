@@ -179,7 +179,7 @@ def needs_gateways(document: Block) -> bool:
 
     `ptp` does, and so does `bridge` if it is to be the gateway.  Without a gateway in the result, bridge
     takes the first address of the subnet, and ptp fails.  So the result has that address, which is never
-    allocated.
+    allocated.  The calls of our main plugin have the type `ptp`.
     Source: `calcGatewayIP` of bridge and `setupContainerVeth` of ptp in containernetworking/plugins 1.9.
     """
     if document.get("type") == "ptp":

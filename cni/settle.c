@@ -6,7 +6,7 @@
  * If a step fails, the addresses can be used two seconds later.
  */
 
-#define _GNU_SOURCE /* setns */
+#define _GNU_SOURCE
 
 #include "settle.h"
 
@@ -14,15 +14,14 @@
 #include <fcntl.h>
 #include <net/if.h>
 #include <netinet/in.h>
-#include <sched.h>
 #include <stdint.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
-#include <sys/stat.h>
 #include <unistd.h>
+
+#include "netns.h"
 
 enum {
     ADDRESSES_MAX = 8, /* of one interface; it has its own and one gateway for each IPv6 address of the pod */
@@ -63,38 +62,6 @@ static int later_ones_have(const char *expected)
     return accept_dad("default", O_RDONLY, value, sizeof value - 1) && strcmp(value, expected) == 0;
 }
 
-static int are_same(int fd, int other)
-{
-    struct stat file, another;
-    return fstat(fd, &file) == 0 && fstat(other, &another) == 0 && file.st_dev == another.st_dev &&
-           file.st_ino == another.st_ino;
-}
-
-/*
- * Enters a pod's network namespace; returns a descriptor of the former one for `leave`, or -1.
- *
- * The host's own is refused, as nothing would turn detection on again there: such an ADD fails.
- */
-static int enter(const char *netns)
-{
-    int former = open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC);
-    int fd = netns == NULL ? -1 : open(netns, O_RDONLY | O_CLOEXEC);
-    int entered = former >= 0 && fd >= 0 && !are_same(fd, former) && setns(fd, CLONE_NEWNET) == 0;
-    if (fd >= 0)
-        close(fd);
-    if (entered || former < 0)
-        return entered ? former : -1;
-    close(former);
-    return -1;
-}
-
-static void leave(int former)
-{
-    if (setns(former, CLONE_NEWNET) != 0)
-        _exit(EXIT_FAILURE); /* cannot happen, and nothing must be done to the pod by mistake */
-    close(former);
-}
-
 /* The addresses of an interface that cannot be used yet; the result is their number. */
 static size_t find_tentative(const char *interface, struct address found[ADDRESSES_MAX])
 {
@@ -122,24 +89,24 @@ static size_t find_tentative(const char *interface, struct address found[ADDRESS
 
 void skip_detection(const char *netns)
 {
-    int former = enter(netns);
+    int former = netns_enter(netns);
     if (former < 0)
         return;
     /* Any value below 1 turns it off; this one tells `settle` that it was on. */
     if (later_ones_have("1\n"))
         set_accept_dad("default", "-1");
-    leave(former);
+    netns_leave(former);
 }
 
 int settle(const char *netns, const char *interface, const char *host_interface)
 {
-    int former = enter(netns);
+    int former = netns_enter(netns);
     if (former >= 0) {
         if (later_ones_have("-1\n")) {
             set_accept_dad("default", "1");
             set_accept_dad(interface, "0");
         }
-        leave(former);
+        netns_leave(former);
     }
     /* The setting counts for new addresses only, so those that are there are removed and added again. */
     struct address found[ADDRESSES_MAX];

@@ -17,6 +17,7 @@
  * WEAVEIPAM_RESOLV_CONF_ERROR.
  *
  * It is also a plugin of its own, without `ipam`, behind `ptp`: see settle.h.  Then it asks no daemon.
+ * As `weaveipam-veth` it is the main plugin, and connects the pod: see mainplugin.h.
  *
  * This file is POSIX only, and uses no memory from the heap.
  */
@@ -40,7 +41,9 @@
 
 #include "advertised.h"
 #include "json.h"
+#include "mainplugin.h"
 #include "settle.h"
+#include "shim.h"
 #include "spool.h"
 
 #define DEFAULT_SOCKET "/run/weaveipam/cni.sock"
@@ -64,18 +67,9 @@ enum {
     PATIENCE_MS = 2000, /* of verbs that a runtime calls again by itself */
     PAUSE_MS = 50,      /* between two attempts to connect */
 
-    /* Codes of errors: the specification's, section 5. */
-    BAD_ENVIRONMENT = 4,
-    IO_FAILURE = 5,
-    BAD_CONFIG = 7,
-    TRY_LATER = 11,
-    NOT_AVAILABLE = 50,
-
     /* The reply's status that means: nothing was done, ask again.  Above every exit status. */
     AGAIN = 256,
 };
-
-enum verb { ADD, DEL, CHECK, GC, STATUS, VERSION, UNKNOWN };
 
 static const char *const VERBS[] = {"ADD", "DEL", "CHECK", "GC", "STATUS", "VERSION"};
 
@@ -88,6 +82,7 @@ static char reply[REPLY_BYTES_MAX];
 static char socket_path[SOCKET_BYTES];
 static char version[VERSION_BYTES_MAX + 1];
 static int64_t deadline_ms;
+static struct json first_error;
 
 static int64_t now_ms(void)
 {
@@ -142,11 +137,12 @@ static int write_all(int fd, const char *bytes, size_t size)
     return 1;
 }
 
-/* Prints an error as the specification wants it; the exit status. */
-static int fail(int code, const char *details, const char *format, ...)
+int fail(int code, const char *details, const char *format, ...)
 {
     static char message[MESSAGE_BYTES], text[MESSAGE_BYTES * 3];
     va_list arguments;
+    if (first_error.at != NULL)
+        return EXIT_FAILURE;
     va_start(arguments, format);
     vsnprintf(message, sizeof message, format, arguments);
     va_end(arguments);
@@ -156,7 +152,7 @@ static int fail(int code, const char *details, const char *format, ...)
     int size = snprintf(text, sizeof text,
                         "{\"cniVersion\":\"%s\",\"code\":%d,\"msg\":\"%s\",\"details\":\"%s\"}\n",
                         version[0] ? version : DEFAULT_VERSION, code, message, details);
-    write_all(STDOUT_FILENO, text, (size_t)size);
+    first_error = (struct json){text, (size_t)size};
     return EXIT_FAILURE;
 }
 
@@ -249,14 +245,21 @@ static int gather_input(void)
 static struct json cni_version, ipam_socket, ipam_resolv_conf, ipam_skip_dad, prev_result;
 /* Whether the program is called as a plugin of its own in the list, and not for addresses. */
 static int is_chained;
+/* Whether it is called as the main plugin. */
+static int is_main;
+
+/* The network configuration.  It moves when a variable is added. */
+static struct json network(void)
+{
+    return (struct json){request + HEAD_BYTES + environ_bytes, input_bytes};
+}
 
 static void scan_input(void)
 {
     static const char *const OUTER[] = {"cniVersion", "ipam", "type", "prevResult"};
     static const char *const INNER[] = {"socket", "resolvConf", "skipDad"};
-    struct json input = {request + HEAD_BYTES + environ_bytes, input_bytes}, outer[4], inner[3];
-    char type[sizeof "weaveipam"];
-    if (!json_members(input, 4, OUTER, outer))
+    struct json outer[4], inner[3];
+    if (!json_members(network(), 4, OUTER, outer))
         return;
     cni_version = outer[0];
     prev_result = outer[3];
@@ -265,8 +268,24 @@ static void scan_input(void)
         ipam_resolv_conf = inner[1];
         ipam_skip_dad = inner[2];
     }
-    is_chained =
-        outer[1].at == NULL && json_string(outer[2], type, sizeof type) > 0 && strcmp(type, "weaveipam") == 0;
+    is_chained = outer[1].at == NULL && json_is(outer[2], "weaveipam");
+    is_main = json_is(outer[2], "weaveipam-veth");
+}
+
+/*
+ * Makes the request one of `ptp`, by a member that overrides `type`; whether that fitted.
+ *
+ * The main plugin needs the same gateways and routes as `ptp`, and daemons of all releases know those.
+ */
+static int ask_as_ptp(void)
+{
+    static const char TYPE[] = ",\"type\":\"ptp\"}";
+    size_t size = json_unclosed(network());
+    if (size + strlen(TYPE) > INPUT_BYTES_MAX)
+        return 0;
+    memcpy(request + HEAD_BYTES + environ_bytes + size, TYPE, strlen(TYPE));
+    input_bytes = size + strlen(TYPE);
+    return 1;
 }
 
 /* Finds the version for error messages; an invalid one is ignored. */
@@ -463,7 +482,7 @@ static int print_versions(void)
 }
 
 /* Handles a call that the daemon did not answer, for the reason in errno; the exit status. */
-static int without_daemon(enum verb verb, const char *command)
+static int without_daemon(enum verb verb)
 {
     static const char *const REMEDY = "start weaveipam agent on this node, then try again";
     int error = errno;
@@ -481,7 +500,7 @@ static int without_daemon(enum verb verb, const char *command)
                     strerror(error));
     case UNKNOWN:
         return fail(BAD_ENVIRONMENT, "one of ADD, DEL, CHECK, GC, STATUS, VERSION",
-                    "CNI_COMMAND=%s is not a CNI command", command);
+                    "CNI_COMMAND=%s is not a CNI command", getenv("CNI_COMMAND"));
     default:
         return fail(TRY_LATER, REMEDY, "the daemon did not answer at %s: %s", socket_path, strerror(error));
     }
@@ -503,25 +522,37 @@ static int64_t patience_ms(enum verb verb, int error)
     }
 }
 
-static int call(enum verb verb, const char *command)
+int ask_daemon(enum verb verb, struct json *answer)
 {
     int64_t started_ms = now_ms();
     for (;;) {
         size_t size = 0;
         int status = exchange(&size);
+        *answer = (struct json){reply, size};
         if (status == EXIT_SUCCESS && verb == ADD)
-            keep_advertised_routes((struct json){request + HEAD_BYTES + environ_bytes, input_bytes},
-                                   (struct json){reply, size});
+            keep_advertised_routes(network(), *answer);
+        if (status > 0 && first_error.at == NULL)
+            first_error = *answer;
         if (status >= 0)
-            return write_all(STDOUT_FILENO, reply, size) ? status : EXIT_FAILURE;
+            return status;
         int error = errno;
         int64_t next_ms = now_ms() + PAUSE_MS;
         if (next_ms >= deadline_ms || next_ms >= started_ms + patience_ms(verb, error)) {
             errno = error;
-            return without_daemon(verb, command);
+            return without_daemon(verb);
         }
         pause_ms(PAUSE_MS);
     }
+}
+
+int release_addresses(void)
+{
+    struct json answer;
+    for (char *variable = request + HEAD_BYTES; variable < network().at; variable += strlen(variable) + 1)
+        if (strcmp(variable, "CNI_COMMAND=ADD") == 0)
+            strcpy(variable, "CNI_COMMAND=DEL");
+    deadline_ms = now_ms() + timeout_ms(DEL);
+    return ask_daemon(DEL, &answer);
 }
 
 /* Whether standard input was there at all.  Closed standard descriptors would be given to the socket. */
@@ -537,7 +568,7 @@ static int hold_standard_descriptors(void)
     return input;
 }
 
-int main(void)
+static int serve(void)
 {
     const char *command = getenv("CNI_COMMAND");
     int input_given = hold_standard_descriptors();
@@ -569,13 +600,29 @@ int main(void)
     if (!choose_socket())
         return fail(BAD_CONFIG, "correct ipam.socket or WEAVEIPAM_CNI_SOCKET",
                     "the socket's path exceeds %d bytes or contains NUL", SOCKET_BYTES - 1);
+    if (is_main && !ask_as_ptp())
+        return fail(IO_FAILURE, "shorten the network configuration", "standard input: more than 1 MiB");
+    if (verb == ADD && !is_main && json_is_true(ipam_skip_dad))
+        skip_detection(getenv("CNI_NETNS"));
     if (verb == ADD && !gather_resolv_conf())
         return fail(BAD_ENVIRONMENT, "shorten CNI_ARGS or the file",
                     "the CNI_ variables and the file of ipam.resolvConf exceed %d bytes", ENVIRON_BYTES_MAX);
-    if (verb == ADD && ipam_skip_dad.size == strlen("true") && *ipam_skip_dad.at == 't')
-        skip_detection(getenv("CNI_NETNS"));
     memcpy(request, "wip1", 4);
     put_u32(request + 4, (uint32_t)environ_bytes);
     put_u32(request + 8, (uint32_t)input_bytes);
-    return call(verb, command);
+    if (is_main && verb < VERSION)
+        return main_plugin(verb, network(), version, socket_path);
+    struct json answer;
+    int status = ask_daemon(verb, &answer);
+    if (status != EXIT_SUCCESS)
+        return status;
+    return write_all(STDOUT_FILENO, answer.at, answer.size) ? EXIT_SUCCESS : EXIT_FAILURE;
+}
+
+int main(void)
+{
+    int status = serve();
+    if (status != EXIT_SUCCESS)
+        write_all(STDOUT_FILENO, first_error.at, first_error.size);
+    return status;
 }

@@ -109,6 +109,25 @@ def test_a_network_of_routes(place: Path) -> None:
     assert json.loads(Path(config).read_text())["plugins"][0]["mtu"] == 1400
 
 
+def test_the_main_plugin_is_a_second_copy(place: Path) -> None:
+    """Its configuration replaces that of `routed`. Each later install renews it, and uninstall removes it."""
+    if not any((source / "ptp").is_file() for source in SOURCES):
+        pytest.skip("the standard CNI plugins are missing")
+    main, config = place / "bin" / "weaveipam-veth", place / "net.d" / CONFLIST
+    run(place, "install", "--network", "routed")
+    run(place, "install", "--network", "veth")
+    run(place, "install")
+    document = json.loads(config.read_text())
+    assert [("weaveipam-veth", overlay_mtu())] == [(one["type"], one["mtu"]) for one in document["plugins"]]
+    assert ("0.4.0", "1.1.0") == (document["cniVersion"], document["cniVersions"][-1])
+
+    main.write_text("of an earlier release")
+    run(place, "install", "--network", "routed")
+    assert program_path().read_bytes() == main.read_bytes()
+    run(place, "uninstall")
+    assert [] == [*main.parent.iterdir(), *config.parent.iterdir()]
+
+
 @pytest.mark.parametrize(
     ("files", "is_unused"),
     [

@@ -1,4 +1,4 @@
-"""The standard `ptp` and `portmap` plugins attach pods, as `cni install --network routed` configures them."""
+"""Pods that are attached as `cni install --network routed` and `--network veth` configure it."""
 
 from __future__ import annotations
 
@@ -40,6 +40,12 @@ pytestmark = [
 ]
 
 
+@pytest.fixture(scope="module", params=[NetworkKind.ROUTED, NetworkKind.VETH])
+def kind(request: pytest.FixtureRequest) -> NetworkKind:
+    """Each test runs with the standard plugins, and with our main plugin."""
+    return NetworkKind(request.param)
+
+
 @dataclass
 class Node:
     """A host with a daemon and the installed network configuration."""
@@ -62,24 +68,24 @@ class Node:
         return done.stdout
 
 
-def start(lab: Lab, directory: Path, *pools: str) -> Node:
+def start(lab: Lab, directory: Path, kind: NetworkKind, *pools: str) -> Node:
     """Starts a node, and waits until its daemon is ready."""
     namespace = lab.add_host("a", f"{HOST}/24")
     (plan,) = plan_cluster("a", lab, directory, pools)
     daemon = Daemon(plan)
     daemon.start()
-    install_programs(directory / "bin", NetworkKind.ROUTED)
-    conflist = install_conflist(directory / "net.d", Example(daemon.cni_socket, ["pods"], NetworkKind.ROUTED))
+    install_programs(directory / "bin", kind)
+    conflist = install_conflist(directory / "net.d", Example(daemon.cni_socket, ["pods"], kind))
     assert conflist is not None
     return Node(lab, namespace, daemon, ConflistRunner(conflist, (directory / "bin",), namespace))
 
 
 @pytest.fixture(scope="module")
-def node(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+def node(program: Path, kind: NetworkKind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """A node whose pods have an address of each family. All tests share it."""
     assert program.exists()
     with Lab() as lab:
-        node = start(lab, tmp_path_factory.mktemp("node"), "pods=10.32.0.0/24,fd00:32::/112")
+        node = start(lab, tmp_path_factory.mktemp("node"), kind, "pods=10.32.0.0/24,fd00:32::/112")
         with node.daemon:
             node.daemon.wait_ready()
             yield node
@@ -219,11 +225,11 @@ def test_addresses_name_their_pod(node: Node) -> None:
     node.runner.delete(pod)
 
 
-def test_a_pool_that_is_not_routed_is_named(program: Path, tmp_path: Path) -> None:
+def test_a_pool_that_is_not_routed_is_named(program: Path, kind: NetworkKind, tmp_path: Path) -> None:
     """If `weaveipam routes` leaves a pool out, nothing could reach its addresses."""
     assert program.exists()
     with Lab() as lab:
-        node = start(lab, tmp_path, "pods=10.32.0.0/24", "lan=10.33.0.0/24")
+        node = start(lab, tmp_path, kind, "pods=10.32.0.0/24", "lan=10.33.0.0/24")
         with node.daemon, RoutesProcess(node.daemon, ["--pool", "lan"]) as routes:
             node.daemon.wait_ready()
             routes.start()
@@ -233,11 +239,11 @@ def test_a_pool_that_is_not_routed_is_named(program: Path, tmp_path: Path) -> No
             assert node.daemon.ask("GET", "/v1/allocations?pool=pods") == []
 
 
-def test_a_pool_without_a_gateway_is_named(program: Path, tmp_path: Path) -> None:
+def test_a_pool_without_a_gateway_is_named(program: Path, kind: NetworkKind, tmp_path: Path) -> None:
     """The plugin needs a gateway. The error names the pool without one, and the command that sets it."""
     assert program.exists()
     with Lab() as lab:
-        node = start(lab, tmp_path, "pods=10.32.0.0/31")
+        node = start(lab, tmp_path, kind, "pods=10.32.0.0/31")
         with node.daemon:
             node.daemon.wait_ready()
             with pytest.raises(

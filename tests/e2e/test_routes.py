@@ -258,13 +258,16 @@ def test_a_node_that_was_removed_by_mistake_comes_back(build: Build) -> None:
     assert forwarded(cluster, "b") - before < 5
 
 
-def test_pods_can_start_once_routes_stand(build: Build, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("flags", "plugin"), [((), "ptp"), (("--cni-network=veth",), "weaveipam-veth")])
+def test_pods_can_start_once_routes_stand(
+    build: Build, tmp_path: Path, flags: tuple[str, ...], plugin: str
+) -> None:
     """The process writes the runtime's network configuration then, and again if it is deleted."""
     written = tmp_path / "net.d" / "10-weaveipam.conflist"
-    cluster = build({"a": (0, 1)}, DUAL[:1], ("--install-cni", "--conf-dir", str(written.parent)))
+    cluster = build({"a": (0, 1)}, DUAL[:1], ("--install-cni", *flags, "--conf-dir", str(written.parent)))
     cluster.daemons["a"].wait(written.exists, "with a network configuration")
     document = json.loads(written.read_text())
-    assert (document["plugins"][0]["type"], document["plugins"][0]["mtu"]) == ("ptp", 1450)
+    assert (document["plugins"][0]["type"], document["plugins"][0]["mtu"]) == (plugin, 1450)
 
     written.unlink()
     cluster.daemons["a"].wait(written.exists, "with a network configuration again")

@@ -30,7 +30,7 @@ def cni() -> None:
 @common(
     "weaveipam cni install",
     "weaveipam cni install --bin-dir /usr/lib/cni --pool pods",
-    "weaveipam cni install --network routed --pool pods",
+    "weaveipam cni install --network veth --pool pods",
     remote=False,
 )
 @cni.command("install")
@@ -38,8 +38,8 @@ def cni() -> None:
 @conf_dir_option
 @click.option(
     "--network",
-    type=click.Choice(["bridge", "routed"]),
-    help="Connect the pods of one node by a bridge (the default), or those of all nodes by routes.",
+    type=click.Choice(["bridge", "routed", "veth"]),
+    help="Connect the pods of one node by a bridge (the default), or of all nodes by routes (routed, veth).",
 )
 @click.option(
     "--pool",
@@ -52,7 +52,7 @@ def cni() -> None:
     "--mtu",
     metavar="BYTES",
     type=click.IntRange(1280, 65535),
-    help="The MTU of pods. Default with --network routed: the largest that fits into vxlan.",
+    help="The MTU of pods. Default with routed and veth: the largest that fits into vxlan.",
 )
 @click.option("--no-conflist", is_flag=True, help="Install the programs only.")
 @click.option("--force", is_flag=True, help="Overwrite a conflist that was changed by hand.")
@@ -71,7 +71,8 @@ def install(
 
     With --network routed, pods on all nodes reach each other if a program keeps the nodes' routes, such as
     weaveipam routes. This needs the standard plugins ptp, portmap and loopback. If --bin-dir lacks them, they
-    are copied from /usr/lib/cni.
+    are copied from /usr/lib/cni. --network veth is the same network, and pods start faster: the CNI program
+    connects them itself.
 
     The conflist names the CNI socket beside --socket. A conflist that was changed by hand is kept. To
     upgrade, repeat the command: without --network, --pool and --mtu the conflist keeps these settings. If
@@ -126,7 +127,7 @@ def uninstall(*, bin_dir: Path, conf_dir: Path, force: bool) -> None:
         click.echo(f"there is nothing to remove in {bin_dir} and {conf_dir}", err=True)
 
 
-def place_routed(conf_dir: Path, api: Path, mtu: int) -> Path | None:
+def place_routed(conf_dir: Path, api: Path, mtu: int, network: str) -> Path | None:
     """
     Writes the example conflist for pods that are connected by routes, unless it exists.
 
@@ -134,6 +135,7 @@ def place_routed(conf_dir: Path, api: Path, mtu: int) -> Path | None:
         conf_dir: Where the runtime looks for networks.
         api: The daemon's socket.
         mtu: MTU of pods in bytes.
+        network: `routed` or `veth`.
 
     Returns:
         The path of the conflist; None if it was changed by hand, and kept.
@@ -144,7 +146,7 @@ def place_routed(conf_dir: Path, api: Path, mtu: int) -> Path | None:
     from cni.install import Example, NetworkKind, install_conflist  # noqa: PLC0415 - help is quick
 
     socket = api.absolute().with_name(CNI_SOCKET_NAME)
-    return install_conflist(conf_dir, Example(socket, network=NetworkKind.ROUTED, mtu=mtu))
+    return install_conflist(conf_dir, Example(socket, network=NetworkKind(network), mtu=mtu))
 
 
 def why_unused(conf_dir: Path) -> str | None:

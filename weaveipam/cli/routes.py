@@ -53,12 +53,26 @@ from weaveipam.system.log import PlainLog
 @click.option(
     "--install-cni", is_flag=True, help="Write the runtime's network configuration when pods can start."
 )
+@click.option(
+    "--cni-network",
+    type=click.Choice(["routed", "veth"]),
+    default="routed",
+    show_default=True,
+    help="The kind of that configuration, as installed by cni install --network.",
+)
 @conf_dir_option
 @click.option(
     "--check", is_flag=True, help="Exit with status 0 if the command runs here and all routes are set."
 )
 def routes(
-    *, config: Path | None, remove: bool, check: bool, install_cni: bool, conf_dir: Path, **flags: object
+    *,
+    config: Path | None,
+    remove: bool,
+    check: bool,
+    install_cni: bool,
+    cni_network: str,
+    conf_dir: Path,
+    **flags: object,
 ) -> None:
     """
     Keep this host's routes to pods on other nodes.
@@ -73,7 +87,7 @@ def routes(
     elif remove:
         _remove(loaded)
     else:
-        _follow(loaded, conf_dir, installs=install_cni)
+        _follow(loaded, conf_dir, cni_network if install_cni else None)
 
 
 def _check(config: RoutesConfig) -> None:
@@ -100,14 +114,14 @@ def _remove(config: RoutesConfig) -> None:
         raise Failure(f"cannot remove routes: {error.strerror}") from None
 
 
-def _follow(config: RoutesConfig, conf_dir: Path, *, installs: bool) -> None:
+def _follow(config: RoutesConfig, conf_dir: Path, network: str | None) -> None:
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - has to come before the others
 
     import_messages_only()
     from weaveipam.routing.main import RoutesLoop, end_with_threads  # noqa: PLC0415 - slow to import
 
     log = PlainLog(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
-    ready = partial(_install, Path(config.socket), conf_dir, log) if installs else (lambda _: None)
+    ready = partial(_install, Path(config.socket), conf_dir, network, log) if network else (lambda _: None)
     follower = RoutesLoop(config, log, ready, partial(_cni_findings, conf_dir))
     end_with_threads()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -123,10 +137,10 @@ def _cni_findings(conf_dir: Path) -> list[Report]:
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
-def _install(socket: Path, conf_dir: Path, log: PlainLog, mtu: int) -> None:
+def _install(socket: Path, conf_dir: Path, network: str, log: PlainLog, mtu: int) -> None:
     """Writes the runtime's network configuration unless it exists."""
     try:
-        path = place_routed(conf_dir, socket, mtu)
+        path = place_routed(conf_dir, socket, mtu, network)
     except OSError as error:
         log.update("cni", Report.error("cni-not-installed", why=f"{error.filename}: {error.strerror}"))
         return

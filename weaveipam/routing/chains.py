@@ -24,7 +24,7 @@ PARENTS: Mapping[str, tuple[str, str]] = {
 }
 """The table of each of our chains, and the chain that calls it."""
 POD_DEVICES = "veth"
-"""The plugin `ptp` begins the names of a node's interfaces to its pods with this."""
+"""`weaveipam-veth` and `ptp` begin the names of a node's interfaces to its pods with this."""
 
 _ICMP: Mapping[int, str] = {4: "icmp", 6: "ipv6-icmp"}
 _REPLIES = "-m conntrack --ctdir REPLY -j RETURN"

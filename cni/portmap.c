@@ -1,0 +1,101 @@
+/* `portmap` is always called in version 0.4.0, because nodes can have a release that knows no later one. */
+
+#define _GNU_SOURCE /* memfd_create */
+
+#include "portmap.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+/* Whether a directory of $CNI_PATH has the program. */
+static int find_program(char path[PATH_MAX])
+{
+    const char *rest = getenv("CNI_PATH");
+    while (rest != NULL && *rest != '\0') {
+        int size = (int)strcspn(rest, ":");
+        if (size > 0 && snprintf(path, PATH_MAX, "%.*s/portmap", size, rest) < PATH_MAX &&
+            access(path, X_OK) == 0)
+            return 1;
+        rest += size + (rest[size] == ':');
+    }
+    return 0;
+}
+
+/* Writes the configuration with further members, which override earlier ones; whether all was written. */
+static int write_input(int fd, struct json network, struct json ips)
+{
+    const char *comma = "";
+    int failed = dprintf(fd,
+                         "%.*s,\"type\":\"portmap\",\"cniVersion\":\"0.4.0\","
+                         "\"prevResult\":{\"cniVersion\":\"0.4.0\",\"ips\":[",
+                         (int)json_unclosed(network), network.at) < 0;
+    for (struct json ip = {0}; (ip = json_next(ips, ip)).at != NULL;) {
+        struct json address = json_member(ip, "address");
+        if (address.at == NULL)
+            continue;
+        int family = memchr(address.at, ':', address.size) == NULL ? 4 : 6;
+        failed |= dprintf(fd, "%s{\"version\":\"%d\",\"address\":%.*s}", comma, family, (int)address.size,
+                          address.at) < 0;
+        comma = ",";
+    }
+    return !failed && dprintf(fd, "]}}") > 0 && lseek(fd, 0, SEEK_SET) == 0;
+}
+
+/* Whether the program has run and succeeded. */
+static int run(char *path, enum verb verb, int input, int output)
+{
+    int status;
+    signal(SIGCHLD, SIG_DFL); /* if the runtime ignores it, there is no status */
+    pid_t child = fork();
+    if (child == 0) {
+        /* If the runtime kills this program and calls DEL, no rules must be added after that. */
+        prctl(PR_SET_PDEATHSIG, SIGKILL);
+        signal(SIGPIPE, SIG_DFL);
+        if ((verb != DEL || setenv("CNI_COMMAND", "DEL", 1) == 0) && dup2(input, STDIN_FILENO) >= 0 &&
+            dup2(output, STDOUT_FILENO) >= 0)
+            execv(path, (char *[]){path, NULL});
+        dprintf(output, "%s", strerror(errno));
+        _exit(EXIT_FAILURE);
+    }
+    return child > 0 && waitpid(child, &status, 0) == child && status == 0;
+}
+
+/* Records the message in the output of a program that has failed, or else the output itself. */
+static int explain(const char *path, int output)
+{
+    static char text[4096], message[sizeof text];
+    ssize_t size = pread(output, text, sizeof text - 1, 0);
+    text[size < 0 ? 0 : size] = '\0';
+    int is_json = json_string(json_member((struct json){text, strlen(text)}, "msg"), message, sizeof message);
+    return fail(NOT_CONNECTED, "check the pod's host ports, and iptables or nftables on the node",
+                "%s has failed: %s", path, is_json > 0 ? message : text);
+}
+
+int portmap(enum verb verb, struct json network, struct json ips)
+{
+    static char path[PATH_MAX];
+    struct json mappings = json_member(json_member(network, "runtimeConfig"), "portMappings");
+    if (json_next(mappings, (struct json){0}).at == NULL)
+        return EXIT_SUCCESS;
+    if (!find_program(path)) /* a pod whose ADD has failed for this reason must be able to go */
+        return verb == DEL ? EXIT_SUCCESS
+                           : fail(NOT_CONNECTED, "run weaveipam cni install --network veth on this node",
+                                  "the pod has host ports, and the plugin portmap is not in CNI_PATH");
+    int input = memfd_create("input", MFD_CLOEXEC), output = memfd_create("output", MFD_CLOEXEC);
+    int status = EXIT_SUCCESS;
+    if (input < 0 || output < 0 || !write_input(input, network, ips))
+        status = fail(TRY_LATER, "try again", "cannot write the input of portmap: %s", strerror(errno));
+    else if (!run(path, verb, input, output))
+        status = explain(path, output);
+    close(input);
+    close(output);
+    return status;
+}

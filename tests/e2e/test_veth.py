@@ -1,0 +1,398 @@
+"""
+The main plugin `weaveipam-veth` with a real daemon and kernel, built with sanitizers.
+
+`test_routed.py` tests the traffic of its pods.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cni.conflists import MAIN_PROGRAM, PROGRAM, STATUS_GRACE_S, Example, NetworkKind
+from simulations.demo import why_no_namespaces
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.conflist import (
+    DEBIAN_PLUGINS,
+    Attachment,
+    ConflistRunner,
+    PluginError,
+    addresses_of,
+    call_plugin,
+)
+from simulations.testbeds.hosts.namespaces import Lab, ping
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import Daemon
+
+SOURCES = sorted((Path(__file__).parents[2] / "cni").glob("*.c"))
+PORTS = {"portMappings": [{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}]}
+MISSING = [name for name in ("ip", "ip6tables", "iptables", "tc") if shutil.which(name) is None]
+NUMBERS = count(1)
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.slow,
+    pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}"),
+    pytest.mark.skipif(why_no_namespaces() is not None, reason=f"{why_no_namespaces()}"),
+]
+
+
+def run(namespace: str, command: str) -> str:
+    """The output of a shell command in a namespace, which is given by name or path."""
+    return within(Path(namespace).name, lambda: subprocess.check_output(["sh", "-ec", command], text=True))
+
+
+@dataclass
+class Node:
+    """A network namespace in which plugins run, and the daemon that they ask."""
+
+    lab: Lab
+    namespace: str
+    daemon: Daemon
+    paths: tuple[Path, ...]
+    directory: Path
+
+    def pod(self, **fields: Any) -> Attachment:
+        """A new pod without a network."""
+        return Attachment(f"pod{next(NUMBERS)}", self.lab.add_pod(), **fields)
+
+    def document(self, kind: NetworkKind) -> dict[str, Any]:
+        """The installed configuration, with a network name that no other test has."""
+        example = Example(self.daemon.cni_socket, ["pods"], kind, 1400)
+        return {**example.document(), "name": self.namespace}
+
+    def runtime(self, kind: NetworkKind, *chained: Mapping[str, Any]) -> ConflistRunner:
+        """A runtime with the installed configuration, and further plugins."""
+        document, path = self.document(kind), self.directory / "pods.conflist"
+        path.write_text(json.dumps({**document, "plugins": [*document["plugins"], *chained]}))
+        return ConflistRunner(path, self.paths, self.namespace)
+
+    def call(self, verb: str, pod: Attachment | None = None, /, **keys: Any) -> dict[str, Any]:
+        """Calls the main plugin in version 1.1.0. `keys` change its configuration."""
+        (plugin,) = self.document(NetworkKind.VETH)["plugins"]
+        config = {**plugin, "name": self.namespace, "cniVersion": "1.1.0", **keys}
+        config["ipam"] = {**plugin["ipam"], **keys.get("ipam", {})}
+        program = self.paths[0] / MAIN_PROGRAM
+        return within(self.namespace, lambda: call_plugin(program, verb, pod, config, self.paths))
+
+    def remains(self) -> set[str]:
+        """The kinds of things that the node has for pods."""
+        found = {
+            "address": f"cni/{self.namespace}/" in json.dumps(self.daemon.ask("GET", "/v1/allocations")),
+            "interface": "veth" in run(self.namespace, "ip -o link"),
+            "rule": "CNI-DN-" in run(self.namespace, "iptables -t nat -S; ip6tables -t nat -S"),
+        }
+        return {name for name, is_there in found.items() if is_there}
+
+
+@pytest.fixture(scope="module")
+def programs(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory with the program under both names. Without sources or `cc`, it has no sanitizers."""
+    directory = tmp_path_factory.mktemp("bin")
+    if SOURCES and shutil.which("cc"):
+        flags = ["-std=c11", "-g", "-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
+        subprocess.run(["cc", *flags, "-o", directory / PROGRAM, *SOURCES], check=True)
+    else:
+        shutil.copy(program, directory / PROGRAM)
+    (directory / MAIN_PROGRAM).symlink_to(PROGRAM)
+    return directory
+
+
+def start(lab: Lab, directory: Path) -> Daemon:
+    """Starts a daemon with a pool of both families."""
+    lab.add_host("a", "172.30.0.11/24")
+    (plan,) = plan_cluster("a", lab, directory, ("pods=10.32.0.0/24,fd00:32::/112",))
+    daemon = Daemon(plan)
+    daemon.start()
+    return daemon
+
+
+@pytest.fixture(scope="module")
+def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    """The daemon that tests share."""
+    with Lab() as lab, start(lab, tmp_path_factory.mktemp("daemon")) as started:
+        started.wait_ready()
+        yield started
+
+
+@pytest.fixture
+def node(daemon: Daemon, programs: Path, tmp_path: Path) -> Iterator[Node]:
+    """A node without pods."""
+    with Lab() as lab:
+        yield Node(lab, Path(lab.add_pod()).name, daemon, (programs, DEBIAN_PLUGINS), tmp_path)
+
+
+def test_a_pod_is_the_same_as_with_ptp(node: Node) -> None:
+    """The result, and the interfaces, addresses, routes and settings on both sides, are equal."""
+
+    def described(kind: NetworkKind) -> list[str]:
+        runtime, pod = node.runtime(kind), node.pod(args="IP=10.32.0.250,fd00:32::250")
+        result = runtime.add(pod)
+        host_end, pod_end = result["interfaces"]
+        lines = [json.dumps(result, sort_keys=True).replace(pod.netns, "NETNS")]
+        for place, end in ((node.namespace, host_end), (pod.netns, pod_end)):
+            (link,) = json.loads(run(place, f"ip -j address show {end['name']} scope global"))
+            assert link["address"] == end["mac"]
+            lines += [f"mtu {link['mtu']}"]
+            lines += [
+                f"{a.get('local')}/{a.get('prefixlen')} {a.get('broadcast')}" for a in link["addr_info"]
+            ]
+            routes = run(place, "ip -4 route; ip -6 route").replace(" linkdown", "").splitlines()
+            # With ptp, the kernel adds a route to the host's own gateway address, which is never used.
+            lines += [route for route in routes if "proto kernel" not in route]
+            settings = "accept_dad forwarding ../../../ipv4/ip_forward"
+            lines += [run(place, f"cd /proc/sys/net/ipv6/conf/{end['name']}; grep . {settings}")]
+        runtime.delete(pod)
+        return [re.sub(r"veth[0-9a-f]{8}|(\w\w:){5}\w\w", "*", line) for line in lines]
+
+    assert described(NetworkKind.VETH) == described(NetworkKind.ROUTED)
+
+
+def test_the_host_keeps_its_own_routers(node: Node) -> None:
+    """It ignores advertisements of pods, and still accepts those of its uplink when it begins to forward."""
+    run(node.namespace, "ip link add up0 up type veth; ip route add default dev up0")
+    name = node.call("ADD", node.pod())["interfaces"][0]["name"]
+
+    settings = f"cd /proc/sys/net/ipv6/conf; cat {name}/accept_ra up0/accept_ra"
+    assert run(node.namespace, settings).split() == ["0", "2"]
+
+
+@pytest.mark.parametrize("family", ["4", "6"])
+def test_one_family_is_enough(node: Node, family: str) -> None:
+    """The pod has only that default route. IPv6 works even if the runtime has disabled it."""
+    pod = node.pod()
+    run(pod.netns, "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
+    result = node.call("ADD", pod, ipam={"family": family})
+
+    (address,) = addresses_of(result)
+    assert len(result["routes"]) == 1
+    assert ping(node.namespace, address) is not None
+    node.call("CHECK", pod, prevResult=result)
+
+
+def test_routes_keep_their_attributes(node: Node) -> None:
+    """These are the attributes of version 1.1.0. DNS settings of the plugin override those of `ipam`."""
+    numbers = {"mtu": 1300, "advmss": 1200, "priority": 7, "table": 1000}
+    routes = [{"dst": "192.0.2.9/24", **numbers}, {"dst": "198.51.100.0/24", "scope": 253}]
+    pod, dns = node.pod(), {"nameservers": ["192.0.2.53"]}
+    result = node.call("ADD", pod, ipam={"routes": routes, "dns": {"domain": "other"}}, dns=dns)
+
+    expected = "192.0.2.0/24 via 10.32.0.1 dev eth0 metric 7 mtu 1300 advmss 1200"
+    assert run(pod.netns, "ip route show table 1000").strip() == expected
+    assert "198.51.100.0/24 dev eth0 scope link" in run(pod.netns, "ip route")
+    assert (result["cniVersion"], result["routes"], result["dns"]) == ("1.1.0", routes, dns)
+    node.call("CHECK", pod, prevResult=result)
+
+
+def test_names_of_the_runtime_stay_text(node: Node) -> None:
+    """Quotes and other signs in the interface's name and the namespace's path come back as they were."""
+    pod, path = node.pod(ifname='e"\\$(ä)'), node.directory / 'n","x":"\\\n%s'
+    path.symlink_to(pod.netns)
+    pod = replace(pod, netns=str(path))
+    result = node.call("ADD", pod)
+
+    assert (result["interfaces"][1]["name"], result["interfaces"][1]["sandbox"]) == (pod.ifname, pod.netns)
+    node.call("CHECK", pod, prevResult=result)
+    node.call("DEL", pod)
+    assert not node.remains()
+
+
+def test_other_plugins_can_follow(node: Node) -> None:
+    """`bandwidth` finds the host's end, and `portmap` the addresses."""
+    limits = {"type": "bandwidth", "ingressRate": 8_000_000, "ingressBurst": 80_000}
+    ports = {"type": "portmap", "runtimeConfig": PORTS}
+    runtime, pod = node.runtime(NetworkKind.VETH, limits, ports), node.pod()
+    result = runtime.add(pod)
+
+    assert "rate 8Mbit" in run(node.namespace, f"tc qdisc show dev {result['interfaces'][0]['name']}")
+    assert f"{addresses_of(result)[0]}:80" in run(node.namespace, "iptables -t nat -S")
+    runtime.delete(pod)
+    assert not node.remains()
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["rollback", "upgrade"])
+def test_either_chain_checks_and_deletes_the_pods_of_the_other(node: Node, order: int) -> None:
+    """The runtime uses its present configuration for old pods too. Their host ports are closed."""
+    old, new = (NetworkKind.VETH, NetworkKind.ROUTED)[::order]
+    pod = node.pod(capabilities=PORTS)
+    result = node.runtime(old).add(pod)
+    assert node.remains() == {"address", "interface", "rule"}
+
+    main = node.document(new)["plugins"][0]
+    config = {**main, "name": node.namespace, "cniVersion": "0.4.0", "prevResult": result}
+    program = next(path / main["type"] for path in node.paths if (path / main["type"]).exists())
+    within(node.namespace, lambda: call_plugin(program, "CHECK", pod, config, node.paths))
+    node.runtime(new).delete(pod)
+    assert not node.remains()
+
+
+def test_portmap_runs_only_for_host_ports(node: Node) -> None:
+    """Other pods start without it. A pod with host ports does not, and can be deleted."""
+    node.paths, pod = node.paths[:1], node.pod()
+    node.call("ADD", pod, runtimeConfig={"portMappings": []})
+    node.call("DEL", pod)
+
+    with pytest.raises(PluginError, match=r"code 106: .* portmap is not in CNI_PATH"):
+        node.call("ADD", pod, runtimeConfig=PORTS)
+    assert not node.remains()
+    node.call("DEL", pod, runtimeConfig=PORTS)
+
+
+def test_check_asks_portmap(node: Node) -> None:
+    """A host port whose rules are gone is an error."""
+    pod = node.pod()
+    result = node.call("ADD", pod, runtimeConfig=PORTS)
+    run(node.namespace, "iptables -t nat -F")
+
+    with pytest.raises(PluginError, match=r"portmap has failed: could not check ipv4"):
+        node.call("CHECK", pod, runtimeConfig=PORTS, prevResult=result)
+
+
+@pytest.mark.parametrize(
+    ("keys", "error"),
+    [
+        ({"cniVersion": "0.2.0"}, "code 1: "),
+        ({"mtu": "1400"}, "code 7: mtu"),
+        ({"mtu": 1 << 32}, "code 7: mtu"),
+        ({"ipMasq": True}, "code 7: ipMasq"),
+        ({"prevResult": {}}, "code 7: .* first plugin"),
+        ({"ipam": {"type": "host-local"}}, "code 7: ipam.type"),
+        ({"ipam": {"pools": ["none"]}}, "code 7: .*none"),
+        ({"mtu": 1 << 20}, "code 106: the kernel refuses the interface"),
+        ({"mtu": 1000}, "code 106: the kernel refuses an address in the pod"),
+        ({"ipam": {"routes": [{"dst": "::/0", "gw": "fd99::1"}]}}, "code 106: .* a route in the pod"),
+        ({"ipam": {"routes": [{"dst": "::/0"}] * 2000}}, "code 106: .* in the pod: Message too"),
+        ({"runtimeConfig": {"portMappings": [{"containerPort": 80}]}}, "failed: .*Invalid host port"),
+    ],
+)
+def test_a_failed_add_leaves_nothing(node: Node, keys: dict[str, Any], error: str) -> None:
+    """This holds for each step, without a DEL."""
+    with pytest.raises(PluginError, match=error):
+        node.call("ADD", node.pod(), **keys)
+    assert not node.remains()
+
+
+def test_a_failure_on_the_host_leaves_nothing(node: Node) -> None:
+    """Here the host has IPv6 disabled."""
+    run(node.namespace, "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
+
+    with pytest.raises(PluginError, match="an address on the host"):
+        node.call("ADD", node.pod())
+    assert not node.remains()
+
+
+def test_rules_of_a_failed_portmap_are_removed(node: Node) -> None:
+    """Here it has opened the port for IPv4 when it fails for IPv6."""
+    with pytest.raises(PluginError, match="portmap has failed"):
+        node.call("ADD", node.pod(), runtimeConfig=PORTS, conditionsV6=["--no-such-option"])
+    assert not node.remains()
+
+
+def test_a_repeated_add_fails_and_changes_nothing(node: Node) -> None:
+    """The pod keeps its interface and its addresses."""
+    pod = node.pod()
+    result = node.call("ADD", pod)
+
+    with pytest.raises(PluginError, match="already has an interface eth0"):
+        node.call("ADD", pod)
+    node.call("CHECK", pod, prevResult=result)
+
+
+def test_the_host_is_never_taken_for_the_pod(node: Node) -> None:
+    """ADD refuses its namespace, and paths that are none. DEL succeeds, and leaves the host's interfaces."""
+    run(node.namespace, "ip link add eth0 type bridge")
+    (node.directory / "file").touch()
+    for path in ("/proc/self/ns/net", node.directory / "file", node.directory / "missing"):
+        pod = Attachment("lost", str(path))
+        with pytest.raises(PluginError, match="code 8"):
+            node.call("ADD", pod)
+        node.call("DEL", pod)
+
+    assert "eth0" in run(node.namespace, "ip link")
+    assert not node.remains()
+
+
+@pytest.mark.parametrize(
+    ("in_pod", "on_host", "error"),
+    [
+        ("ip link del eth0", "", "the interface eth0"),
+        ("ip link set eth0 address 02:00:00:00:00:01", "", "the interface eth0"),
+        ("ip link set eth0 down", "", "the route to 10.32.0.1"),
+        ("ip -6 address flush eth0 scope global", "", "the address fd00:32::"),
+        ("ip route del default", "", "the route to 0.0.0.0/0"),
+        ("", "ip -4 route flush table main", "the host lacks the route to 10.32.0."),
+    ],
+)
+def test_check_finds_what_is_missing(node: Node, in_pod: str, on_host: str, error: str) -> None:
+    """The error names it, and DEL still removes the rest."""
+    pod = node.pod()
+    result = node.call("ADD", pod)
+    run(pod.netns, in_pod)
+    run(node.namespace, on_host)
+
+    with pytest.raises(PluginError, match=f"code 105: .*{error}"):
+        node.call("CHECK", pod, prevResult=result)
+    node.call("DEL", pod, prevResult=result)
+    assert not node.remains()
+
+
+def test_del_without_the_namespace_deletes_the_hosts_end(node: Node) -> None:
+    """It does so only if name and MAC address are those of the result."""
+    pod = node.pod()
+    result = node.call("ADD", pod)
+    pod = replace(pod, netns="")
+    other = {"interfaces": [{**result["interfaces"][0], "mac": "02:00:00:00:00:01"}]}
+    for previous in (None, 7, {"interfaces": [3, {"name": "veth" * 9}], "ips": [{}]}, other):
+        node.call("DEL", pod, prevResult=previous)
+    assert node.remains() == {"interface"}
+
+    for _ in range(2):
+        node.call("DEL", pod, prevResult=result)
+    assert not node.remains()
+
+
+def test_gc_releases_forgotten_pods(node: Node) -> None:
+    """A new pod with such an address gets its route, even if the old namespace is still there."""
+    kept, forgotten = node.pod(), node.pod(args="IP=10.32.0.251")
+    results = [node.call("ADD", pod) for pod in (kept, forgotten)]
+    node.call("GC", **{"cni.dev/valid-attachments": [{"containerID": kept.container_id, "ifname": "eth0"}]})
+
+    node.call("CHECK", kept, prevResult=results[0])
+    with pytest.raises(PluginError, match="code 104"):
+        node.call("CHECK", forgotten, prevResult=results[1])
+    new = node.pod(args=forgotten.args)
+    node.call("CHECK", new, prevResult=node.call("ADD", new))
+
+
+def test_without_the_daemon(node: Node) -> None:
+    """DEL disconnects the pod, and the daemon releases it later. STATUS fails only after its grace."""
+    with start(node.lab, node.directory) as node.daemon:
+        node.daemon.wait_ready()
+        pod, ready = node.pod(), Path(f"{node.daemon.cni_socket}.ready")
+        node.call("ADD", pod)
+        node.call("STATUS")
+        node.daemon.kill()
+
+        node.call("DEL", pod)
+        assert "veth" not in run(node.namespace, "ip link")
+        node.call("STATUS")
+        with pytest.raises(PluginError, match="code 50"):
+            node.call("STATUS", statusGraceSeconds=None)
+        os.utime(ready, (0, ready.stat().st_mtime - STATUS_GRACE_S - 1))
+        with pytest.raises(PluginError, match="code 50"):
+            node.call("STATUS")
+
+        node.daemon.start()
+        node.daemon.wait_ready()
+        node.call("STATUS")
+        assert not node.remains()

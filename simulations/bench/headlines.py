@@ -19,11 +19,17 @@ class Cell(NamedTuple):
 
 
 _ONE, _MANY = ("cni", "One caller"), ("cni", "Many callers")
+_CHAIN = ("podnet", "The whole chain")
 _RUSH = ("rushing", "Pods at once")
 _IDLE = ("footprint", "An idle daemon")
 
 HEADLINES: Mapping[str, Sequence[Cell]] = {
-    "A pod gets its address in {} (CNI ADD). host-local takes {} as long with no address in use,"
+    "A pod gets its whole network in {}: interface, address and routes. The standard plugins take {} as long"
+    " on an empty node, and {} with 250 pods.": (
+        Cell(*_CHAIN, "ADD, weaveipam", 0),
+        *(Cell(*_CHAIN, "they take as long as", pods) for pods in (0, 250)),
+    ),
+    "The address alone takes {} (CNI ADD). host-local takes {} as long with no address in use,"
     " {} with 1,000, and {} with 10,000.": (
         Cell(*_ONE, "ADD, weaveipam", 0),
         *(Cell(*_ONE, "host-local takes as long as", in_use) for in_use in (0, 1_000, 10_000)),

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from statistics import median
+from typing import Any
 
+from cni.conflists import MAIN_PROGRAM, Example, NetworkKind
 from simulations.bench.bench import Bench
 from simulations.bench.callers import SOURCE, Program, build, configuration
 from simulations.bench.daemons import RANGE, alone, start
@@ -15,6 +18,7 @@ from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.conflist import PluginError, find_plugin
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
 from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import Daemon
 
 BRIDGE = "bridge"
 ROUNDS = 10
@@ -24,10 +28,49 @@ SHARE_MAX = 0.05
 """Maximum share of our program in the time of a whole ADD."""
 VERBS = ("ADD", "DEL")
 
+STANDARD = "standard plugins"
+PRESENT = (0, 250)
+"""Numbers of pods on the node during the measurement."""
+CHAIN_ROUNDS = 100
+TIMES_MIN = 3.0
+"""How many times as long as ours the ADD of the standard plugins must take."""
+MTU = 1450
+
+
+class Node:
+    """A host whose runtime calls the plugins of a network configuration."""
+
+    def __init__(self, lab: Lab, programs: Path, callers: Path, document: Mapping[str, Any]) -> None:
+        self._lab, self._programs, self._callers, self._document = lab, programs, callers, document
+        self._namespace = Path(lab.add_pod()).name
+        self.pods = 0
+
+    def keep_pod(self) -> None:
+        """Starts a pod that stays."""
+        self._call("ADD", self._lab.add_pod())
+        self.pods += 1
+
+    def try_pod(self, netns: str) -> dict[str, float]:
+        """Connects one more pod, and deletes it. Returns the seconds of each verb."""
+        return {verb: self._call(verb, netns) for verb in VERBS}
+
+    def _call(self, verb: str, netns: str) -> float:
+        """The seconds of all plugins together, without the time that the runtime needs between them."""
+        config, plugins = self._programs.with_name("plugin"), self._document["plugins"]
+        shared = {key: self._document[key] for key in ("cniVersion", "name")}
+        took_s = 0.0
+        for plugin in plugins if verb == "ADD" else reversed(plugins):
+            config.write_text(json.dumps({**plugin, **shared}))
+            program = Program(self._programs / plugin["type"], config, self._callers, netns)
+            took_s += within(self._namespace, partial(program.call, verb, self.pods, 1)).seconds[0]
+            if verb == "ADD":
+                shared["prevResult"] = json.loads(config.with_suffix(".answers").read_text())
+        return took_s
+
 
 def measure(bench: Bench) -> list[Table]:
     """
-    Measure pods one after the other, each with both, and either IPAM program by itself.
+    Measure whole network configurations, and the share of the address in the time of `bridge`.
 
     Raises:
         PluginError: a plugin is not installed, or namespaces are not available.
@@ -36,12 +79,63 @@ def measure(bench: Bench) -> list[Table]:
     if why is not None:
         raise PluginError(BRIDGE, "", 999, why)
     programs = install(bench.directory).parent
-    for name in (BRIDGE, HOST_LOCAL):
+    (programs / MAIN_PROGRAM).symlink_to(programs / OURS)
+    for name in (BRIDGE, HOST_LOCAL, "ptp", "portmap"):
         (programs / name).symlink_to(find_plugin(name, PLUGIN_DIRECTORIES))
     callers = build(SOURCE, bench.directory / "callers")
-    taken: dict[tuple[str, str, str], list[float]] = {}
-    with alone(bench.directory) as daemon, Lab() as lab:
+    with alone(bench.directory) as daemon:
         start(daemon)
+        bridge = _bridge(bench, daemon, programs, callers)
+        return [_chains(bench, daemon, programs, callers), bridge]
+
+
+def _standard(directory: Path) -> dict[str, Any]:
+    """The network of the default install, made of standard plugins."""
+    ranges, routes = [[{"subnet": RANGE}]], [{"dst": "0.0.0.0/0"}]
+    ipam = {"type": HOST_LOCAL, "ranges": ranges, "routes": routes, "dataDir": str(directory)}
+    plugins = [{"type": "ptp", "mtu": MTU, "ipam": ipam}, {"type": "portmap", "snat": True}]
+    return {"cniVersion": "0.4.0", "name": "standard", "plugins": plugins}
+
+
+def _chains(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Table:
+    documents = {
+        OURS: Example(daemon.cni_socket, network=NetworkKind.VETH, mtu=MTU).document(),
+        STANDARD: _standard(bench.directory / "files"),
+    }
+    taken: dict[tuple[str, str, int], list[float]] = {}
+    with Lab() as lab:
+        nodes = {name: Node(lab, programs, callers, document) for name, document in documents.items()}
+        for present in PRESENT:
+            bench.tell(f"{present} pods on the node")
+            for node in nodes.values():
+                while node.pods < present:
+                    node.keep_pod()
+            # Namespaces stay until the end: the kernel removes them in the background, and delays others.
+            for _ in range(bench.rounds(CHAIN_ROUNDS)):
+                for name, node in nodes.items():
+                    for verb, took_s in node.try_pod(lab.add_pod()).items():
+                        taken.setdefault((verb, name, present), []).append(took_s)
+    rows = [
+        Row(text=f"{verb}, {name}", unit="s", values=[median(taken[verb, name, pods]) for pods in PRESENT])
+        for verb in VERBS
+        for name in documents
+    ]
+    times = [median(taken["ADD", STANDARD, pods]) / median(taken["ADD", OURS, pods]) for pods in PRESENT]
+    rows.insert(
+        2, Row(text="they take as long as", unit="x", values=times, bar=TIMES_MIN, more_is_better=True)
+    )
+    text = (
+        "A new pod gets an interface, an IPv4 address and routes, and has no host ports; medians."
+        " weaveipam has the configuration of the default install on Kubernetes."
+        " The standard plugins are `ptp`, host-local and `portmap`; their times are added up."
+    )
+    return Table(title="The whole chain", text=text, columns=PRESENT, across="pods on the node", rows=rows)
+
+
+def _bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Table:
+    """Pods one after the other, each with both, and either IPAM program by itself."""
+    taken: dict[tuple[str, str, str], list[float]] = {}
+    with Lab() as lab:
         host, pod = lab.add_pod(), lab.add_pod()
         ipams: Mapping[str, Mapping[str, object]] = {
             OURS: {"type": OURS, "socket": str(daemon.cni_socket)},
@@ -77,4 +171,4 @@ def measure(bench: Bench) -> list[Table]:
         "The standard plugin `bridge` connects a pod, and asks an IPAM program for its address; medians."
         " `alone` is the same IPAM program without the plugin."
     )
-    return [Table(title="A pod is connected", text=text, columns=[*ipams], rows=rows)]
+    return Table(title="A pod is connected", text=text, columns=[*ipams], rows=rows)

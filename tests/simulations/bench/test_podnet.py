@@ -22,8 +22,9 @@ pytest.importorskip("ziglang", reason="the C compiler of PyPI's ziglang is not i
     reason="no containernetworking-plugins",
 )
 def test_an_address_is_a_part_of_the_whole(tmp_path: Path) -> None:
-    """Both IPAM programs can connect pods."""
-    (table,) = podnet.measure(Bench(tmp_path, lambda _: None, share=0.02))
+    """Both chains, and both IPAM programs, can connect pods."""
+    chains, table = podnet.measure(Bench(tmp_path, lambda _: None, share=0.02))
 
     assert table.columns == ["weaveipam", "host-local"]
-    assert all(None not in row.values for row in table.rows)
+    assert all(None not in row.values for row in (*chains.rows, *table.rows))
+    assert list(chains.columns) == [0, 250]

@@ -48,7 +48,7 @@ spec:
           args:
             - cni
             - install
-            - --network=routed
+            - --network=veth
             - --no-conflist
           resources:
             requests:
@@ -158,6 +158,7 @@ spec:
             - routes
             - --config=/etc/weaveipam/config.toml
             - --install-cni
+            - --cni-network=veth
           # The same as `weaveipam routes --check`, but without starting Python.
           readinessProbe:
             exec:

@@ -162,7 +162,7 @@ def nodes_are_clean(user: User) -> None:
     look = "ls /etc/cni/net.d /opt/cni/bin /var/lib/weaveipam; ip route; iptables-save"
     for node in user.nodes:
         left = user.run(f"node {node.number} sh -c '{look}'")
-        assert re.findall("weaveipam$|proto 87|WEAVEIPAM", left, re.MULTILINE) == []
+        assert re.findall("weaveipam(?:-veth)?$|proto 87|WEAVEIPAM", left, re.MULTILINE) == []
 
 
 def other_network_is_used(user: User) -> None:

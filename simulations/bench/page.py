@@ -14,7 +14,7 @@ INTRODUCTION = """\
 # Benchmarks
 
 What weaveipam costs, compared with host-local.
-`make bench` measures everything and writes this page, in about a quarter of an hour.
+`make bench` measures everything and writes this page. That takes more than half an hour.
 
 The programs that are compared take turns on the same machine, so ratios are more reliable than times.
 `bar` is the value to reach. Values that miss it are bold.

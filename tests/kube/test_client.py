@@ -102,12 +102,12 @@ async def test_a_version_of_the_future_gives_the_present_state(client: Client) -
 
 async def test_the_kernel_probes_connections(client: Client) -> None:
     """So a watch does not wait for minutes for a server that has lost its power."""
-    async with await client.request("GET", NODES.path(), {"watch": "1"}) as response:
-        assert response.connection is not None
-        assert response.connection.transport is not None
-        connected = response.connection.transport.get_extra_info("socket")
-        assert connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-        assert KEEPALIVE["TCP_KEEPIDLE"] == connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
+    await client.listing(NODES)
+    (transport,) = client._connector._transports
+    connected = transport.get_extra_info("socket")
+
+    assert connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+    assert KEEPALIVE["TCP_KEEPIDLE"] == connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
 
 
 async def test_a_missing_right_is_named(client: Client, tmp_path: Path) -> None:

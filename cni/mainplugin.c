@@ -147,6 +147,26 @@ static int status(struct json network, const char *socket_path)
     return EXIT_SUCCESS;
 }
 
+static int has_entries(struct json network, const char *name)
+{
+    return json_next(json_member(network, name), (struct json){0}).at != NULL;
+}
+
+/*
+ * GC, which releases only addresses: the interfaces have gone with their namespaces.
+ *
+ * An empty list does not count while pods are connected.  At each start, CRI-O sends one to all networks but
+ * its first.  Behind Multus, this network is among them, and has all pods of the node.
+ */
+static int collect(struct json network)
+{
+    struct json answer;
+    if (!has_entries(network, "cni.dev/valid-attachments") && !has_entries(network, "cni.dev/attachments") &&
+        veth_any_exists())
+        return EXIT_SUCCESS;
+    return ask_daemon(GC, &answer);
+}
+
 int main_plugin(enum verb verb, struct json network, const char *version, const char *socket_path)
 {
     struct json answer;
@@ -154,8 +174,8 @@ int main_plugin(enum verb verb, struct json network, const char *version, const 
     const char *name = getenv("CNI_IFNAME");
     if (verb == STATUS)
         return status(network, socket_path);
-    if (verb == GC) /* the interfaces have gone with their namespaces */
-        return ask_daemon(GC, &answer);
+    if (verb == GC)
+        return collect(network);
     if (name == NULL || name[0] == '\0' || strlen(name) >= sizeof veth.pod.name)
         return fail(BAD_ENVIRONMENT, "the runtime sets it", "CNI_IFNAME is missing or too long");
     if (verb != DEL && (veth.netns == NULL || veth.netns[0] == '\0'))

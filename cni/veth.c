@@ -23,6 +23,8 @@
 #include "netns.h"
 #include "shim.h"
 
+enum { HOST_NAME_BYTES = sizeof "veth01234567" - 1 };
+
 /* ---- the entries of a result ---- */
 
 struct ip {
@@ -334,6 +336,18 @@ static int exists(const struct veth_end *end)
         close(fd);
     format_mac(mac, (unsigned char *)request.ifr_hwaddr.sa_data);
     return is_found && strcasecmp(mac, end->mac) == 0;
+}
+
+int veth_any_exists(void)
+{
+    struct if_nameindex *all = if_nameindex();
+    if (all == NULL)
+        return 1;
+    int is_found = 0;
+    for (const struct if_nameindex *entry = all; entry->if_name != NULL; entry++)
+        is_found |= strncmp(entry->if_name, "veth", 4) == 0 && strlen(entry->if_name) == HOST_NAME_BYTES;
+    if_freenameindex(all);
+    return is_found;
 }
 
 static int lacks(const char *what, struct json entry, const char *name)

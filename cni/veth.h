@@ -38,4 +38,7 @@ int veth_check(const struct veth *veth);
 /* Deletes the pair if it exists: in the pod, or on the host if the pod's namespace is gone. */
 int veth_delete(const struct veth *veth);
 
+/* Whether the host has the end of any such pair, or cannot tell.  This is no exit status. */
+int veth_any_exists(void);
+
 #endif

@@ -374,6 +374,20 @@ def test_gc_releases_forgotten_pods(node: Node) -> None:
     node.call("CHECK", new, prevResult=node.call("ADD", new))
 
 
+@pytest.mark.parametrize("nothing", [None, []], ids=["null", "empty"])
+def test_gc_with_an_empty_list_spares_connected_pods(node: Node, nothing: list[str] | None) -> None:
+    """CRI-O sends this at each start if Multus calls the network. It counts when no pod is connected."""
+    lists = dict.fromkeys(("cni.dev/valid-attachments", "cni.dev/attachments"), nothing)
+    pod = node.pod()
+    result = node.call("ADD", pod)
+    node.call("GC", **lists)
+    node.call("CHECK", pod, prevResult=result)
+
+    run(pod.netns, "ip link del eth0")
+    node.call("GC", **lists)
+    assert not node.remains()
+
+
 def test_without_the_daemon(node: Node) -> None:
     """DEL disconnects the pod, and the daemon releases it later. STATUS fails only after its grace."""
     with start(node.lab, node.directory) as node.daemon:

@@ -21,6 +21,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL, LAST_APPLIED, MIRRORED, PAUSE_S, PodCache
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
+from weaveipam.kube.watch import Changes
 
 pytestmark = pytest.mark.slow
 
@@ -192,6 +193,28 @@ async def test_the_pod_after_a_refusal_is_right() -> None:
     ):
         await until(lambda: bool(reports))
         found = await directory.find("shop", "web", "1")
+
+    assert [about["annotations"]] * 2 == [part and part.annotations for part in found]
+
+
+async def test_a_deletion_keeps_the_namespace_of_a_waiting_pod() -> None:
+    """The watch is late. It tells that the last pod is gone while the next one of that name is read."""
+    about = {"namespace": "shop", "name": "web", "annotations": {"weaveipam.io/pools": "fast"}}
+    old = {"metadata": {**about, "uid": "1", "resourceVersion": "1"}}
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        if request.path == PODS.path("shop", "web"):
+            await until(lambda: "shop" in directory._namespaces)
+            directory._pods.take(Changes((), [old]))
+        return web.json_response({"metadata": {**about, "uid": "2"}})
+
+    async with (
+        RawTestServer(answer, host="127.0.0.1") as server,
+        Client(Access(f"http://127.0.0.1:{server.port}")) as client,
+    ):
+        directory = PodCache(client, "node-1", lambda _: None, PATIENCE_S)
+        with directory._pods.subscribed(directory._note_pod):
+            found = await directory.find("shop", "web", "2")
 
     assert [about["annotations"]] * 2 == [part and part.annotations for part in found]
 

@@ -127,6 +127,8 @@ class PodCache:
         self._daemon_pods: dict[Key, bool] = {}
         """Whether each is ready. In an update there can be two."""
         self._namespaces: dict[str, _ReadNamespace] = {}
+        self._awaited: list[str] = []
+        """The namespace of each `find` that waits. Its pod may be unknown to the watch."""
         self._due: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
         """Namespaces to read, unless that was done after this time."""
         self._has_warned = False
@@ -145,7 +147,7 @@ class PodCache:
             self._daemon_pods[key] = item["is_ready"]
         if item is None:
             self._arrivals.pop(key, None)
-            used = {namespace for namespace, _ in self._arrivals}
+            used = {namespace for namespace, _ in self._arrivals}.union(self._awaited)
             self._namespaces = {name: read for name, read in self._namespaces.items() if name in used}
         elif item["metadata"]["uid"] != self._arrivals.get(key, ("",))[0]:
             self._arrivals[key] = item["metadata"]["uid"], time.monotonic()
@@ -198,6 +200,7 @@ class PodCache:
         since = self._arrivals[namespace, name][1] if pod else now
         is_late = False
         if pod is None or self._asked_at(namespace) < since:
+            self._awaited.append(namespace)
             try:
                 async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
                     group.create_task(self._read_namespace(namespace, since, _doubling()))
@@ -205,6 +208,8 @@ class PodCache:
                         pod = pod or wanted(await self._read(PODS, name, namespace, _doubling()))
             except TimeoutError:
                 is_late = True
+            finally:
+                self._awaited.remove(namespace)
         elif self._asked_at(namespace) < now - REREAD_S:
             self._due.put_nowait((namespace, now))
         read = self._namespaces.get(namespace)

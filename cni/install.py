@@ -113,6 +113,20 @@ def put_back_conflist(bin_dir: Path, conf_dir: Path, socket: Path) -> bool:
     return True
 
 
+def return_to_ptp(bin_dir: Path, conf_dir: Path) -> bool:
+    """
+    Changes the example configuration from `veth` to `routed`, for which runtimes do not call STATUS.
+
+    Returns whether it did.
+    """
+    present = installed_example(conf_dir)
+    has_plugins = all((bin_dir / name).exists() for name in STANDARD_PLUGINS[NetworkKind.ROUTED])
+    if present is None or present.network is not NetworkKind.VETH or not has_plugins:
+        return False
+    install_conflist(conf_dir, present._replace(network=NetworkKind.ROUTED))
+    return True
+
+
 def installed_example(conf_dir: Path) -> Example | None:
     """The present example configuration; None if it is missing, or was changed by hand."""
     config = conf_dir / CONFLIST

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from cni.conflists import STANDARD_PLUGINS, Example, NetworkKind
+
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.root,
@@ -79,6 +81,26 @@ def test_runtimes_can_delete_pods(host: Path) -> None:
         waiting.communicate(timeout=60)
 
     assert waiting.returncode == 0
+    assert not config.exists()
+
+
+def test_the_node_stays_ready_while_pods_run(host: Path) -> None:
+    """Runtimes get a configuration without STATUS, which would fail without the daemon."""
+    cached, config = attach(host), host / "etc/cni/net.d/10-weaveipam.conflist"
+    example = Example(Path("/run/weaveipam/cni.sock"), ["pods"], NetworkKind.VETH, 1400)
+    config.write_bytes(example.content())
+    for name in STANDARD_PLUGINS[NetworkKind.VETH]:
+        (host / "opt/cni/bin" / name).touch()
+    command = ["unshare", "--net", sys.executable, "-m", "weaveipam", "uninstall", f"--root={host}", "--wait"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as waiting:
+        assert waiting.stdout is not None
+        line, content = waiting.stdout.readline(), config.read_bytes()
+        cached.unlink()
+        waiting.communicate(timeout=60)
+
+    assert "the node stays ready" in line
+    assert content == example._replace(network=NetworkKind.ROUTED).content()
+    assert b"1.1.0" not in content
     assert not config.exists()
 
 

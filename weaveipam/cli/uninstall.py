@@ -55,6 +55,7 @@ def uninstall(*, root: Path, wait: bool, force: bool) -> None:
                 raise Failure(obstacle)
             last = print_progress(f"waiting: {obstacle}", last)
             _let_runtimes_delete(root)
+            _keep_node_ready(root)
             time.sleep(_PAUSE_S)
         for sentence in _remove_all(root, force=force):
             print(sentence.replace(f"{root}/", "/") if root != Path("/") else sentence, flush=True)
@@ -86,6 +87,15 @@ def _let_runtimes_delete(root: Path) -> None:
             print(
                 f"put a network configuration into /{networks}: runtimes need it to delete pods", flush=True
             )
+
+
+def _keep_node_ready(root: Path) -> None:
+    """Ends the calls of STATUS. Without the daemon they fail, and Kubernetes then evicts the running pods."""
+    if _answers(_below(root, DEFAULT_SOCKET)):
+        return
+    for programs, networks in PLACES:
+        if install.return_to_ptp(root / programs, root / networks):
+            print(f"changed the configuration in /{networks} to ptp, so the node stays ready", flush=True)
 
 
 def _answers(socket: Path) -> bool:

@@ -1,9 +1,11 @@
-"""The latest changes of allocations."""
+"""The latest changes of allocations and of pools."""
 
-from weaveipam.core.protocol.effects import Durability, Persist
+import pytest
+
+from weaveipam.core.protocol.effects import Durability, Persist, Report
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.daemon.changes import Change, RecentChanges
+from weaveipam.daemon.changes import Change, RecentChanges, RecentPools
 
 A, B = (Allocation(key, "default", (), durable=False) for key in ("a/1", "b"))
 GIVE_A = Persist((Leased(A),), (), Durability.PROCESS)
@@ -33,3 +35,18 @@ def test_a_gap_is_never_hidden() -> None:
     recent.reset()
     assert recent.position() != latest
     assert recent.after(latest, 9) is None
+
+
+@pytest.mark.parametrize(
+    "report",
+    [Report.info("ready"), Report.info("decided", removed="n2"), Report.info("decided", closed="n2")],
+)
+def test_all_pools_may_change_at_once(report: Report) -> None:
+    """Decisions name their pools. After a start or a removal, no position has an answer."""
+    recent = RecentPools()
+    start = recent.position()
+    recent.note(Report.info("decided", removed="", created="a,b", deleted="c"))
+    assert recent.after(start, 9) == (["a", "b", "c"], recent.position())
+
+    recent.note(report)
+    assert recent.after(start, 9) is None

@@ -11,9 +11,10 @@ import aiohttp
 from yarl import URL
 
 from weaveipam.client.blocking import CHUNK_BYTES, NO_PERMISSION, TIMEOUT_S, ListParser, target_of
-from weaveipam.client.documents import Allocation, Document, Listing, Pool, Run, Status
+from weaveipam.client.documents import Allocation, Document, Listing, Pool, PoolChanges, Run, Status
 from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.client.previous_release import with_new_fields
+from weaveipam.core.protocol.refusals import Reason
 
 CONNECTIONS_MAX = 32
 """Further requests wait for a connection."""
@@ -140,6 +141,15 @@ class Daemon:
     async def pools(self) -> list[Pool]:
         """All pools."""
         return cast("list[Pool]", await self._call("GET", "pools"))
+
+    async def pool_changes(self, after: str | None = None) -> PoolChanges:
+        """The changes after `last` of an earlier answer, or after `ALL_POOLS`. None: only the state."""
+        try:
+            return cast("PoolChanges", await self._call("GET", "changes", "pools", after=after))
+        except RefusedError as error:
+            if error.reason != Reason.NOT_FOUND:  # an earlier release lacks the route
+                raise
+        return cast("PoolChanges", {**await self.status(), "deleted": [], "complete": True, "last": ""})
 
     async def usage(self, wait_s: float | None = None) -> Document:
         """The counts of addresses in the whole cluster: `pools`, one for each family, and `unanswered`."""

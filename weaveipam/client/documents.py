@@ -9,6 +9,8 @@ Document: TypeAlias = Mapping[str, Any]
 """A JSON object whose fields are not checked."""
 MEMBERS_WAIT_S = 2.0
 """How long the daemon waits for other members to answer, if a request does not say."""
+ALL_POOLS = "0"
+"""The position before all changes of pools."""
 
 
 class Identity(TypedDict):
@@ -58,6 +60,22 @@ class Status(Identity):
     members_alive: int
     members_total: int
     pools: list[Pool]
+
+
+class PoolChanges(TypedDict):
+    """The pools that have changed after a position, and the state of the daemon. Use them if it is ready."""
+
+    state: str
+    why_not_ready: str
+    cluster_id: str
+    members_alive: int
+    members_total: int
+    pools: list[Pool]
+    deleted: list[str]
+    complete: bool
+    """Whether `pools` has all pools."""
+    last: str
+    """The next position. Empty: the daemon is of an earlier release, and always sends all pools."""
 
 
 class Run(TypedDict):

@@ -18,7 +18,7 @@ from weaveipam.daemon.changes import RecentChanges
 from weaveipam.daemon.host_addresses import is_here
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
 from weaveipam.daemon.http.application import application, serve
-from weaveipam.daemon.http.changes import CHANGES
+from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.routes import TURNED, Turned
 from weaveipam.daemon.keyring import KeyringEditor
@@ -73,7 +73,7 @@ async def open_listeners(
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader)
     local[TURNED], local[ANNOUNCEMENTS], local[CHANGES] = polls
-    local[EVENTS] = reporter.recent
+    local[EVENTS], local[POOL_CHANGES] = reporter.recent, reporter.pools
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:
@@ -86,7 +86,7 @@ async def open_listeners(
             public=lambda: reloader.running.http_public,
         )
         remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES] = polls
-        remote[EVENTS] = reporter.recent
+        remote[EVENTS], remote[POOL_CHANGES] = reporter.recent, reporter.pools
         tcp = listen_tcp(config.http, missing=True)
         _warn_of_missing(tcp.getsockname()[0], config.http, reporter)
         public = await serve(remote, [tcp], reporter)

@@ -101,7 +101,7 @@ class Queries:
                     peer.name for peer in self._gossip.members.identities() if not is_removed(peer)
                 )
             case GetStatus():
-                return self._status(now)
+                return self._status(query.only_pools, now)
             case GetForming():
                 return self._forming(now)
             case GetMembers():
@@ -309,9 +309,10 @@ class Queries:
             inspecting=self._local.inspections.is_open(query.inspection),
         )
 
-    def _status(self, now: float) -> Status:
+    def _status(self, only_pools: tuple[str, ...] | None, now: float) -> Status:
         state, why = self._state(now)
-        found = self._conflicts()
+        found = self._conflicts() if only_pools is None else Conflicts((), (), ())
+        owners = self._owners() if only_pools is None else ()
         members = self._gossip.members
         known = len(members.all()) if self._cluster_id else 0
         alive = len(members.alive()) if self._cluster_id else 0
@@ -323,7 +324,7 @@ class Queries:
             cluster_id=self._cluster_id.hex(),
             members_alive=alive + 1,
             members_total=known + 1,
-            pools=views.pool_uses(self._local, self._reachable()),
+            pools=views.pool_uses(self._local, self._reachable(), only_pools),
             pending=len(self._allocator.waiting),
             outgoing=len(self._allocator.giver.grants),
             conflicts=(
@@ -336,7 +337,7 @@ class Queries:
             unadopted=sum(foreign.range.size for foreign in found.foreign if not foreign.adopted),
             lent=sum(lent_out.range.size for lent_out in found.lent),
             twice=sum(used_twice.range.size for used_twice in found.twice),
-            closed=tuple(sorted(filter(self._local.trust.is_closed, self._owners()))),
+            closed=tuple(sorted(filter(self._local.trust.is_closed, owners))),
         )
 
     def _routes(self, query: GetRouting, now: float) -> RoutingView:

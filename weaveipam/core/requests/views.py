@@ -21,10 +21,13 @@ from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.refill import refill_below
 
 
-def pool_uses(local: LocalState, reachable: Collection[Peer]) -> tuple[PoolUse, ...]:
-    """The use of every pool, sorted by name. Takes time linear in the runs of the rings."""
-    foreign = _foreign(local)
-    return tuple(_pool_use(local, pool, reachable, foreign) for pool in local.pools)
+def pool_uses(
+    local: LocalState, reachable: Collection[Peer], names: Iterable[str] | None = None
+) -> tuple[PoolUse, ...]:
+    """The use of every pool, or of those named, sorted by name. Takes time linear in their runs."""
+    foreign, pools = _foreign(local), local.pools
+    wanted = pools if names is None else (pools[name] for name in sorted(names) if name in pools)
+    return tuple(_pool_use(local, pool, reachable, foreign) for pool in wanted)
 
 
 def pool_counts(local: LocalState, *, all_pools: bool) -> tuple[PoolCount, ...]:

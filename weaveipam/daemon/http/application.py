@@ -132,7 +132,7 @@ def application(
             *cluster_routes(ask),
             *routing_routes(ask),
             *event_routes(),
-            *change_routes(),
+            *change_routes(ask),
             *announcement_routes(),
         ]
     )

@@ -1,16 +1,19 @@
-"""The HTTP route for the changes of this daemon's allocations. It can wait for new ones."""
+"""The HTTP routes for the changes of this daemon's allocations, and of the pools."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import Any
 
 from aiohttp import web
 
-from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.daemon.changes import Change, RecentChanges
-from weaveipam.daemon.http.documents import allocation_document
+from weaveipam.core.protocol.name_pools import is_automatic_name
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.daemon.changes import KEPT_MAX, Change, RecentChanges, RecentPools
+from weaveipam.daemon.http.documents import allocation_document, answer_document
 from weaveipam.daemon.http.replies import as_json, parameters, poll_seconds, reply
 from weaveipam.daemon.http.routes import TURNED
 from weaveipam.daemon.http.schema import Fields
@@ -20,11 +23,34 @@ PAGE = 1000
 
 CHANGES: web.AppKey[RecentChanges] = web.AppKey("changes", RecentChanges)
 """Key in an application, which must have it and `TURNED` before `/v1/changes` is requested."""
+POOL_CHANGES: web.AppKey[RecentPools] = web.AppKey("pool changes", RecentPools)
+"""The same for `/v1/changes/pools`."""
+_OF_STATUS = ("state", "why_not_ready", "cluster_id", "members_alive", "members_total", "pools")
 
 
-def routes() -> list[web.RouteDef]:
-    """The route `/v1/changes`."""
-    return [web.get("/v1/changes", _changes)]
+def routes(ask: Ask) -> list[web.RouteDef]:
+    """The routes `/v1/changes` and `/v1/changes/pools`."""
+    return [web.get("/v1/changes", _changes), web.get("/v1/changes/pools", partial(_pool_changes, ask))]
+
+
+async def _pool_changes(ask: Ask, request: web.Request) -> web.Response:
+    """Answers with the pools that have changed after the client's position; with all if that is not known."""
+    query, recent = parameters(request, "after"), request.app[POOL_CHANGES]
+    after = Fields(query, query).line("after")
+    while True:
+        last = recent.position()  # first, so that a change during the request is in the next answer
+        page = recent.after(after or last, KEPT_MAX)
+        names = None if page is None else {name for name in page[0] if not is_automatic_name(name)}
+        status = await ask(GetStatus(None if names is None else tuple(names)))
+        if not isinstance(status, Status):
+            return await reply(status)
+        if recent.after(last, 0) is not None:  # otherwise other pools may have changed meanwhile
+            break
+    document = answer_document(status)
+    assert isinstance(document, dict), document
+    deleted = sorted(names - {use.pool.name for use in status.pools}) if names else []
+    more = {"deleted": deleted, "complete": names is None, "last": last}
+    return as_json({**{field: document[field] for field in _OF_STATUS}, **more})
 
 
 async def _changes(request: web.Request) -> web.Response:

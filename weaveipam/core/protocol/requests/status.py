@@ -13,6 +13,13 @@ from weaveipam.core.protocol.values import Endpoint, MemberState, Pool, RingId
 class GetStatus:
     """Returns the state of this daemon."""
 
+    only_pools: tuple[str, ...] | None = None
+    """
+    If it is set, the answer has only those of these pools that exist, and neither conflicts nor `closed`.
+
+    Then its cost does not depend on the number of pools.
+    """
+
 
 @dataclass(frozen=True, slots=True)
 class GetMembers:

@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import tempfile
 from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ import pytest
 
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.relay import Relay
+from support.daemon_clients import Counting, WithoutPoolChanges
 from support.network_plans import GATEWAY, claim, instance, prefix
 from support.patience import PATIENCE_S
 from weaveipam.client.asynchronous import Daemon
@@ -249,3 +251,33 @@ async def test_time_to_live(vpc: Vpc) -> None:
             await asyncio.sleep(0.1)
     assert expired == [(vpc.name, held[-1].owner)]
     assert await vpc.a.stale(held) == held[-1:]
+
+
+async def test_each_instance_costs_the_same(vpc: Vpc, cluster: Cluster) -> None:
+    """The planner sends as many requests, and reads as many pools, for a later instance as for the first."""
+    costs = []
+    async with aclosing(Counting(str(cluster.daemons["a"].socket))) as daemon:
+        planner = Planner(daemon)
+        await planner.instances()
+        for number in range(3):
+            daemon.requests, daemon.pools_read = [], 0
+            await planner.create_instance(read_instance(instance(f"{vpc.name.name}-{number}", "10.0.0.0/8")))
+            await planner.instances()
+            costs.append((len(daemon.requests), daemon.pools_read))
+
+    assert [costs[0]] * 3 == costs
+    assert 6 == costs[0][1]  # three pools, each as the answer to its creation and as a change
+
+
+async def test_daemon_of_an_earlier_release(vpc: Vpc, cluster: Cluster) -> None:
+    """The planner reads all pools, but only after a decision."""
+    async with aclosing(WithoutPoolChanges(str(cluster.daemons["a"].socket))) as daemon:
+        planner = Planner(daemon)
+        held = await planner.claim(read_claim(prefix(vpc.name.name, "net", "10.1.0.0/24")))
+        assert held == await planner.lookup(vpc.name, held.owner)
+        daemon.pools_read = 0
+        assert held == await planner.lookup(vpc.name, held.owner)
+        assert 0 == daemon.pools_read
+
+        await vpc.a.delete_claim(vpc.name, held.owner)
+        assert await planner.lookup(vpc.name, held.owner) is None

@@ -69,7 +69,7 @@ class Planner:
     async def has_peers(self) -> bool:
         """Whether the daemon forms a cluster with others."""
         await _repeated(self._store.plans)
-        return sum(not is_removed for _, _, is_removed in self._store.members) > 1
+        return sum(not member["removed"] for member in await _repeated(self._daemon.members)) > 1
 
     async def delete_instance(self, name: InstanceName) -> None:
         """Deletes an instance and everything in it. It is no error if there is none."""
@@ -120,8 +120,12 @@ class Planner:
         """A text that changes with the prefixes of one instance, or any, and when a daemon is removed."""
         if instance is None:
             return await _repeated(self._store.revision)
-        plan = (await _repeated(self._store.plans)).get(instance)
-        return names.digest(self._store.electors, self._store.members, plan.digest if plan else None)
+        return (await self.revisions([instance]))[instance]
+
+    async def revisions(self, instances: Iterable[InstanceName]) -> dict[InstanceName, str]:
+        """The `revision` of each of some instances, with one request for all."""
+        plans, epoch = await _repeated(self._store.plans), self._store.epoch
+        return {name: epoch + (plans[name].digest if name in plans else "") for name in instances}
 
     async def stale(self, holdings: Iterable[Holding]) -> list[Holding]:
         """

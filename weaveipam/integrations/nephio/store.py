@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv6Address, ip_network
 from typing import Any, NamedTuple
 
 from ring.address import Range, parse_range
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import Allocation, Document, Pool
+from weaveipam.client.documents import ALL_POOLS, Allocation, Document, Pool, PoolChanges
+from weaveipam.client.errors import RefusedError
 from weaveipam.client.unanswered import advice_for, name_of
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.nesting import PrefixKind
+from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.core.state.sticky_names import name_address
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -38,43 +39,83 @@ class Listed(NamedTuple):
         return self.found
 
 
+class _KnownPool(NamedTuple):
+    """The meaning of a pool for plans."""
+
+    kind: str
+    is_managed: bool
+    """Whether a planner has made it."""
+    prefix: PlanPrefix | None
+    instance: InstanceName | None
+    """The instance that it marks as complete."""
+
+
 class PlanStore:
     """The plans at one daemon. Methods raise its RefusedError, and PlanError if members do not answer."""
 
     def __init__(self, daemon: Daemon) -> None:
-        self.electors = ""
-        """A digest of the electors at the last `revision`. It changes if the daemons lose their stores."""
-        self.members: list[tuple[str, str, bool]] = []
-        """Name, incarnation and `removed` of each daemon. They are as old as the last `plans`."""
+        self.epoch = ""
+        """Changes if the daemons lose their stores, or one is removed. It is as old as the last `plans`."""
         self._daemon = daemon
         self._reading = asyncio.Lock()
+        self._position = ALL_POOLS
+        """Of the last reading, as in `PoolChanges.last`."""
         self._revision = ""
-        """The revision at which the pools were read."""
-        self._pools: Mapping[str, list[Pool]] = {}
-        """The pools of each network."""
+        """The revision of the last reading, for a daemon that has no positions."""
+        self._pools: dict[str, dict[str, _KnownPool]] = {}
+        """By network and name."""
+        self._networks: dict[str, str] = {}
+        """Of each pool."""
+        self._instances: dict[str, InstanceName] = {}
+        """By network."""
         self._plans: dict[InstanceName, InstancePlan] = {}
 
     async def revision(self) -> str:
         """Changes with each decision of the members. A new cluster has other electors."""
         roll_call = await self._daemon.decisions()
-        self.electors = names.digest(roll_call["electors"])
         return names.digest(roll_call["decisions"], roll_call["electors"])
 
     async def plans(self) -> Mapping[InstanceName, InstancePlan]:
-        """All instances. The pools are only read again after a decision."""
+        """All instances. It reads only the pools that have changed. Later calls change the result."""
         async with self._reading:
-            revision = await self.revision()
-            if revision != self._revision:
-                await self._daemon.require_ready()  # otherwise the daemon may not know the pools yet
-                pools = defaultdict(list)
-                for pool in await self._daemon.pools():
-                    pools[pool["network"]].append(pool)
-                members = await self._daemon.members()
-                self.members = [(each["name"], each["incarnation"], each["removed"]) for each in members]
-                plans = filter(None, map(_plan, pools.values()))
-                self._plans = {plan.instance: plan for plan in plans}
-                self._revision, self._pools = revision, dict(pools)
+            revision = "" if self._position else await self.revision()
+            if revision and revision == self._revision:
+                return self._plans
+            changes = await self._daemon.pool_changes(self._position or ALL_POOLS)
+            if changes["complete"] or changes["pools"] or changes["deleted"] or not changes["cluster_id"]:
+                if changes["state"] != "ready":  # it may not know the pools yet
+                    raise RefusedError(Refusal.NOT_READY, f"{changes['state']}: {changes['why_not_ready']}")
+                if changes["complete"]:
+                    self.epoch = await self._read_epoch()
+                self._apply(changes)
+                self._position, self._revision = changes["last"], revision
             return self._plans
+
+    async def _read_epoch(self) -> str:
+        electors, members = (await self._daemon.decisions())["electors"], await self._daemon.members()
+        return names.digest(electors, [(it["name"], it["incarnation"], it["removed"]) for it in members])
+
+    def _apply(self, changes: PoolChanges) -> None:
+        """Stores changed pools, and makes the plans of their networks anew."""
+        gone = [*self._networks] if changes["complete"] else changes["deleted"]
+        changed: dict[str, None] = {}
+        for name in (*gone, *(pool["name"] for pool in changes["pools"])):
+            if network := self._networks.pop(name, ""):
+                del self._pools[network][name]
+                changed[network] = None
+        for pool in changes["pools"]:
+            self._networks[pool["name"]] = network = pool["network"]
+            self._pools.setdefault(network, {})[pool["name"]] = _known(pool)
+            changed[network] = None
+        for network in changed:
+            if before := self._instances.pop(network, None):
+                self._plans.pop(before, None)
+            pools = self._pools[network].values()
+            if instance := next((pool.instance for pool in pools if pool.instance), None):
+                self._instances[network] = instance
+                self._plans[instance] = InstancePlan(instance, _prefixes(pools))
+            elif not pools:
+                del self._pools[network]
 
     async def plan(self, instance: InstanceName) -> InstancePlan:
         """The prefixes of an instance, which must exist."""
@@ -102,22 +143,22 @@ class PlanStore:
         network = names.network_of(instance)
         if instance not in await self.plans() and self._foreign_pool(network):
             return
-        pools = self._pools.get(network, [])
+        pools = dict(self._pools.get(network, {}))
         if pools:
             found = [(await self.addresses(instance, block)).complete() for block in _EVERYTHING]
             each_once = {(own.key, own.node): own for addresses in found for own in addresses}
             await self.release(instance, list(each_once.values()))
-        nested = sorted(_prefixes(pools), key=lambda prefix: order(prefix.block), reverse=True)
-        for name in [prefix.pool for prefix in nested] + [pool["name"] for pool in pools if not pool["kind"]]:
+        nested = sorted(_prefixes(pools.values()), key=lambda prefix: order(prefix.block), reverse=True)
+        for name in [prefix.pool for prefix in nested] + sorted(
+            name for name in pools if not pools[name].kind
+        ):
             await self.delete_pool(name)
         await self._daemon.delete_network(network)
 
     def _foreign_pool(self, network: str) -> str | None:
         """The name of a pool in a network that no planner has made."""
-        for pool in self._pools.get(network, []):
-            if names.MANAGED not in (pool["definition"].get("labels") or {}).items():
-                return pool["name"]
-        return None
+        pools = self._pools.get(network, {})
+        return min((name for name, pool in pools.items() if not pool.is_managed), default=None)
 
     async def put(self, instance: InstanceName, prefix: PlanPrefix, *, exists: bool = False) -> None:
         """Creates the pool of a prefix, or replaces it."""
@@ -229,24 +270,18 @@ def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str,
     }
 
 
-def _plan(pools: Sequence[Pool]) -> InstancePlan | None:
-    """The plan in the pools of one network, if that is an instance."""
-    marks = (names.instance_in(_labels(pool)) for pool in pools if not pool["kind"])
-    instance = next(filter(None, marks), None)
-    return InstancePlan(instance, _prefixes(pools)) if instance else None
+def _known(pool: Pool) -> _KnownPool:
+    stored, kind = pool["definition"].get("labels") or {}, pool["kind"]
+    labels = {name: value for name, value in stored.items() if (name, value) != names.MANAGED}
+    prefix = None
+    if kind in list(PrefixKind):
+        prefix = PlanPrefix(pool["name"], PrefixKind(kind), ip_network(pool["ranges"][0]), labels)
+    instance = None if kind else names.instance_in(labels)
+    return _KnownPool(kind, names.MANAGED in stored.items(), prefix, instance)
 
 
-def _prefixes(pools: Iterable[Pool]) -> list[PlanPrefix]:
-    return [
-        PlanPrefix(pool["name"], PrefixKind(pool["kind"]), ip_network(pool["ranges"][0]), _labels(pool))
-        for pool in pools
-        if pool["kind"] in list(PrefixKind)
-    ]
-
-
-def _labels(pool: Pool) -> dict[str, str]:
-    labels = pool["definition"].get("labels") or {}
-    return {name: value for name, value in labels.items() if (name, value) != names.MANAGED}
+def _prefixes(pools: Iterable[_KnownPool]) -> list[PlanPrefix]:
+    return [pool.prefix for pool in pools if pool.prefix]
 
 
 def _addresses(allocations: Iterable[Allocation]) -> list[Address]:

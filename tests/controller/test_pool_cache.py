@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from support.daemon_clients import Counting, WithoutPoolChanges
 from support.loopback import own_place
 from support.manager import managing, until
 from weaveipam.client import asynchronous
@@ -77,14 +78,43 @@ async def test_a_reading_names_only_the_changes_of_others(tmp_path: Path) -> Non
             assert [["a", "b"], []] == heard[-2:]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "counts"), [(Counting, [1, 0, 1, 0]), (WithoutPoolChanges, [1, 1, 2, 1])])
+async def test_a_reading_has_only_the_changed_pools(
+    daemon: Daemon, kind: type[Counting], counts: list[int]
+) -> None:
+    """A daemon of an earlier release sends all pools. Subscribers hear the same."""
+    heard: list[Collection[str]] = []
+    async with aclosing(kind(str(daemon.socket))) as client:
+        pools = PoolCache(client, Clock(), Log(lambda _: None))
+
+        async def read() -> int:
+            client.pools_read = 0
+            await pools.refresh()
+            return client.pools_read
+
+        with pools.subscribed(heard.append):
+            found = [await read(), await read()]
+            daemon.ask("POST", "/v1/pools", {"name": "c", "ranges": ["10.3.0.0/24"]})
+            found.append(await read())
+            daemon.ask("DELETE", "/v1/pools/c")
+            found.append(await read())
+
+    assert (counts, [["pods"], [], ["c"], ["c"]], ["pods"]) == (found, heard, [*pools.tables])
+
+
 class LateAnswer(asynchronous.Daemon):
     """The answer to a patch of a pool arrives after a reading that shows the change."""
 
     cache: PoolCache
+    later: Document | None = None
+    """A patch of somebody else, which the reading shows too."""
 
     async def patch_pool(self, name: str, change: Document, wait_s: float | None = None) -> Pool:
         """As in `Daemon`."""
         pool = await super().patch_pool(name, change, wait_s)
+        if self.later:
+            await super().patch_pool(name, self.later)
         await self.cache.refresh()
         return pool
 
@@ -101,6 +131,18 @@ async def test_a_change_that_was_read_before_its_answer_is_named_once(daemon: Da
             await pools.patch("pods", {"cooldown": 5})
 
     assert ["pods"] == heard
+
+
+@pytest.mark.slow
+async def test_a_late_answer_hides_no_later_change(daemon: Daemon) -> None:
+    """The daemon does not send that change again."""
+    async with aclosing(LateAnswer(str(daemon.socket))) as client:
+        client.cache = pools = PoolCache(client, Clock(), Log(lambda _: None))
+        client.later = {"cooldown": 6}
+        await pools.patch("pods", {"cooldown": 5})
+        await pools.refresh()
+
+    assert 6 == pools.tables["pods"]["cooldown"]
 
 
 @pytest.mark.slow

@@ -1,7 +1,7 @@
 """
 The pools of the cluster, read and changed through the daemon on this host.
 
-One request waits for the daemon's next event, and then the pools are read again. Changes of pools, and
+One request waits for the daemon's next event, and then the changed pools are read. Changes of pools, and
 members that join, fail, leave or are removed, are events. New electors and automatic pools are not.
 """
 
@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from typing import Any, Literal
 
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import Document, Pool
+from weaveipam.client.documents import ALL_POOLS, Document, Pool, PoolChanges
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.spec import Table, camel, usable_in, without
@@ -66,10 +66,17 @@ class PoolCache:
         self._refresh_at = 0.0
         self._turn = asyncio.Lock()
         """For readings. Changes do not take it, as one that waits for a node would delay all others."""
+        self._position = ALL_POOLS
+        self._read: dict[str, Table] = {}
+        """As `tables`, but only from readings."""
+        self._unconfirmed: set[str] = set()
+        """Pools that were changed here, until `tables` has their state from a later reading."""
         self._overtaken: set[str] = set()
         """Pools that were changed here since the last reading began. Its answer may be older."""
         self._unreachable: set[str] = set()
         """Pools with addresses whose owner did not answer at the last reading."""
+        self._all_at = 0.0
+        """When all pools are read again, if members are away. New owners are no changes of pools."""
 
     @contextmanager
     def subscribed(self, changed: Callable[[Collection[str]], None]) -> Iterator[None]:
@@ -118,33 +125,43 @@ class PoolCache:
             self._jobs.add("pools")
 
     async def refresh(self) -> None:
-        """Reads the pools now. Nothing changes while the daemon is not ready, as it may know too little."""
+        """Reads the changes now. It ignores them while the daemon is not ready, as it may know too little."""
         async with self._turn:
             self._overtaken.clear()
-            status = await self._daemon.status()
-            before = self.tables
-            if status["state"] == "ready":
-                before = (
-                    self.tables if self.cluster == status["cluster_id"] else {name: {} for name in before}
-                )
-                # The prefixes of network instances have objects of their own, or belong to other clients.
-                read = {
-                    pool["name"]: pool["definition"]
-                    for pool in status["pools"]
-                    if MANAGED not in (pool["definition"].get("labels") or {}).items()
-                }
-                for name in self._overtaken:
-                    read.pop(name, None)
-                    read |= {name: self.tables[name]} if name in self.tables else {}
-                self._unreachable = {pool["name"] for pool in status["pools"] if pool["unreachable"]}
-                self.cluster = status["cluster_id"]
-                self.members = (status["members_alive"], status["members_total"])
-                self.tables = {
-                    name: before[name] if before.get(name) == table else table for name, table in read.items()
-                }
-            self._notify(
-                [name for name in before | self.tables if before.get(name) is not self.tables.get(name)]
-            )
+            changes = await self._daemon.pool_changes(self._position)
+            if changes["state"] == "ready" and not changes["complete"] and self._needs_all(changes):
+                changes = await self._daemon.pool_changes(ALL_POOLS)
+            self._notify(self._apply(changes) if changes["state"] == "ready" else [])
+
+    def _needs_all(self, changes: PoolChanges) -> bool:
+        """Whether other pools than the changed ones may have become reachable, or unreachable."""
+        alive, total = changes["members_alive"], changes["members_total"]
+        is_anybody_away = alive < total or bool(self._unreachable)
+        return is_anybody_away and ((alive, total) != self.members or self._clock.now() >= self._all_at)
+
+    def _apply(self, changes: PoolChanges) -> list[str]:
+        """Stores a reading. Returns the names of the pools that are new, different or gone."""
+        names = dict.fromkeys(self._read if changes["complete"] else changes["deleted"])
+        names |= dict.fromkeys(pool["name"] for pool in changes["pools"])
+        for name in names:
+            self._read.pop(name, None)
+            self._unreachable.discard(name)
+        for pool in changes["pools"]:
+            # The prefixes of network instances have objects of their own, or belong to other clients.
+            if MANAGED not in (pool["definition"].get("labels") or {}).items():
+                self._read[pool["name"]] = pool["definition"]
+                if pool["unreachable"]:
+                    self._unreachable.add(pool["name"])
+        if changes["complete"]:
+            self._all_at = self._clock.now() + RESYNC_S
+        names |= dict.fromkeys(sorted(self._unconfirmed))
+        self._unconfirmed &= self._overtaken
+        renewed = [] if self.cluster == changes["cluster_id"] else [*self.tables]
+        self._position, self.cluster = changes["last"] or ALL_POOLS, changes["cluster_id"]
+        self.members = (changes["members_alive"], changes["members_total"])
+        settled = (name for name in names if name not in self._overtaken)
+        changed = [name for name in settled if self._store(name, self._read.get(name))]
+        return list(dict.fromkeys(renewed + changed))
 
     async def put(self, name: str, table: Table) -> None:
         """Creates a pool with its network, or replaces all its settings."""
@@ -172,15 +189,21 @@ class PoolCache:
 
     def _note(self, name: str, pool: Pool | None) -> None:
         """Stores the answer to a change. A reading may have been quicker."""
-        before = self.tables.get(name)
-        if pool is None:
-            self.tables.pop(name, None)
-        elif pool["definition"] != before:
-            self.tables[name] = pool["definition"]
         self._overtaken.add(name)
+        self._unconfirmed.add(name)
         self._refresh_soon()  # a reading may have seen a later change, which this answer has replaced
-        if self.tables.get(name) is not before:
+        if self._store(name, pool["definition"] if pool else None):
             self._notify([name])
+
+    def _store(self, name: str, table: Table | None) -> bool:
+        """Stores or removes a table. Returns whether that is a change."""
+        if table == self.tables.get(name):
+            return False
+        if table is None:
+            del self.tables[name]
+        else:
+            self.tables[name] = table
+        return True
 
     def _notify(self, names: Collection[str]) -> None:
         for changed in self._subscribers:

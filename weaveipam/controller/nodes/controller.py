@@ -106,7 +106,7 @@ class NodeController:
                 self._manager.resign()
 
     async def _check(self) -> None:
-        cluster = (await self._daemon.status())["cluster_id"]
+        cluster = (await self._daemon.pool_changes())["cluster_id"]
         if not cluster:
             await self._check_cluster_end()
             return

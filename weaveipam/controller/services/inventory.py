@@ -122,7 +122,7 @@ class Inventory:
     def _rebuild(self) -> None:
         """Makes a new catalog, and has all Services reconciled. Those that have waited longest come first."""
         table = self.state.table
-        names = [name for name, pool in self._pools.tables.items() if pool.get("services")]
+        names = sorted(name for name, pool in self._pools.tables.items() if pool.get("services"))
         pools = filter(None, map(self._source_of, names))
         self.state.catalog = catalog = Catalog(self._group_items(), pools, self._settings.announcers)
         catalog.named = {name: it for name, it in self._sources.items() if it and name not in catalog.pools}

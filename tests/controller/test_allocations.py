@@ -159,3 +159,19 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
     await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
     assert await last.refresh()
     assert last.has_only(KEYS[0], AddressRange.of("10.1.0.200"))
+
+
+@pytest.mark.slow
+async def test_only_some_pools_concern_the_controller(daemon: Daemon, allocations_at: Factory) -> None:
+    """These are its own pool, and those that have wanted addresses, also after their deletion."""
+    wanted = address_set(["10.1.0.0/24", "10.2.0.0/28"])
+    allocations, names = allocations_at(daemon, wanted), ("claims", "gone", "later", "other", "pods")
+    daemon.ask("POST", "/v1/pools", {"name": "gone", "ranges": ["10.2.0.0/24"]})
+    await allocations.sync_pools()
+
+    daemon.ask("DELETE", "/v1/pools/gone")
+    daemon.ask("POST", "/v1/pools", {"name": "later", "ranges": ["10.2.0.0/25"]})
+    daemon.ask("POST", "/v1/pools", {"name": "other", "ranges": ["10.3.0.0/24"]})
+    await allocations.refresh_pools()
+
+    assert ["claims", "gone", "later"] == [*filter(allocations.depends_on, names)]

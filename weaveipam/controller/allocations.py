@@ -101,6 +101,8 @@ class DaemonAllocations:
         self._away: dict[str, Away] = {}
         self._emptied: set[str] = set()
         """Networks that the controller no longer needs, and could not delete yet."""
+        self._sources: set[str] = set()
+        """The controller's own pools, and others with wanted addresses, at the last `sync_pools`."""
         self._syncing = asyncio.Lock()
 
     def first(self, key: str) -> KeyAllocation | None:
@@ -241,6 +243,14 @@ class DaemonAllocations:
                 left = without(left, _ranges(table))
         return left
 
+    def depends_on(self, pool: str) -> bool:
+        """Whether `sync_pools` may have work after a pool was created, changed or deleted."""
+        table = self._pools.tables.get(pool)
+        if table is None or pool in self._sources:
+            return pool in self._sources
+        wanted = self._wanted().get(_network(table), {})
+        return _managed_by(table) == self._name or without(wanted, _ranges(table)) != wanted
+
     async def sync_pools(self) -> None:
         """
         Creates, changes and deletes the controller's pools and networks, until all wanted addresses have one.
@@ -250,6 +260,7 @@ class DaemonAllocations:
         async with self._syncing:
             await self.refresh_pools()
             wanted = self._wanted()
+            self._sources.clear()
             networks: dict[str, dict[str, Table]] = {
                 network: {} for network in (DEFAULT_NETWORK, *wanted, *sorted(self._emptied))
             }
@@ -271,8 +282,11 @@ class DaemonAllocations:
         own = own or self._unused_name(self._name if is_default else network)
         others = {name: table for name, table in tables.items() if name != own}
         is_needed = bool(left)
-        for table in others.values():
-            left = without(left, _ranges(table))
+        self._sources.add(own)
+        for name, table in others.items():
+            if left and (rest := without(left, _ranges(table))) != left:
+                self._sources.add(name)
+                left = rest
         await self._set_ranges(own, network, left)
         if is_needed or is_default or own in self._pools.tables:
             return

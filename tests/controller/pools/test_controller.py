@@ -6,7 +6,7 @@ import asyncio
 import copy
 import gc
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.installation import install_controller
+from support.daemon_clients import Counting
 from support.loopback import own_place
 from support.manager import ManagerRun, managing, until
 from support.patience import PATIENCE_S
@@ -356,3 +357,24 @@ async def test_an_outdated_definition_changes_no_pool(
         await cluster.client.patch(DEFINITIONS, name, {"spec": spec})
         cluster.run.clock.advance(RETRY_S[1])
         await cluster.until_reason("pods", "Ready")
+
+
+async def test_a_new_object_reads_only_its_own_pool(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """The controller gets it twice: as the answer to its creation, and as a change."""
+    counting = Counting(str(daemon.socket))
+
+    def counted(manager: Manager) -> None:
+        manager.daemon, manager.pools = counting, PoolCache(counting, manager.clock, manager.log)
+        register(manager)
+
+    own = tmp_path / "kubeconfig"
+    async with aclosing(counting), controlled(api_server.kubeconfig, daemon, own, counted) as cluster:
+        await cluster.until_reason("pods", "Ready")
+        counting.pools_read = 0
+        await cluster.client.create(POOLS, {"kind": POOLS.name, **new("vms", ranges=["10.34.0.0/24"])})
+        await cluster.until_reason("vms", "Ready")
+        await cluster.run.manager.pools.refresh()
+
+        assert 2 == counting.pools_read

@@ -84,7 +84,7 @@ class InstanceController:
         self._log = controller.manager.log
         self._clock = controller.manager.clock
         self._revision = ""
-        """Of all instances, at the last check."""
+        """Of all instances, at the last check with objects in `_moving`."""
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
         self._claim_ids: dict[ObjectRef, ClaimId] = {}
         """The claim that each object may have. It is still known if somebody removes the finalizer."""
@@ -101,18 +101,19 @@ class InstanceController:
         controller.every(RESYNC_S, self._resync)
 
     async def _check_revision(self) -> None:
-        revision = await self._planner.revision()
-        if revision != self._revision:
+        revisions = await self._planner.revisions(self._agendas)
+        self._queue.add_all(name for name in revisions if revisions[name] != self._agendas[name].revision)
+        if self._moving and (revision := await self._planner.revision()) != self._revision:
             self._revision = revision
-            self._enqueue_all()
+            self._enter_moving()
 
     async def _resync(self) -> None:
         for agenda in self._agendas.values():
             agenda.revision = ""
-        self._enqueue_all()
-
-    def _enqueue_all(self) -> None:
         self._queue.add_all(self._agendas)
+        self._enter_moving()
+
+    def _enter_moving(self) -> None:
         for ref in self._moving:
             self._enter(*ref)
 

@@ -28,6 +28,8 @@ COUNT_PAUSE_S = 1.0
 """The same while pools are changed. They are counted sooner, so that new pools have counts."""
 COUNT_PAUSE_FACTOR = 20
 """With very many pools, counts are rarer: the pause is so many times as long as the answer took."""
+COUNT_SOON_MAX = 100
+"""With more pools, a changed one waits for the next regular count, because each count reads all pools."""
 DELETE_S = 10.0
 """Seconds between two attempts to delete a pool in use, and until the object of a missing pool is deleted."""
 
@@ -70,6 +72,8 @@ class PoolController:
         """The id of the cluster whose pools are known."""
         self._missing: dict[Key, str] = {}
         """Pools without an object, by the name that the object will have."""
+        self._to_check: set[str] = set()
+        """Pools that may lack an object. They are checked after each reading, until they have one."""
         self._delete_at: dict[Key, float] = {}
         """When objects are deleted if their pools are still missing."""
         self._count_soon = controller.every(
@@ -82,13 +86,15 @@ class PoolController:
         if changed:
             self._reservations.note_pools(changed)
             self._enqueue(changed)
-            self._count_soon()
+            if len(self._pools.tables) <= COUNT_SOON_MAX:
+                self._count_soon()
         if self._cluster != self._pools.cluster:
             self._cluster = self._pools.cluster
             self._reservations.note_cluster()
             self._queue.add_all([*self._objects.objects, *self._deletions.deleted])
         deleted = self._deletions.pools()
-        for pool in changed or self._pools.tables:
+        self._to_check.update(changed)
+        for pool in changed or sorted(self._to_check):
             if pool not in deleted:
                 self._enqueue_if_missing(pool)
 
@@ -97,6 +103,7 @@ class PoolController:
         self._queue.add(key)
         if left := self._index.note(key, item):
             self._enqueue([left])  # another object may count now
+            self._to_check.add(left)
             if item is not None:
                 self._enqueue_if_missing(left)
 
@@ -111,6 +118,8 @@ class PoolController:
             key = ("", object_name(pool, is_taken=("", object_name(pool)) in self._objects.objects))
             self._missing[key] = pool
             self._queue.add(key)
+        else:
+            self._to_check.discard(pool)
 
     async def _reconcile(self, key: Key) -> Result:
         item = self._objects.objects.get(key)

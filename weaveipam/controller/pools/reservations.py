@@ -54,43 +54,44 @@ class Reservations:
     def note_cluster(self) -> None:
         """Reads and reconciles all objects. Call it when the pools of a cluster are known."""
         self._read()
-        self._assign()
+        self._assign(self._pools)
         self._queue.add_all(self._objects.objects)
 
     def note_pools(self, names: Collection[str]) -> None:
         """Notes pools that are new, changed or deleted."""
-        before, tables = dict(self._pools), self._manager.pools.tables
+        before, tables = {name: self._pools.get(name) for name in names}, self._manager.pools.tables
         for name in names:
             if table := tables.get(name):
                 network = table.get("network") or DEFAULT_NETWORK
                 self._pools[name] = NetworkRanges(network, address_set(ranges_of(table)))
             else:
                 self._pools.pop(name, None)
-        if self._pools != before:
-            self._assign()
+        if changed := dict.fromkeys(name for name in names if self._pools.get(name) != before[name]):
+            self._assign(changed)
 
     def note_applied(self, pool: str, reserved: tuple[str, ...]) -> None:
         """Notes the addresses that a pool reserves now."""
         self._applied[pool] = reserved
         self._queue.wake(Topic("reserved", pool))
 
-    def _assign(self) -> None:
+    def _assign(self, pools: Collection[str]) -> None:
         """
-        Finds the pools of all reserved addresses again, after pools or objects have changed.
+        Finds the reserved addresses in some pools again, after these or any objects have changed.
 
-        This takes n log n steps for n ranges. Objects that change together need only one call.
+        This takes n log n steps for n ranges of these pools and of all objects. Objects that change together
+        need only one call.
         """
-        shares: dict[str, list[str]] = {}
-        parts: dict[Key, list[tuple[str, str]]] = {}
-        for pool, key, text in overlaps(self._pools, self._wanted):
-            shares.setdefault(pool, []).append(text)
+        shares: dict[str, set[str]] = {}
+        parts = {key: [part for part in found if part[0] not in pools] for key, found in self._parts.items()}
+        present = {pool: self._pools[pool] for pool in pools if pool in self._pools}
+        for pool, key, text in overlaps(present, self._wanted):
+            shares.setdefault(pool, set()).add(text)
             parts.setdefault(key, []).append((pool, text))
-        before, self.shares = self.shares, {pool: tuple(sorted(set(texts))) for pool, texts in shares.items()}
-        moved, self._parts = self._parts, {key: sorted(found) for key, found in parts.items()}
-        for key in {**moved, **self._parts}:
-            if moved.get(key) != self._parts.get(key):
-                self._queue.add(key)
-        self._changed([pool for pool in {**before, **shares} if before.get(pool) != self.shares.get(pool)])
+        before = {pool: self.shares.pop(pool, None) for pool in pools}
+        self.shares |= {pool: tuple(sorted(texts)) for pool, texts in shares.items()}
+        moved, self._parts = self._parts, {key: sorted(found) for key, found in parts.items() if found}
+        self._queue.add_all(key for key in parts if moved.get(key) != self._parts.get(key))
+        self._changed([pool for pool in pools if before[pool] != self.shares.get(pool)])
 
     def _note_deleted(self, item: Object) -> None:
         self._deleted[key_of(item)] = item
@@ -103,7 +104,7 @@ class Reservations:
         self._deleted.pop(key, None)
         if self._generations.get(key) != _generation(item):
             self._read()
-            self._assign()
+            self._assign(self._pools)
         if item is None or not self._manager.pools.cluster:
             return DONE
         condition, result = await self._condition(key, item)

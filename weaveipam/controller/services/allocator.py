@@ -154,7 +154,7 @@ class ServiceAllocator:
         self._pool_syncs.add(None)
 
     def _pools_changed(self, names: Collection[str]) -> None:
-        if names:
+        if any(map(self._allocations.depends_on, names)):
             self._pool_syncs.add_after(None, POOLS_S)
         if self._members not in {None, self._manager.pools.members}:
             self._resyncs.add_after(None, MEMBERS_S)

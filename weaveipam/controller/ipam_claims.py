@@ -11,14 +11,13 @@ from functools import partial
 
 from ring.address import Family, format_address, format_range
 from weaveipam.controller.manager import Controller, Manager
-from weaveipam.controller.shared_kinds import only_identity
 from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
 from weaveipam.core.protocol.values import NAMES
 from weaveipam.core.state.sticky_names import name_address
 from weaveipam.kube.client import IPAM_CLAIMS, Client, NotFoundError
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source
-from weaveipam.kube.objects import definition_of
+from weaveipam.kube.objects import definition_of, only_identity
 from weaveipam.kube.workqueue import DONE, Result
 
 RESYNC_S = 300.0

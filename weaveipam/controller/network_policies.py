@@ -7,7 +7,8 @@ from functools import partial
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.informer import Key, Source
-from weaveipam.kube.policies import POLICIES, advice, are_ignored, named
+from weaveipam.kube.objects import only_identity
+from weaveipam.kube.policies import POLICIES, advice, are_ignored
 from weaveipam.kube.workqueue import DONE, Result
 
 
@@ -17,7 +18,7 @@ def register(manager: Manager) -> None:
 
 
 async def _setup(controller: Controller, _are_ignored: bool) -> None:
-    manager, policies = controller.manager, controller.informer(Source(POLICIES, named))
+    manager, policies = controller.manager, controller.informer(Source(POLICIES, only_identity))
     message = (
         f"this policy has no effect, because weaveipam does not enforce policies. {advice(manager.namespace)}"
     )

@@ -4,15 +4,9 @@ from __future__ import annotations
 
 from weaveipam.kube.client import NAMESPACES, NODES, Object
 from weaveipam.kube.informer import Source
+from weaveipam.kube.objects import only_identity
 
-_METADATA = ("namespace", "name", "uid", "resourceVersion", "creationTimestamp", "deletionTimestamp")
 _CONDITIONS = ("Ready", "NetworkUnavailable")
-
-
-def only_identity(item: Object) -> Object:
-    """An object with only its names, version and times."""
-    about = item["metadata"]
-    return {"metadata": {key: about[key] for key in _METADATA if key in about}}
 
 
 def _namespace(item: Object) -> Object:

@@ -12,6 +12,7 @@ from weaveipam.kube.client import Client, ForbiddenError, Kind, NotFoundError, O
 
 DEFINITIONS = Kind("customresourcedefinitions", "apiextensions.k8s.io")
 MESSAGE_CHARACTERS_MAX = 32_768
+_IDENTITY = ("namespace", "name", "uid", "resourceVersion", "creationTimestamp", "deletionTimestamp")
 
 
 class Condition(NamedTuple):
@@ -23,6 +24,12 @@ class Condition(NamedTuple):
     reason: str
     """One word in CamelCase."""
     message: str
+
+
+def only_identity(item: Object) -> Object:
+    """An object with only its names, version and times."""
+    about = item["metadata"]
+    return {"metadata": {key: about[key] for key in _IDENTITY if key in about}}
 
 
 def condition_of(item: Mapping[str, Any], name: str) -> Mapping[str, Any]:

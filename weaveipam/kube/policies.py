@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from weaveipam.kube.client import DAEMON_SETS, Client, Kind, NotFoundError, Object
+from weaveipam.kube.client import DAEMON_SETS, Client, Kind, NotFoundError
+from weaveipam.kube.objects import only_identity
 
 POLICIES = Kind("networkpolicies", "networking.k8s.io", name="NetworkPolicy")
 DAEMON_SET = "weaveipam"
@@ -31,10 +32,4 @@ async def count_ignored(client: Client, namespace: str) -> int:
     """The number of policies without effect, in all namespaces. Raises as `Client`."""
     if not await are_ignored(client, namespace):
         return 0
-    return len((await client.listing(POLICIES, keep=named)).items)
-
-
-def named(policy: Object) -> Object:
-    """Only what identifies a policy."""
-    about = policy["metadata"]
-    return {"metadata": {key: about[key] for key in ("namespace", "name", "uid", "resourceVersion")}}
+    return len((await client.listing(POLICIES, keep=only_identity)).items)

@@ -19,10 +19,10 @@ from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.machine_claims.reconciler import ClaimReconciler, cluster_topic
 from weaveipam.controller.machine_claims.waiting_line import Claimant
 from weaveipam.controller.manager import Controller, Manager
-from weaveipam.controller.shared_kinds import ALL_NAMESPACES, only_identity
+from weaveipam.controller.shared_kinds import ALL_NAMESPACES
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.informer import Key, Source
-from weaveipam.kube.objects import installed_kinds
+from weaveipam.kube.objects import installed_kinds, only_identity
 from weaveipam.kube.workqueue import Topic
 
 UNBLOCK_S = 5.0

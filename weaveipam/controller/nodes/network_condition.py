@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections import Counter
 
 from weaveipam.controller.manager import Controller, Manager
-from weaveipam.controller.shared_kinds import ALL_NODES, only_identity
+from weaveipam.controller.shared_kinds import ALL_NODES
 from weaveipam.kube.client import NODES, PODS, Object, StrategicPatch
 from weaveipam.kube.informer import Key, Source
-from weaveipam.kube.objects import condition_of
+from weaveipam.kube.objects import condition_of, only_identity
 from weaveipam.kube.workqueue import DONE, Result
 
 CONDITION = "NetworkUnavailable"

@@ -27,6 +27,7 @@ from weaveipam.daemon.kubernetes.services.rights import ServiceRights
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, ApiError, Client, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.kube.discovery import SERVICE, SLICES, node_of
+from weaveipam.kube.objects import only_identity
 from weaveipam.kube.service_status import (
     LABEL,
     SERVICES,
@@ -175,7 +176,7 @@ class ServiceCache:
             self._switched.clear()
             if self.reads_nodes and not tasks:
                 tasks.append(group.create_task(self._watch("daemons", SLICES, daemons, _daemons, namespace)))
-                tasks.append(group.create_task(self._watch("excluded", (NODES,), EXCLUDED, _named)))
+                tasks.append(group.create_task(self._watch("excluded", (NODES,), EXCLUDED, only_identity)))
             elif not self.reads_nodes:
                 while tasks:
                     tasks.pop().cancel()
@@ -238,11 +239,6 @@ class ServiceCache:
         self._changed()
 
 
-def _named(item: Object) -> Object:
-    about = item["metadata"]
-    return {"metadata": {key: about[key] for key in ("uid", "resourceVersion", "name")}}
-
-
 def _service(item: Object) -> Object:
     about, spec = item["metadata"], item.get("spec") or {}
     addresses = [checked for announced in announced_by(item) if (checked := _checked(announced))]
@@ -253,7 +249,7 @@ def _service(item: Object) -> Object:
     service = AnnouncedService(
         name, addresses, is_local, endpoints, ports_of(item), about["creationTimestamp"]
     )
-    return {**_named(item), "service": service._replace(announcers=announcers_in(item))}
+    return {**only_identity(item), "service": service._replace(announcers=announcers_in(item))}
 
 
 def _checked(announced: Announced) -> Announced | None:
@@ -274,7 +270,7 @@ def _slice(item: Object) -> Object:
     about = item["metadata"]
     states = [(node_of(entry), entry.get("conditions") or {}) for entry in item.get("endpoints") or ()]
     return {
-        **_named(item),
+        **only_identity(item),
         "service": f"{about['namespace']}/{about['labels'].get(_SERVICE_NAME)}",
         "ready": {node for node, conditions in states if conditions.get("ready") is not False},
         "serving": {node for node, conditions in states if conditions.get("serving")},
@@ -288,12 +284,12 @@ def _daemons(item: Object) -> Object:
         # `ready` is always true, because the Service publishes pods that are not ready.
         is_ready = conditions.get("serving") is not False and not conditions.get("terminating")
         found.append((node_of(entry), DaemonPod(entry["addresses"], is_ready)))
-    return {**_named(item), "nodes": found}
+    return {**only_identity(item), "nodes": found}
 
 
 def _servers(item: Object) -> Object:
     texts = (text for entry in item.get("endpoints") or () for text in entry["addresses"])
-    return {**_named(item), "addresses": _addresses(texts)}
+    return {**only_identity(item), "addresses": _addresses(texts)}
 
 
 def _addresses(texts: Iterable[str | None]) -> list[str]:

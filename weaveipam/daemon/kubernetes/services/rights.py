@@ -14,8 +14,9 @@ import random
 from collections.abc import Awaitable, Callable
 
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind, Object
+from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind
 from weaveipam.kube.informer import Informer, Source
+from weaveipam.kube.objects import only_identity
 from weaveipam.kube.service_status import SERVICES
 from weaveipam.kube.watch import FIRST_S, LONGEST_S
 
@@ -49,7 +50,9 @@ class ServiceRights:
         self._client = client
         self._answered = answered
         self._failed = failed
-        self._binding = Informer(client, Source(BINDINGS, _named, fields=f"metadata.name={BINDING}"), _ignore)
+        self._binding = Informer(
+            client, Source(BINDINGS, only_identity, fields=f"metadata.name={BINDING}"), _ignore
+        )
         self._changed = asyncio.Event()
         self._watch: asyncio.Task[None] | None = None
 
@@ -91,10 +94,6 @@ class ServiceRights:
             async with asyncio.timeout(seconds * random.uniform(0.8, 1)):
                 await self._changed.wait()
         return self._changed.is_set()
-
-
-def _named(item: Object) -> Object:
-    return {"metadata": {key: item["metadata"][key] for key in ("name", "resourceVersion")}}
 
 
 def _ignore(_error: ApiError | ConfigError) -> None:

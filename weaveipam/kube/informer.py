@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ForbiddenError, Keep, Kind, Object
-from weaveipam.kube.objects import difference
+from weaveipam.kube.objects import difference, patch_unchanged
 from weaveipam.kube.watch import Changes, follow
 
 Key: TypeAlias = tuple[str, str]
@@ -144,12 +144,7 @@ class Informer:
         Raises:
             ConflictError: the object was changed meanwhile.
         """
-        about = item["metadata"]
-        versioned = {**change.get("metadata", {}), "resourceVersion": about["resourceVersion"]}
-        change, namespace = {**change, "metadata": versioned}, about.get("namespace")
-        return self.wrote(
-            await self._client.patch(self.source.kind, about["name"], change, namespace, part=part)
-        )
+        return self.wrote(await patch_unchanged(self._client, self.source.kind, item, change, part))
 
     async def write_status(self, item: Object, status: Mapping[str, Any]) -> Object:
         """Makes this the status of an object, if it is different. Returns and raises as `patch`."""

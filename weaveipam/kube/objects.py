@@ -110,11 +110,15 @@ async def write_status(client: Client, kind: Kind, item: Object, status: Mapping
         ConflictError: the object was changed meanwhile.
     """
     change = difference(item.get("status") or {}, status)
-    if not change:
-        return item
+    return await patch_unchanged(client, kind, item, {"status": change}, "status") if change else item
+
+
+async def patch_unchanged(client: Client, kind: Kind, item: Object, change: Object, part: str = "") -> Object:
+    """As `Informer.patch`, for a process that does not watch the object."""
     about = item["metadata"]
-    patch = {"metadata": {"resourceVersion": about["resourceVersion"]}, "status": change}
-    return await client.patch(kind, about["name"], patch, about.get("namespace"), part="status")
+    versioned = {**change.get("metadata", {}), "resourceVersion": about["resourceVersion"]}
+    change = {**change, "metadata": versioned}
+    return await client.patch(kind, about["name"], change, about.get("namespace"), part=part)
 
 
 def difference(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.errors import WeaveipamError
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.informer import Informer, Key, Source
-from weaveipam.kube.workqueue import LONGEST_RETRY_S, K, Result, WorkQueue
+from weaveipam.kube.workqueue import LONGEST_RETRY_S, K, Result, WorkQueue, paced
 from weaveipam.system.clock import Backoff, Clock
 
 RESTART_S = (1.0, 60.0)
@@ -256,21 +256,12 @@ class Controller:
         """
         Does some work at an interval, and sooner after a failure. Returns a function that has it done soon.
 
-        The work can return a `Result` with another time for the next call. After a success it pauses at
-        least for `pause_s`, and for `pause_factor` times as long as it took.
+        The arguments are those of `paced`.
         """
-        now = self.manager.clock.now
-        paused_until = now()
-
-        async def reconcile(_key: None) -> Result:
-            nonlocal paused_until
-            if (began := now()) < paused_until:
-                return Result(paused_until - began)
-            result = await work()
-            paused_until = now() + max(pause_s, pause_factor * (now() - began))
-            return result or Result(interval_s)
-
-        queue = self.queue(reconcile, longest_retry_s=min(interval_s, LONGEST_RETRY_S))
+        call = paced(work, self.manager.clock, interval_s, pause_s=pause_s, pause_factor=pause_factor)
+        queue: WorkQueue[None] = self.queue(
+            lambda _: call(), longest_retry_s=min(interval_s, LONGEST_RETRY_S)
+        )
         queue.add_after(None, 0 if at_start else interval_s)
         return partial(queue.add, None)
 

@@ -23,7 +23,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
 from weaveipam.kube.events import Event
 from weaveipam.kube.objects import Condition
-from weaveipam.kube.workqueue import Result, WorkQueue
+from weaveipam.kube.workqueue import Result, WorkQueue, paced
 from weaveipam.system.clock import Clock
 
 AGREE_S = 8.0
@@ -38,8 +38,8 @@ RESYNC_S = 60.0
 """Most seconds between two readings, for changes that are no events."""
 RETRY_S = 2.0
 """Most seconds until a daemon that has failed is asked again."""
-IDLE_SHARE = 5
-"""With very many pools, readings are rarer: the pause is so many times as long as the answer took."""
+PAUSE_FACTOR, PAUSE_MAX_S = 5, 5.0
+"""Long readings are rarer: the pause is so many times as long as the answer took, up to so many seconds."""
 WAITS = "NotReady"
 """The reason of a refusal that ends by itself when members answer."""
 
@@ -63,7 +63,6 @@ class PoolCache:
         self._jobs: WorkQueue[_Job] | None = None
         self._event: int | None = None
         """The last event of the daemon that was seen."""
-        self._refresh_at = 0.0
         self._turn = asyncio.Lock()
         """For readings. Changes do not take it, as one that waits for a node would delay all others."""
         self._position = ALL_POOLS
@@ -97,28 +96,32 @@ class PoolCache:
     async def run(self) -> None:
         """Follows the daemon until cancelled."""
         self._event = None
-        self._jobs = WorkQueue(self._do, self._clock, self._log.failed, workers=2, longest_retry_s=RETRY_S)
+        read = paced(
+            self.refresh,
+            self._clock,
+            RESYNC_S,
+            pause_s=GATHER_S,
+            pause_factor=PAUSE_FACTOR,
+            pause_max_s=PAUSE_MAX_S,
+        )
+        jobs = {"events": self._await_event, "pools": read}
+        self._jobs = WorkQueue(
+            lambda job: jobs[job](), self._clock, self._log.failed, workers=2, longest_retry_s=RETRY_S
+        )
         self._jobs.add("events")
         await self._jobs.run()
 
-    async def _do(self, job: _Job) -> Result:
-        if job == "events":
-            before, self._event = self._event, None  # after a failure, another daemon may answer
-            try:
-                self._event = await self._daemon.last_event(before, EVENT_S)
-            except DaemonError:
-                if before is not None:
-                    self._notify(())
-                raise
-            if self._event != before:
-                self._refresh_soon()
-            return Result(GATHER_S)
-        began = self._clock.now()
-        if began < self._refresh_at:
-            return Result(self._refresh_at - began)
-        await self.refresh()
-        self._refresh_at = self._clock.now() + max(GATHER_S, IDLE_SHARE * min(self._clock.now() - began, 1))
-        return Result(RESYNC_S)
+    async def _await_event(self) -> Result:
+        before, self._event = self._event, None  # after a failure, another daemon may answer
+        try:
+            self._event = await self._daemon.last_event(before, EVENT_S)
+        except DaemonError:
+            if before is not None:
+                self._notify(())
+            raise
+        if self._event != before:
+            self._refresh_soon()
+        return Result(GATHER_S)
 
     def _refresh_soon(self) -> None:
         if self._jobs is not None:

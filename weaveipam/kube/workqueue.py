@@ -8,6 +8,7 @@ depend on the number of keys.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable
 from functools import partial
@@ -191,6 +192,33 @@ class WorkQueue(Generic[K]):
                 del self._waiting[topic]
             elif topic.in_turn:
                 self.add(next(iter(self._waiting[topic])))
+
+
+def paced(
+    work: Callable[[], Awaitable[Result | None]],
+    clock: Clock,
+    interval_s: float,
+    *,
+    pause_s: float = 0.0,
+    pause_factor: float = 0.0,
+    pause_max_s: float = math.inf,
+) -> Callable[[], Awaitable[Result]]:
+    """
+    Turns some work into the call of a queue that repeats it at an interval, or as its own `Result` says.
+
+    After a success the work pauses at least for `pause_s`, and for `pause_factor` times as long as it took.
+    """
+    paused_until = clock.now()
+
+    async def call() -> Result:
+        nonlocal paused_until
+        if (began := clock.now()) < paused_until:
+            return Result(paused_until - began)
+        result = await work()
+        paused_until = clock.now() + max(pause_s, min(pause_factor * (clock.now() - began), pause_max_s))
+        return result or Result(interval_s)
+
+    return call
 
 
 def _insert(keys: OrderedDict[K, int], key: K, number: int) -> None:

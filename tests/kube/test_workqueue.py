@@ -25,6 +25,7 @@ class Worked:
         self._calls: list[str] = []
         self.failures: list[str] = []
         self.added: list[str] = []
+        self.urgent: set[str] = set()
         self.clock = AdvancingClock()
         self.queue = WorkQueue(
             noted,
@@ -32,6 +33,7 @@ class Worked:
             lambda key, _: self.failures.append(key),
             workers=workers,
             added=self.added.append,
+            is_urgent=self.urgent.__contains__,
         )
 
     async def calls(self) -> str:
@@ -65,6 +67,19 @@ async def test_a_key_is_called_again_at_its_time() -> None:
         assert await worked.calls() == ""
         worked.clock.advance(600)
         assert await worked.calls() == "a"
+
+
+async def test_urgent_keys_come_first() -> None:
+    """A key that is due already moves forward, and still has only one call."""
+
+    async def reconcile(_key: str) -> Result:
+        return DONE
+
+    async with working(reconcile) as worked:
+        worked.queue.add_all("abc")
+        worked.urgent.update("cd")
+        worked.queue.add_all("dcad")
+        assert await worked.calls() == "dcab"
 
 
 async def test_the_earliest_time_counts() -> None:

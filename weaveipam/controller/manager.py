@@ -219,6 +219,7 @@ class Controller:
         workers: int = 1,
         longest_retry_s: float = LONGEST_RETRY_S,
         added: Callable[[K], object] = lambda _: None,
+        is_urgent: Callable[[K], bool] = lambda _: False,
     ) -> WorkQueue[K]:
         """A new work queue. The arguments are those of `WorkQueue`."""
 
@@ -239,6 +240,7 @@ class Controller:
             workers=workers,
             longest_retry_s=longest_retry_s,
             added=added,
+            is_urgent=is_urgent,
         )
         self.queues.append(queue)
         self.start(run())

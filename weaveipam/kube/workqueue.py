@@ -49,6 +49,31 @@ class RetryError(Exception):
     """`reconcile` raises it to be called again after a growing wait, with nothing in the log."""
 
 
+class _Line(Generic[K]):
+    """Keys in the order of their arrival, each once. Urgent ones come first."""
+
+    def __init__(self) -> None:
+        self._urgent: OrderedDict[K, None] = OrderedDict()
+        self._others: OrderedDict[K, None] = OrderedDict()
+        self._count = asyncio.Semaphore(0)
+
+    def put(self, key: K, *, is_urgent: bool) -> None:
+        """Adds a key. If it is there, it keeps its position unless it has become urgent."""
+        if key in self._urgent:
+            return
+        if key not in self._others:
+            self._count.release()
+        elif is_urgent:
+            del self._others[key]
+        (self._urgent if is_urgent else self._others)[key] = None
+
+    async def get(self) -> K:
+        """Waits for a key, and removes it."""
+        await self._count.acquire()
+        await asyncio.sleep(0)  # many calls in a row may need no I/O, and other tasks must run too
+        return (self._urgent or self._others).popitem(last=False)[0]
+
+
 class WorkQueue(Generic[K]):
     """
     The keys of one controller: those that are due, and those that wait for a time or a topic.
@@ -61,6 +86,7 @@ class WorkQueue(Generic[K]):
         workers: How many keys are reconciled at the same time.
         longest_retry_s: Limits the growing wait.
         added: Gets each key as it is added, also by a timer or a topic. It can rank keys before any call.
+        is_urgent: Is asked for each key as it is added. Urgent keys come before all others that are due.
     """
 
     def __init__(
@@ -72,6 +98,7 @@ class WorkQueue(Generic[K]):
         workers: int = 1,
         longest_retry_s: float = LONGEST_RETRY_S,
         added: Callable[[K], object] = lambda _: None,
+        is_urgent: Callable[[K], bool] = lambda _: False,
     ) -> None:
         self._reconcile = reconcile
         self._clock = clock
@@ -79,7 +106,8 @@ class WorkQueue(Generic[K]):
         self._workers = workers
         self._longest_retry_s = longest_retry_s
         self._added = added
-        self._ready: asyncio.Queue[K] = asyncio.Queue()
+        self._is_urgent = is_urgent
+        self._ready: _Line[K] = _Line()
         self._due: set[K] = set()
         """Keys whose next call has not begun. Those that are not in a call are in `_ready`."""
         self._busy: dict[K, set[Topic]] = {}
@@ -105,10 +133,9 @@ class WorkQueue(Generic[K]):
         """Has a key reconciled soon. If it is in a call, another call follows."""
         self._added(key)
         self._cancel_timer(key)
-        if key not in self._due:
-            self._due.add(key)
-            if key not in self._busy:
-                self._ready.put_nowait(key)
+        self._due.add(key)
+        if key not in self._busy:
+            self._ready.put(key, is_urgent=self._is_urgent(key))
 
     def add_all(self, keys: Iterable[K]) -> None:
         """Adds several keys, in this order."""
@@ -150,13 +177,12 @@ class WorkQueue(Generic[K]):
     async def _work(self) -> None:
         while True:
             key = await self._ready.get()
-            await asyncio.sleep(0)  # many calls in a row may need no I/O, and other tasks must run too
             self._due.discard(key)
             self._busy[key], number = set(), next(self._numbers)
             result = await self._call(key)
             woken = self._busy.pop(key)
             if key in self._due:
-                self._ready.put_nowait(key)
+                self._ready.put(key, is_urgent=self._is_urgent(key))
             elif result.after_s is not None:
                 self.add_after(key, result.after_s)
             topics = self._topics.get(key, ()) if result.wait_for is None else result.wait_for

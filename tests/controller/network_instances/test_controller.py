@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, aclosing, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +16,12 @@ from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.installation import apply, install_controller
+from support.daemon_clients import Counting
 from support.manager import ManagerRun, managing, until
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.client import asynchronous
-from weaveipam.controller.network_instances.controller import register
+from weaveipam.controller.manager import Manager
+from weaveipam.controller.network_instances.controller import AT_ONCE, register
 from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
@@ -42,6 +44,8 @@ class Plans:
     other: Daemon
     """It joins the first daemon when it is started."""
     run: ManagerRun
+    asked: Counting
+    """The client of the controller's planner."""
 
     def __init__(self, client: Client, own: Client, daemon: Daemon) -> None:
         self.client = client
@@ -52,7 +56,13 @@ class Plans:
 
     async def start(self, *, beside: Daemon | None = None, is_private: bool = False) -> None:
         """Starts a controller that leads."""
-        socket, add = (beside or self.daemon).socket, partial(register, is_private=is_private)
+        socket = (beside or self.daemon).socket
+        self.asked = await self._running.enter_async_context(aclosing(Counting(str(socket))))
+
+        def add(manager: Manager) -> None:
+            manager.daemon = self.asked
+            register(manager, is_private=is_private)
+
         self.run = await self._running.enter_async_context(managing(self._own, add, socket, self.reports))
         await until(lambda: self.run.manager.controllers)
 
@@ -297,6 +307,23 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
     await plans.until(CLAIMS, "another", lambda _: len(plans.addresses()) == len(kept) + 2)
     assert plans.addresses().items() >= kept.items()
     assert set(plans.addresses().values()) == {f"10.0.1.{number}" for number in (2, 3, 4, 5)}
+
+
+async def test_a_new_leader_serves_new_claims_first(plans: Plans) -> None:
+    """It begins with their instance, although its name is the last. It builds the others again too."""
+    names = [f"vpc-{number}" for number in range(AT_ONCE + 1)]
+    await plans.add(*(instance(name, "10.0.0.0/8") for name in names))
+    for name in names:
+        await plans.until(INSTANCES, name, lambda item: condition_of(item, "Ready"))
+    await plans.stop()
+    await plans.add(claim(names[-1], "new", kind="loopback"))
+    await plans.start(is_private=True)
+    await plans.has("new", "10.0.0.0/32")
+
+    deleted = [request for request in plans.asked.requests if request.startswith("DELETE /v1/networks")]
+    assert len(names) == len(deleted)
+    begun = re.findall(r"network=default\.(vpc-\d)", " ".join(plans.asked.requests))
+    assert names[-1] in [*dict.fromkeys(begun)][:AT_ONCE]
 
 
 async def test_node_of_the_leader_is_lost(plans: Plans) -> None:

@@ -8,7 +8,7 @@ agenda of its instance, whose objects are served one after the other.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable
+from collections.abc import Collection, Hashable
 from functools import partial
 
 from weaveipam.controller.manager import Controller, Manager
@@ -54,7 +54,7 @@ def register(manager: Manager, *, is_private: bool = False) -> None:
     Adds the controller, which runs while the definitions of all three kinds are installed.
 
     `is_private`: only this controller uses the daemon. Then the daemon has missed what other leaders did, so
-    its instances are deleted first, and built again from the objects.
+    each of its instances is deleted, and built again from the objects.
     """
 
     async def are_installed() -> bool:
@@ -63,23 +63,21 @@ def register(manager: Manager, *, is_private: bool = False) -> None:
 
     async def setup(controller: Controller, _are_installed: bool) -> None:
         planner = Planner(manager.daemon)
-        if is_private:
-            await controller.insist(partial(_delete_all, planner))
-        InstanceController(controller, planner)
+        outdated = await controller.insist(partial(_outdated, planner)) if is_private else []
+        InstanceController(controller, planner, outdated)
 
     manager.add_while("plans", are_installed, setup)
 
 
-async def _delete_all(planner: Planner) -> None:
+async def _outdated(planner: Planner) -> list[InstanceName]:
     # A daemon with peers has missed nothing, and has other clients.
-    for name in () if await planner.has_peers() else await planner.instances():
-        await planner.delete_instance(name)
+    return [] if await planner.has_peers() else await planner.instances()
 
 
 class InstanceController:
-    """Keeps the daemons equal to the objects, until the run of the controller ends."""
+    """Keeps the daemons equal to the objects. It deletes each `outdated` instance before it serves that."""
 
-    def __init__(self, controller: Controller, planner: Planner) -> None:
+    def __init__(self, controller: Controller, planner: Planner, outdated: Collection[InstanceName]) -> None:
         self._planner = planner
         self._log = controller.manager.log
         self._clock = controller.manager.clock
@@ -90,10 +88,14 @@ class InstanceController:
         """The claim that each object may have. It is still known if somebody removes the finalizer."""
         self._moving: set[ObjectRef] = set()
         """Objects that keep their claim in one instance, because the instance that they name refuses them."""
+        self._outdated = set(outdated)
+        self._urgent: set[Key] = set()
+        """Instances with an object that waits for its answer. A new leader serves these first."""
         self._informers = {kind: controller.informer(Source(kind)) for kind in KINDS}
         self._writers = {kind: ObjectWriter(controller.manager, self._informers[kind]) for kind in KINDS}
-        self._queue = controller.queue(self._reconcile, workers=AT_ONCE)
-        controller.watch(self._informers[INSTANCES], self._queue.add)
+        self._queue = controller.queue(self._reconcile, workers=AT_ONCE, is_urgent=self._urgent.__contains__)
+        self._queue.add_all(outdated)
+        controller.watch(self._informers[INSTANCES], self._note_instance)
         for kind in (PREFIXES, CLAIMS):
             controller.watch(self._informers[kind], partial(self._enter, kind))
         check_soon = controller.every(RESYNC_S, self._check_revision, pause_s=CHECK_PAUSE_S)
@@ -134,11 +136,22 @@ class InstanceController:
         if item and may_hold and (claim_id := objects.noted_id(item) or objects.wanted_id(item)):
             self._claim_ids.setdefault(ref, claim_id)
         self._agendas[self._instance_of(ref)].enter(ref, self._clock.now())
-        self._queue.add(self._instance_of(ref))
+        self._enqueue(self._instance_of(ref), item)
+
+    def _note_instance(self, key: Key) -> None:
+        self._enqueue(key, self._informers[INSTANCES].objects.get(key))
+
+    def _enqueue(self, instance: Key, changed: Object | None) -> None:
+        if changed is not None and objects.is_unanswered(changed):
+            self._urgent.add(instance)
+        self._queue.add(instance)
 
     async def _reconcile(self, key: Key) -> Result:
         name = InstanceName(*key)
         agenda = self._agendas[name]
+        if name in self._outdated:
+            await self._planner.delete_instance(name)
+            self._outdated.discard(name)
         await self._sync_instance(name, agenda)
         while agenda.due:
             takes_space = any(takes_free_space(valid_claim_of(self._item(ref))) for ref in agenda.due)
@@ -146,6 +159,7 @@ class InstanceController:
                 return Result(pause_s)
             await self._serve_due(name, agenda)
             await self._sync_instance(name, agenda)
+        self._urgent.discard(key)
         if agenda.is_empty and key not in self._informers[INSTANCES].objects:
             del self._agendas[name]
         elif agenda.failed:
@@ -268,7 +282,9 @@ class InstanceController:
         """Raises the refusal of the new instance, if the object has something to lose in the old one."""
         if await still_held(self._planner, claim_id) is not None:
             self._moving.add(ref)
-            await self._planner.check(claim_of(item))
+            if (claim := claim_of(item)).instance in self._outdated:
+                raise RetryError
+            await self._planner.check(claim)
             self._moving.discard(ref)
 
     async def _claim(self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, full: Full) -> None:

@@ -52,6 +52,11 @@ def shown_prefix(item: Object) -> str:
     return str((item.get("status") or {}).get("prefix", ""))
 
 
+def is_unanswered(item: Object) -> bool:
+    """Whether an object is new, changed or deleted, and no controller has answered that yet."""
+    return bool(condition_of(item, "Ready").get("observedGeneration") != item["metadata"]["generation"])
+
+
 def is_refused(item: Object) -> bool:
     """Whether the daemons have refused what an object asks for now."""
     ready = condition_of(item, "Ready")

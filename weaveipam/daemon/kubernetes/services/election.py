@@ -6,7 +6,6 @@ Daemons with the same input choose the same node, so they need no messages about
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
@@ -14,12 +13,14 @@ from typing import Literal, NamedTuple
 
 from weaveipam.core.protocol.abilities import Abilities, Address, Network
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule
+from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
 from weaveipam.kube.service_status import Announced, Announcers
 
 _TAKE_OUT = "Take it out of the pool, and give the Service another address"
 _PROXY = "If that host is a router with proxy ARP, set routes.probe = false instead"
 _parsed = lru_cache(maxsize=1 << 14)(ip_address)
 """For the addresses of nodes, which each election reads."""
+_first = Rendezvous().first
 
 
 class AnnouncedService(NamedTuple):
@@ -328,9 +329,3 @@ def _required(services: Sequence[AnnouncedService]) -> frozenset[str] | None:
             nodes = frozenset(service.endpoints)
             required = nodes if required is None else required & nodes or required
     return required
-
-
-@lru_cache(maxsize=1 << 12)  # most addresses keep their candidates when something changes
-def _first(address: str, nodes: frozenset[str]) -> str:
-    """Rendezvous hashing: an address moves only if its node goes, or a better one comes."""
-    return min(nodes, key=lambda node: hashlib.sha256(f"{node} {address}".encode()).digest())

@@ -80,6 +80,12 @@ class Abilities(NamedTuple):
     """The CRC-32 of each selector for announcers that the node matches."""
     is_ready: bool = True
     """Whether the daemon's pod is ready, and is not being deleted."""
+    is_holding: bool = False
+    """Whether the node has local addresses, and keeps them although its pod may not be ready."""
+    silent: tuple[Address, ...] = ()
+    """Addresses of other nodes that have stopped answering the probes of this one."""
+    silences: int = 0
+    """How often that has happened. So nodes also learn of a silence that ended before gossip told them."""
 
 
 def document_of(abilities: Abilities) -> dict[str, Any]:
@@ -87,6 +93,7 @@ def document_of(abilities: Abilities) -> dict[str, Any]:
     document = abilities._asdict() | {
         "links": [[link.name, list(map(str, link.addresses)), *link[2:]] for link in abilities.links],
         "gateways": list(map(str, abilities.gateways)),
+        "silent": list(map(str, abilities.silent)),
         "conflicts": {
             str(address): [conflict.hardware, list(map(str, conflict.addresses))]
             for address, conflict in abilities.conflicts.items()
@@ -106,7 +113,7 @@ def abilities_of(document: Any) -> Abilities:
     """
     try:
         values = Abilities._field_defaults | document
-        switches = ("ignores_label", "needs_endpoints", "is_running", "is_excluded", "is_ready")
+        switches = ("ignores_label", "needs_endpoints", "is_running", "is_excluded", "is_ready", "is_holding")
         return Abilities(
             links=tuple(_link(*entry[: len(Link._fields)]) for entry in values["links"]),
             gateways=tuple(map(_address, values["gateways"])),
@@ -116,6 +123,8 @@ def abilities_of(document: Any) -> Abilities:
             },
             failures={_address(address): _typed(str, why) for address, why in values["failures"].items()},
             selectors=tuple(_typed(int, number) for number in values["selectors"]),
+            silent=tuple(map(_address, values["silent"])),
+            silences=_typed(int, values["silences"]),
             **{key: _typed(bool, values[key]) for key in switches},
         )
     except (TypeError, LookupError, AttributeError) as error:

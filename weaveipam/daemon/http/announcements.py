@@ -46,11 +46,12 @@ def encoded_answer(
     members: str = "",
     why: str = "",
     in_use: Mapping[str, str] | None = None,
+    watched: Sequence[Mapping[str, object]] = (),
 ) -> EncodedAnswer:
     """The answer with these fields. `addresses` is None if they are not known."""
     known = addresses is not None
     document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
-    text = json.dumps({**document, "in_use": in_use or {}})
+    text = json.dumps({**document, "in_use": in_use or {}, "watched": watched})
     outages = None if addresses is None else sum(map(is_outage, addresses))
     return EncodedAnswer(*versioned(text), outages)
 

@@ -22,8 +22,8 @@ from weaveipam.routing.services.interfaces import IPVS_DEVICE, Interfaces
 from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
-LOCAL_S = 10
-"""Lifetime of a local address. Another node takes over if the daemon is gone, so it is short."""
+LOCAL_S = 60
+"""Lifetime of a local address. It outlasts an upgrade. The next node waits until it has ended."""
 REMOTE_S = 60
 """Lifetime of a remote address. It outlasts a restart, so that routers notice nothing."""
 RENEWED_BELOW = 0.75
@@ -107,6 +107,7 @@ class AddressHolder:
             {address: why for address, (_, why) in self._failures.items()},
             self._config.ignore_exclude_label,
             self._config.remote_needs_endpoints,
+            is_holding=any(held.device != self._dummy for held in self._present.held),
         )
 
     def remote_prefixes(self) -> frozenset[Prefix]:

@@ -8,9 +8,11 @@ clients would notice in each failover. A host on the segment answers within mill
 
 from __future__ import annotations
 
+import errno
 import math
 import socket
 import struct
+from array import array
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -29,6 +31,7 @@ from weaveipam.routing.services.gratuitous_arp import (
     HOPS,
     IP,
     NEIGHBOUR_ADVERTISEMENT,
+    REPLY,
     REQUEST,
 )
 
@@ -42,7 +45,10 @@ _IPV6, _SOLICITATION, _ICMP6_FILTER = 0x86DD, 135, 1
 _SOLICITED = IPv6Address("ff02::1:ff00:0").packed[:13]
 """RFC 4291, section 2.7.1. The last three bytes are those of the address."""
 _TARGET, _OPTIONS = slice(8, 24), 24
-_HARDWARE_OPTION = bytes((2, 1))
+_SOURCE_OPTION, _HARDWARE_OPTION = bytes((1, 1)), bytes((2, 1))
+_ATTACH_FILTER = 26
+_ONLY_REPLIES = ((0x28, 0, 0, 6), (0x15, 0, 1, REPLY), (0x06, 0, 0, ARP_PACKET.size), (0x06, 0, 0, 0))
+"""Classic BPF: load the operation of an ARP packet, compare it, and accept or drop the packet."""
 _NEIGHBOUR_BYTES, _NEIGHBOUR_ADDRESS, _NEIGHBOUR_HARDWARE = 12, 1, 2
 
 
@@ -61,7 +67,7 @@ class Probes:
     def __init__(self, netlink: Netlink) -> None:
         self._netlink = netlink
         self._probes: dict[Address, _Probe] = {}
-        self._sockets: dict[tuple[int, int], _Sockets] = {}
+        self._sockets: dict[tuple[int, int], ProbeSockets] = {}
         """By device and family. They are open only during a round, as they get all ARP of the segment."""
         self.free: set[Address] = set()
         """Addresses whose last round had no answer."""
@@ -98,7 +104,7 @@ class Probes:
             if now >= probe.due_at and probe.sent < PROBES:
                 key = (probe.device, address.version)
                 if key not in self._sockets:
-                    self._sockets[key] = _Sockets(*key)
+                    self._sockets[key] = ProbeSockets(*key)
                 self._sockets[key].ask(address)
                 probe.sent, probe.due_at = probe.sent + 1, now + GAP_S
                 answers.update(self._sockets[key].answers())  # before a thousand of them fill the buffer
@@ -115,7 +121,7 @@ class Probes:
                     (other for other in neighbours.get(hardware, ()) if other != address), key=str
                 )
                 self.conflicts[address] = AddressConflict(hardware, tuple(others))
-                pause_s = min(max(AGAIN_S[0], (now - probe.began_at) / 20), AGAIN_S[1])
+                pause_s = min(max(AGAIN_S[0], (now - probe.began_at) / 100), AGAIN_S[1])
                 probe.sent, probe.due_at = 0, now + pause_s
             elif probe.sent == PROBES and now >= probe.due_at:
                 self.conflicts.pop(address, None)
@@ -123,10 +129,11 @@ class Probes:
                 probe.sent, probe.due_at = 0, math.inf
 
 
-class _Sockets:
+class ProbeSockets:
     """Sends the probes of one family on one device, and receives the answers."""
 
-    def __init__(self, device: int, version: int) -> None:
+    def __init__(self, device: int, version: int, *, only_replies: bool = False) -> None:
+        """`only_replies`: the kernel drops the ARP requests of the segment, which could fill the buffer."""
         self._device = device
         self._name = socket.if_indextoname(device)
         self._is_arp = version == IPv4Address(0).version
@@ -134,6 +141,10 @@ class _Sockets:
             self._link = self._listener = stack.enter_context(
                 socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0)
             )
+            if only_replies and self._is_arp:
+                program = array("B", b"".join(struct.pack("HBBI", *step) for step in _ONLY_REPLIES))
+                where = struct.pack("HP", len(_ONLY_REPLIES), program.buffer_info()[0])
+                self._link.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, where)
             self._link.bind((self._name, ARP if self._is_arp else 0))
             self._hardware: bytes = self._link.getsockname()[4]
             if not self._is_arp:
@@ -148,16 +159,33 @@ class _Sockets:
             self.close = stack.pop_all().close
 
     def ask(self, address: Address) -> None:
-        """Sends one probe."""
+        """Sends one probe to all hosts."""
         if self._is_arp:
-            sender = (self._hardware, bytes(4))
-            packet = ARP_PACKET.pack(ETHERNET, IP, 6, 4, REQUEST, *sender, bytes(6), address.packed)
-            protocol, receiver = ARP, BROADCAST
+            self._send(self._arp_probe(address), BROADCAST)
         else:
             group = _SOLICITED + address.packed[13:]
-            packet, protocol, receiver = _solicitation(address.packed, group), _IPV6, b"\x33\x33" + group[12:]
-        with suppress(BlockingIOError):  # it counts as lost
-            self._link.sendto(packet, (self._name, protocol, 0, 0, receiver))
+            self._send(_solicitation(bytes(16), group, address.packed), b"\x33\x33" + group[12:])
+
+    def ask_host(self, address: Address, hardware: str, source: Address) -> None:
+        """Sends one probe to one host. IPv6 needs a `source`, or that host would answer to all."""
+        if self._is_arp:
+            packet = self._arp_probe(address)
+        else:
+            body = address.packed + _SOURCE_OPTION + self._hardware
+            packet = _solicitation(source.packed, address.packed, body)
+        self._send(packet, bytes.fromhex(hardware.replace(":", "")))
+
+    def _arp_probe(self, address: Address) -> bytes:
+        return ARP_PACKET.pack(
+            ETHERNET, IP, 6, 4, REQUEST, self._hardware, bytes(4), bytes(6), address.packed
+        )
+
+    def _send(self, packet: bytes, receiver: bytes) -> None:
+        try:
+            self._link.sendto(packet, (self._name, ARP if self._is_arp else _IPV6, 0, 0, receiver))
+        except OSError as error:
+            if error.errno not in {errno.EAGAIN, errno.ENOBUFS}:  # with a full queue, it counts as lost
+                raise
 
     def answers(self) -> Iterator[tuple[tuple[int, Address], str]]:
         """The device and address that each received packet claims, and the sender's hardware address."""
@@ -171,10 +199,10 @@ class _Sockets:
                     yield (self._device, IPv6Address(packet[_TARGET])), _hardware_in(packet[_OPTIONS:])
 
 
-def _solicitation(target: bytes, group: bytes) -> bytes:
+def _solicitation(source: bytes, receiver: bytes, body: bytes) -> bytes:
     """A whole IPv6 packet, because the kernel sends none from the unspecified address."""
-    rest = bytes(4) + target
-    length, ends = 4 + len(rest), bytes(16) + group
+    rest = bytes(4) + body
+    length, ends = 4 + len(rest), source + receiver
     summed = ends + struct.pack("!IIBx", length, socket.IPPROTO_ICMPV6, _SOLICITATION) + rest
     checksum = -int.from_bytes(summed, "big") % 0xFFFF  # as the sum of 16-bit words in ones' complement
     header = struct.pack("!IHBB", 6 << 28, length, socket.IPPROTO_ICMPV6, HOPS) + ends

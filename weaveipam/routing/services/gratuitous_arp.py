@@ -14,11 +14,11 @@ from weaveipam.routing.model import Address
 from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
-SEND_AT_S = (0.0, 0.5, 1.5, 3.0)
-"""Seconds after the start at which the packets are sent. A single one may be lost."""
+SEND_AT_S = (0.0, 0.5, 1.5, 3.0, 11.0)
+"""Seconds after the start at which they are sent. One may be lost. Addresses of 94d593c8 last 10 seconds."""
 
 ETHERNET, IP, ARP = 1, 0x0800, 0x0806
-REQUEST, _REPLY = 1, 2
+REQUEST, REPLY = 1, 2
 BROADCAST = b"\xff" * 6
 ARP_PACKET = struct.Struct("!HHBBH6s4s6s4s")
 """RFC 826: kinds and lengths of addresses, operation, the sender's addresses, and the target's."""
@@ -95,7 +95,7 @@ def _arp_packets(address: IPv4Address, hardware: bytes) -> list[bytes]:
     """The request of RFC 5227, section 2.3, and a reply, because some devices accept only that."""
     return [
         ARP_PACKET.pack(ETHERNET, IP, 6, 4, operation, hardware, address.packed, target, address.packed)
-        for operation, target in ((REQUEST, bytes(6)), (_REPLY, hardware))
+        for operation, target in ((REQUEST, bytes(6)), (REPLY, hardware))
     ]
 
 

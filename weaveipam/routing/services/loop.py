@@ -1,8 +1,8 @@
 """
 The loop that announces the addresses of Services, as the daemon says in answer to this host's report.
 
-It renews addresses only after an answer of the daemon. Without its daemon, a node counts as lost and others
-take its addresses, so they must end here.
+It renews addresses only after an answer of the daemon. Without its daemon, a node does not learn of changes,
+so its addresses must end. Then other nodes take them.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from weaveipam.routing.kernel_events import LinkEvents
 from weaveipam.routing.model import Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder, Choice
+from weaveipam.routing.services.node_probe import NodeProbes, Target
 from weaveipam.system.log import PlainLog
 
 WAIT_S = 2.0
@@ -56,12 +57,16 @@ class Announcer:
         self._log = log
         self._wake = wake
         self._rule = rule
-        self._answer: Any = {"version": None, "members": "", "addresses": []}
+        self._answer: Any = {"version": None, "members": "", "addresses": [], "watched": []}
         self._choices: list[Choice] = []
         self._due_at = 0.0
         self._bell, self._wires = socket.socketpair()
-        """The second is written to when the daemon's answer has changed."""
+        """The second is written to when the daemon's answer or the silent nodes have changed."""
         self._wires.setblocking(False)
+        self._nodes = NodeProbes(log)
+        self._watched: tuple[dict[Target, bool], frozenset[int]] = {}, frozenset()
+        """The arguments for `NodeProbes.keep`."""
+        self._watched_anew = threading.Event()
         self.exported: frozenset[Prefix] = frozenset()
         """The networks of this node's remote addresses, if there is an `export_table`."""
         self.ports: ServicePorts | None = None
@@ -81,6 +86,7 @@ class Announcer:
         arguments = (holder, LinkEvents())
         threading.Thread(target=self._keep_on, args=arguments, name="announcer", daemon=True).start()
         threading.Thread(target=self._listen, name="announcements", daemon=True).start()
+        threading.Thread(target=self._watch, name="node probes", daemon=True).start()
 
     def _listen(self) -> None:
         """Waits for other answers of the daemon, so that the loop can wait for the kernel too."""
@@ -92,8 +98,33 @@ class Announcer:
                 version = None
                 time.sleep(_PAUSE_S)
             else:
-                with suppress(BlockingIOError):  # the loop has enough to read
-                    self._wires.send(b"!")
+                self._ring()
+
+    def _ring(self) -> None:
+        with suppress(BlockingIOError):  # the loop has enough to read
+            self._wires.send(b"!")
+
+    def _watch(self) -> None:
+        """Probes other nodes. A turn of the loop reads all addresses, which is too much for each probe."""
+        while True:
+            self._watched_anew.clear()
+            silent = self._nodes.silent
+            due_at = self._nodes.keep(*self._watched, time.monotonic())
+            if silent != self._nodes.silent:
+                self._ring()
+            self._watched_anew.wait(None if due_at == math.inf else due_at - time.monotonic())
+
+    def _note_watched(self, holder: AddressHolder) -> None:
+        """Tells `_watch` of the nodes in the last answer, and of this host's links."""
+        up = {link.name: index for index, link in holder.interfaces.links.items() if link.state != "down"}
+        targets = {
+            _target(entry, up[entry["device"]]): entry["is_needed"]
+            for entry in self._answer["watched"]
+            if entry["device"] in up
+        }
+        if (watched := (targets, frozenset(up.values()))) != self._watched:
+            self._watched = watched
+            self._watched_anew.set()
 
     def _keep_on(self, holder: AddressHolder, changes: LinkEvents) -> None:
         while True:
@@ -138,6 +169,7 @@ class Announcer:
         if answer["members"] != self._answer["members"]:
             holder.repeat_arp(time.monotonic())
         self._answer = answer
+        self._note_watched(holder)
         self._due_at = self._keep(holder) if answer["known"] else math.inf
 
     def _keep(self, holder: AddressHolder) -> float:
@@ -167,7 +199,12 @@ class Announcer:
         if self._config.export_table is not None and self.exported != holder.remote_prefixes():
             self.exported = holder.remote_prefixes()
             self._wake()
-        return report
+        return report._replace(silent=self._nodes.silent, silences=self._nodes.silences)
+
+
+def _target(entry: Any, device: int) -> Target:
+    address, source = ip_address(entry["address"]), ip_address(entry["source"])
+    return Target(entry["node"], address, entry["hardware"], device, source)
 
 
 def _port(text: str) -> Port:

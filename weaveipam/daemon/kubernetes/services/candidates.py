@@ -11,6 +11,7 @@ from zlib import crc32
 from weaveipam.core.protocol.abilities import Abilities, Address, Link, Network
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool
+from weaveipam.daemon.kubernetes.services.watchers import is_silent
 from weaveipam.kube.service_status import Announcers
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
@@ -106,8 +107,12 @@ class Segment(NamedTuple):
     devices: Mapping[str, str]
     """The interface of each. Empty texts for remote addresses."""
     nodes: frozenset[str]
+    answering: frozenset[str]
+    """Those whose link is not silent."""
     steady: frozenset[str]
-    """Those whose pod is ready, and whose link was not down a moment ago."""
+    """Those of them whose pod is ready, and whose link was not down a moment ago."""
+    allowed: frozenset[str]
+    """All that could announce if their processes ran."""
     why_none: str
     """If there are none: the first condition that no node meets, and what helps."""
 
@@ -121,6 +126,7 @@ class Candidates:
         live: Names of the members that are alive.
         ready: Names of the nodes whose weaveipam pod is ready.
         hosts: The address that each member advertises.
+        silent: Addresses of nodes that do not answer their watchers.
     """
 
     def __init__(
@@ -129,7 +135,9 @@ class Candidates:
         live: Collection[str],
         ready: Collection[str],
         hosts: Mapping[str, Address],
+        silent: Collection[Address],
     ) -> None:
+        self._silent = silent
         self._profiles = profiles
         self._live = live
         self._ready = ready
@@ -212,9 +220,11 @@ class Candidates:
             (running, f"weaveipam routes does not run on {_some(live)}. Start it"),
             (up, f"the link is down: {_some([f'{places[name].name} of {name}' for name in running])}"),
         )
-        steady = (name for name in up if name in self._ready and places[name].state == "up")
+        answering = frozenset(name for name in up if not is_silent(places[name], self._silent))
+        allowed = frozenset(name for name in included if places[name].state != "down")
+        steady = (name for name in answering if name in self._ready and places[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
-        return Segment(up, frozenset(up), frozenset(steady), why_none)
+        return Segment(up, frozenset(up), answering, frozenset(steady), allowed, why_none)
 
 
 def _some(texts: Sequence[str], most: int = 3) -> str:

@@ -7,13 +7,14 @@ Daemons with the same input choose the same node, so they need no messages about
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Literal, NamedTuple
 
 from weaveipam.core.protocol.abilities import Abilities, Address, Network
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule, Segment
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
+from weaveipam.daemon.kubernetes.services.watchers import Circles, WatchedLink, is_silent, silent_addresses
 from weaveipam.kube.service_status import Announced, Announcers
 
 _TAKE_OUT = "Take it out of the pool, and give the Service another address"
@@ -99,7 +100,12 @@ class NodeElection:
         self._rules = rules
         self._is_mixed = cluster.is_mixed
         ready = {name for name, node in profiles.items() if node.is_ready}
-        self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts)
+        self._live = cluster.live
+        # A node does not give way for its own silence: the link of the watcher may be the broken one.
+        own = {own.ip for link in profiles.get(me, Abilities()).links for own in link.addresses}
+        silent = silent_addresses(profiles, cluster.live) - own
+        self._candidates = Candidates(profiles, cluster.live, ready, cluster.hosts, silent)
+        self._absent = _absent(cluster, silent)
         self._earlier = _EarlierRelease(me, cluster)
         self._owners = _owners(me, cluster)
         gateways = [*cluster.gateways, *(gateway for node in profiles.values() for gateway in node.gateways)]
@@ -125,6 +131,21 @@ class NodeElection:
             for address, role in self._roles.items()
             if address not in self._owners and not address.is_link_local
         }
+
+    def disturbances(self) -> list[object]:
+        """Changes, as JSON, whenever two nodes may have had one address."""
+        counts = sorted((name, node.silences) for name, node in self._profiles.items() if node.silences)
+        silent = sorted(map(str, silent_addresses(self._profiles, self._live)))
+        return [sorted(self._live), sorted({*self._absent.values()}), silent, counts]
+
+    def watched(self, choices: Iterable[NodeChoice]) -> list[WatchedLink]:
+        """The links of other nodes that this one asks, after these choices."""
+        announcing = {(choice.node, choice.device) for choice in choices if choice.node}
+        return self._circles.watched(announcing) if announcing else []
+
+    @cached_property
+    def _circles(self) -> Circles:
+        return Circles(self._me, self._profiles, self._live)
 
     def choices(self, services: Iterable[AnnouncedService]) -> list[NodeChoice]:
         """One choice for each address, in the order of the Services' names."""
@@ -164,17 +185,26 @@ class NodeElection:
         address = ip_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
-        nodes = segment.nodes.difference(failures) if failures else segment.nodes
-        steady = segment.steady.difference(failures) if failures else segment.steady
-        node = _best(choice.address, services, _required(services), (steady, nodes))
+        ranks = (segment.steady, segment.answering, segment.nodes)
+        able = (nodes.difference(failures) if failures else nodes for nodes in ranks)
+        node = _best(choice.address, services, _required(services), able)
         if node is None:
             return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
         choice = choice._replace(chosen=node, device=segment.devices[node])
-        if conflict := self._profiles[node].conflicts.get(address):
+        conflict = self._profiles[node].conflicts.get(address)
+        if conflict and (holder := self._absent.get(conflict.hardware)):
+            if _stays(choice.address, services, segment, holder, node):
+                why = f"it still answers, so {node} waits with taking over"
+                return choice._replace(node=holder, announced=True, why=why)
+        elif conflict and conflict.hardware not in self._hardware:
             host = f"the host {conflict.hardware}" if conflict.hardware else "another host"
             why = f"{host} answers for it on {choice.device} of {node}. {_TAKE_OUT}. {_PROXY}"
             return choice._replace(why=why, reason="AddressInUse")
         return choice._replace(node=node, here=node == self._me, announced=True, why=_why(node, services))
+
+    @cached_property
+    def _hardware(self) -> frozenset[str]:
+        return _hardware_of(self._profiles.values())
 
     def _remote(self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]) -> NodeChoice:
         segment = self._candidates.remote(rule)
@@ -262,11 +292,42 @@ def _owners(me: str, cluster: ClusterView) -> dict[Address, str]:
     }
 
 
+def _absent(cluster: ClusterView, silent: Collection[Address]) -> dict[str, str]:
+    """The nodes that are not chosen now, but whose kernels may still serve addresses; by hardware address."""
+    return {
+        link.hardware: name
+        for name, node in cluster.profiles.items()
+        if name not in cluster.live
+        or not node.is_running
+        or (node.is_holding and not node.is_ready)
+        or any(is_silent(link, silent) for link in node.links)
+        for link in node.links
+        if link.hardware
+    }
+
+
+def _stays(
+    address: str, services: Sequence[AnnouncedService], segment: Segment, holder: str, node: str
+) -> bool:
+    """Whether an absent node would get its address back from the chosen `node` when it returns."""
+    both = frozenset({holder, node})
+    return holder in segment.allowed and holder == _best(address, services, _required(services), [both])
+
+
+def _hardware_of(nodes: Iterable[Abilities]) -> frozenset[str]:
+    return frozenset(link.hardware for node in nodes for link in node.links) - {""}
+
+
 def without_own_conflicts(node: Abilities, cluster: ClusterView) -> Abilities:
-    """The abilities of a node without conflicts with other nodes, which keep an address while it moves."""
+    """
+    The abilities of a node without conflicts with other nodes, which keep an address while it moves.
+
+    Those with absent nodes stay, so that all daemons know where the address is.
+    """
     if not node.conflicts:
         return node
-    hardware = {link.hardware for other in (node, *cluster.profiles.values()) for link in other.links} - {""}
+    absent = _absent(cluster, silent_addresses(cluster.profiles, cluster.live).union(node.silent))
+    hardware = _hardware_of([node, *cluster.profiles.values()])
     addresses = {
         _parsed(text)
         for name, other in cluster.nodes.items()
@@ -276,7 +337,8 @@ def without_own_conflicts(node: Abilities, cluster: ClusterView) -> Abilities:
     foreign = {
         address: conflict
         for address, conflict in node.conflicts.items()
-        if conflict.hardware not in hardware and addresses.isdisjoint(conflict.addresses)
+        if conflict.hardware in absent
+        or (conflict.hardware not in hardware and addresses.isdisjoint(conflict.addresses))
     }
     return node._replace(conflicts=foreign)
 

@@ -45,7 +45,7 @@ from weaveipam.daemon.kubernetes.services.election import (
 from weaveipam.kube.client import Client
 
 LOOK_S = 0.2
-"""Least seconds between two reads of the members. There are none without Services."""
+"""Seconds between two reads of the members, unless a new report comes. There are none without Services."""
 LOOK_S_PER_MEMBER = 0.0005
 SUSPECT_S = 2.0
 """Seconds after which a suspect loses its addresses. A member that runs refutes much sooner."""
@@ -56,7 +56,9 @@ PROFILE_S_PER_MEMBER = 0.004
 STARTING_S = 3.0
 """Seconds after its start until a daemon publishes that `weaveipam routes` has not reported."""
 ABSENT_S = 7.0
-"""The same after the last report. The process reports every 2 seconds; its addresses end soon after this."""
+"""The same after the last report. The process reports every 2 seconds."""
+UNREADY_S = 60.0
+"""Seconds for which a node keeps its addresses while its pod is not ready, as in an upgrade."""
 AGAIN_S = 10.0
 """Seconds until the Services are read again after a bug."""
 STORE_S = 5.0
@@ -109,6 +111,7 @@ class ElectionLoop:
         self._reported = reported
         self._is_ready = is_ready
         self._due = asyncio.Event()
+        self._reported_anew = asyncio.Event()
         self._unstored = asyncio.Event()
         self._services = ServiceCache(client, self._note_change)
         self._has_changed = False
@@ -121,7 +124,7 @@ class ElectionLoop:
         self._services.read_nodes(is_on=bool(stored and stored.nodes))
         self._report: Abilities | None = None
         """The last one of `weaveipam routes`."""
-        self._started_at = time.monotonic()
+        self._started_at = self._ready_at = time.monotonic()
         self._absent_at = self._started_at + STARTING_S
         self._pools = ServicePools((), ())
         self._node_addresses: tuple[Address, ...] = ()
@@ -149,6 +152,8 @@ class ElectionLoop:
         """See `weaveipam.daemon.http.announcements.PollAnnouncements`."""
         if report is not None:
             was_absent = time.monotonic() >= self._absent_at
+            if report != self._report:
+                self._reported_anew.set()
             self._report, self._absent_at = report, time.monotonic() + ABSENT_S
             self._answer_for = None if was_absent else self._answer_for
             self._due.set()
@@ -165,11 +170,14 @@ class ElectionLoop:
             group.create_task(self._read())
             group.create_task(self._store())
             while True:
+                self._reported_anew.clear()
                 if self._due.is_set():
                     self._due.clear()
                     await self._take_snapshot()
                 await self._look()
-                await asyncio.sleep(LOOK_S + LOOK_S_PER_MEMBER * self._member_count)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_S + LOOK_S_PER_MEMBER * self._member_count):
+                        await self._reported_anew.wait()
                 if not self._has_services and time.monotonic() > self._started_at + 2 * STARTING_S:
                     await self._due.wait()
 
@@ -218,7 +226,8 @@ class ElectionLoop:
         snapshot, report, why = self._snapshot, self._report, self._services.trouble
         is_on = self._has_services or not self._services.is_refused
         members = await self._members() if is_on or self._profile else ()
-        own = self._own(report) if is_on else None
+        published = next((member.profile for member in members or () if member.is_self), None)
+        own = self._own(report, _abilities(published or b"")) if is_on else None
         if not is_on:
             self._joined_at = math.inf  # members publish their profiles when they get the rights
         elif members and snapshot is not None:
@@ -236,7 +245,7 @@ class ElectionLoop:
             self._gateways, self._node_addresses = gateways, tuple(filter(None, map(_address, reported)))
             choose = partial(self._choose, snapshot, own, members, live, strangers, why)
             answer, self._profile = await asyncio.to_thread(choose)
-        published = next((member.profile for member in members or () if member.is_self), self._profile)
+        published = self._profile if published is None else published
         if published != self._profile and (own is not None or not is_on):
             await self._ask(SetProfile(self._profile))
         elif own is None and (last := _abilities(published)) and last.is_ready and not self._is_ready():
@@ -272,14 +281,18 @@ class ElectionLoop:
         hosts = {**self._hosts, **{view.peer.name: view.endpoint.host for view in members}}
         return {name: host for name, host in hosts.items() if name not in known}
 
-    def _own(self, report: Abilities | None) -> Abilities | None:
+    def _own(self, report: Abilities | None, published: Abilities | None) -> Abilities | None:
         """The abilities of this node. None just after a start, while the last process's profile counts."""
-        now = time.monotonic()
+        now, is_ready = time.monotonic(), self._is_ready()
+        self._ready_at = now if is_ready else self._ready_at
         if report is not None and self._snapshot is not None:
-            return report._replace(is_running=now < self._absent_at, is_ready=self._is_ready())
+            is_holding = report.is_holding and now < self._ready_at + UNREADY_S
+            return report._replace(is_running=now < self._absent_at, is_ready=is_ready, is_holding=is_holding)
         if now < self._started_at + STARTING_S:
             return None
-        return (report or Abilities())._replace(is_running=False, is_ready=self._is_ready())
+        # Others know the node by its links when it answers for an address.
+        last = report or Abilities(published.links if published else ())
+        return last._replace(is_running=False, is_ready=is_ready)
 
     def _choose(
         self,
@@ -305,6 +318,7 @@ class ElectionLoop:
             profile = content_of(own, CONTENT_BYTES_MAX)
             # As the others see it, so that all choose alike. But no conflict may be left out here.
             shown = (_abilities(profile) or own)._replace(conflicts=own.conflicts, failures=own.failures)
+            shown = shown._replace(is_ready=own.is_ready or own.is_holding)  # the others wait for it
             cluster = cluster._replace(profiles={**profiles, self._name: shown})
         nodes = known.nodes or _nodes_of(cluster, strangers)
         cluster = cluster._replace(nodes=nodes, gateways=self._gateways)
@@ -319,8 +333,9 @@ class ElectionLoop:
         if snapshot.services and not (own and own.is_running):
             why = "weaveipam routes does not run on this node"
         choices = election.choices(snapshot.services)
-        digest = hashlib.sha256(json.dumps(sorted(live) if choices else []).encode()).hexdigest()[:16]
-        return write([choice._asdict() for choice in choices], digest, why), profile
+        digest = hashlib.sha256(json.dumps(election.disturbances() if choices else []).encode()).hexdigest()
+        watched = [link._asdict() for link in election.watched(choices)]
+        return write([choice._asdict() for choice in choices], digest[:16], why, watched=watched), profile
 
     async def _members(self) -> list[MemberView] | None:
         """The members that have not left, and were not removed; None if this daemon is in no cluster."""

@@ -5,13 +5,14 @@ from __future__ import annotations
 import io
 import json
 import shutil
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 import pytest
 
 from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
+from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables, of_host
 from weaveipam.routing.masquerade import masquerade_chain
@@ -57,6 +58,24 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
 
     within(host, change)
     assert {json.loads(line)["event"] for line in out.getvalue().splitlines()} == {"firewall-changed"}
+
+
+def test_a_move_without_its_rule_is_no_finding(host: str) -> None:
+    """Some kernels refuse the rule. Here iptables does, because the families differ."""
+    log = PlainLog("json", Level.INFO, io.StringIO())
+    firewall = Firewall(masquerade=False, forward_accept=False, log=log)
+    address = ip_address("192.0.2.200")
+
+    def change() -> None:
+        firewall.keep(Needs(services={}, moved={address: ip_address("fd30::2")}))
+        assert ["connections-not-passed"] == [report.event for report in log.standing()]
+        assert [] == findings_of(log.standing())
+        firewall.keep(Needs(services={}, moved={address: ip_address("172.30.0.2")}))
+        assert "WEAVEIPAM-MOVED" in of_host().save(4)
+        firewall.keep(Needs(services={}))
+        assert "WEAVEIPAM-MOVED" not in of_host().save(4)
+
+    within(host, change)
 
 
 def test_rules_go_with_what_asked_for_them(host: str) -> None:

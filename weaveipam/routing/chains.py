@@ -14,6 +14,7 @@ from weaveipam.routing.model import Address, Prefix
 MASQUERADE, FORWARD = "WEAVEIPAM-MASQ", "WEAVEIPAM-FORWARD"
 FROM_NODE = "WEAVEIPAM-FROM-NODE"
 THIS_NODE, OTHER_NODES, SERVICES = "WEAVEIPAM-THIS-NODE", "WEAVEIPAM-OTHER-NODES", "WEAVEIPAM-SERVICES"
+MOVED = "WEAVEIPAM-MOVED"
 PARENTS: Mapping[str, tuple[str, str]] = {
     MASQUERADE: ("nat", "POSTROUTING"),
     FROM_NODE: ("nat", "POSTROUTING"),
@@ -21,6 +22,7 @@ PARENTS: Mapping[str, tuple[str, str]] = {
     THIS_NODE: ("mangle", "INPUT"),
     OTHER_NODES: ("mangle", "FORWARD"),
     SERVICES: ("mangle", "PREROUTING"),
+    MOVED: ("mangle", "PREROUTING"),
 }
 """The table of each of our chains, and the chain that calls it."""
 POD_DEVICES = "veth"
@@ -109,6 +111,27 @@ def services_chain(version: int, services: ServicePorts) -> Chain | None:
         rules += [f"-d {address} {some} -j RETURN" for some in _matches(services[address])]
         rules.append(f"-d {address} -j DROP")
     return Chain(version, SERVICES, tuple(rules))
+
+
+def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
+    """
+    Passes TCP packets of connections that this node does not know to the previous node of their address.
+
+    None if no address has this family. The kernel forgets a new connection whose packet is dropped, so each
+    of its packets counts as new. One that ends a connection counts as invalid.
+    """
+    addresses = sorted((address for address in moved if address.version == version), key=int)
+    if not addresses:
+        return None
+    rules = [
+        "-m conntrack ! --ctstate NEW,INVALID -j RETURN",
+        "! -p tcp -j RETURN",
+        "-p tcp --syn -j RETURN",
+        "-p tcp --tcp-flags FIN,RST NONE -m conntrack --ctstate INVALID -j RETURN",
+    ]
+    for address in addresses:  # no route can lead a packet away from an address of this host, so it is copied
+        rules += [f"-d {address} -j TEE --gateway {moved[address]}", f"-d {address} -j DROP"]
+    return Chain(version, MOVED, tuple(rules))
 
 
 def _matches(ports: Collection[Port]) -> Iterator[str]:

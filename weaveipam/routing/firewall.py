@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import (
+    MOVED,
     PARENTS,
     SERVICES,
     Chain,
@@ -20,6 +21,7 @@ from weaveipam.routing.chains import (
     Port,
     ServicePorts,
     forward_chain,
+    moved_chain,
     node_chains,
     services_chain,
 )
@@ -43,6 +45,8 @@ class Needs(NamedTuple):
     """The ranges of pools that have this setting."""
     node: Address | None = None
     """This node's address; None if it is not known."""
+    moved: Mapping[Address, Address] = MappingProxyType({})
+    """Addresses of Services whose open connections go on to another node, with the address of that node."""
 
 
 class Firewall:
@@ -74,19 +78,26 @@ class Firewall:
         Rules of an earlier process stay until it is known whether they are needed.
         """
         known = {
-            name for name in PARENTS if (needs.services is not None if name == SERVICES else needs.prefixes)
+            name
+            for name in PARENTS
+            if (needs.services is not None if name in {SERVICES, MOVED} else needs.prefixes)
         }
-        troubles = []
+        troubles, unpassed = [], None
         for version in PROGRAMS:
             chains = self._chains(version, needs)
             for chain in chains:
                 try:
                     self._keep(chain)
                 except (OSError, IptablesError) as error:
-                    troubles.append(str(error))
+                    if chain.name == MOVED:  # no outage, and some kernels lack the module
+                        why = f"{error}. The kernel needs the module xt_TEE"
+                        unpassed = Report.warning("connections-not-passed", why=why)
+                    else:
+                        troubles.append(str(error))
             self._drop(version, known.difference(chain.name for chain in chains))
         report = Report.warning("firewall-incomplete", why="; ".join(dict.fromkeys(troubles)))
         self._log.update("firewall", report if troubles else None)
+        self._log.update("moved", unpassed)
 
     def _chains(self, version: int, needs: Needs) -> list[Chain]:
         own = [prefix for prefix in needs.prefixes if prefix.version == version]
@@ -101,6 +112,7 @@ class Firewall:
         if needs.closed and (own or (needs.prefixes and has_ipv6())):
             chains += node_chains(version, needs.pods, needs.closed)
         chains.append(services_chain(version, needs.services or {}))
+        chains.append(moved_chain(version, needs.moved))
         return [chain for chain in chains if chain is not None]
 
     def _keep(self, chain: Chain) -> None:

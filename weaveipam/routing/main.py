@@ -227,9 +227,9 @@ class RoutesLoop:
         while True:
             self._rules_due.clear()
             with self._rule_rounds.one():
-                needs, services = self._needs, self._announcer.ports
-                firewall.keep(needs._replace(services=services))
-            self._announcer.ruled = services or {}
+                needs, services, moved = self._needs, self._announcer.ports, self._announcer.moved
+                firewall.keep(needs._replace(services=services, moved=moved))
+            self._announcer.ruled, self._announcer.passed = services or {}, moved
             if needs != self._ruled:
                 self._ruled = needs
                 self.wake()

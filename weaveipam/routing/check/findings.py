@@ -12,7 +12,9 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Level, Report
 
-HARMLESS = frozenset({"daemon-away", "routes-waiting", "neighbours-not-told", "cni-not-installed"})
+HARMLESS = frozenset(
+    {"daemon-away", "routes-waiting", "neighbours-not-told", "connections-not-passed", "cni-not-installed"}
+)
 """Warnings that mean no outage. As errors, they are findings."""
 OF_A_KIND_MAX = 5
 """Most findings of one kind. They travel in packets, and people read them."""

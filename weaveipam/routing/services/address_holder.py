@@ -64,6 +64,8 @@ class Choice(NamedTuple):
     """Why no node announces it, in one word; empty if one does."""
     is_own: bool = False
     """Whether Kubernetes or the members know this node by the address."""
+    previous: Address | None = None
+    """The own address of the running node from which it comes here."""
 
 
 class AddressHolder:

@@ -173,7 +173,8 @@ class ProbeSockets:
         else:
             body = address.packed + _SOURCE_OPTION + self._hardware
             packet = _solicitation(source.packed, address.packed, body)
-        self._send(packet, bytes.fromhex(hardware.replace(":", "")))
+        with suppress(ValueError):  # from a damaged profile; that node never answers
+            self._send(packet, bytes.fromhex(hardware.replace(":", "")))
 
     def _arp_probe(self, address: Address) -> bytes:
         return ARP_PACKET.pack(

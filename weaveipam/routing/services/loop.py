@@ -12,7 +12,7 @@ import select
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any
@@ -24,9 +24,10 @@ from weaveipam.core.protocol.abilities import Abilities, document_of
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import Port, ServicePorts
 from weaveipam.routing.kernel_events import LinkEvents
-from weaveipam.routing.model import Prefix
+from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder, Choice
+from weaveipam.routing.services.moves import Moves
 from weaveipam.routing.services.node_probe import NodeProbes, Target
 from weaveipam.system.log import PlainLog
 
@@ -51,7 +52,7 @@ class Announcer:
         wake: Callable[[], None],
         rule: Callable[[], None],
     ) -> None:
-        """Its thread calls `wake` when `exported` changes, and `rule` for `ports`."""
+        """Its thread calls `wake` when `exported` changes, and `rule` for `ports` and `moved`."""
         self._config = config
         self._client = client
         self._log = log
@@ -73,6 +74,11 @@ class Announcer:
         """The ports of all nodes' addresses, so that a failover needs no new rule. None: not known yet."""
         self.ruled: ServicePorts = {}
         """Set this to `ports` when their rules were set, or attempted. A new address waits for it."""
+        self._moves = Moves()
+        self.moved: Mapping[Address, Address] = {}
+        """As `Moves.previous`."""
+        self.passed: Mapping[Address, Address] = {}
+        """The same for `moved` as `ruled` for `ports`."""
 
     def start(self) -> None:
         """
@@ -175,8 +181,12 @@ class Announcer:
     def _keep(self, holder: AddressHolder) -> float:
         """Adds and removes addresses. Returns when it must be called again."""
         ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
-        early = self._publish(ports, holder).keys() - self.ruled.keys() - holder.held()
-        now = time.monotonic()
+        now, held = time.monotonic(), holder.held()
+        if (moved := self._moves.previous(self._choices, held, now)) != self.moved:
+            self.moved = moved
+            self._rule()
+        unruled = self._publish(ports, holder).keys() - self.ruled.keys()
+        early = (unruled | (moved.keys() - self.passed.keys())) - held
         choices = [
             choice._replace(here=False) if choice.address in early else choice for choice in self._choices
         ]
@@ -220,6 +230,7 @@ def _choice(entry: Any, me: str) -> Choice:
         services=" ".join(entry["services"]),
         is_remote=entry["mode"] == "remote",
         device=entry["device"] if entry["chosen"] == me else None,
+        previous=ip_address(entry["previous"]) if entry["previous"] else None,
         is_own=entry["owner"] == me,
         **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad", "reason")},
     )

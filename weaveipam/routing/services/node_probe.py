@@ -99,7 +99,9 @@ class NodeProbes:
         self, key: tuple[int, int], states: Mapping[Target, _State], needed: Mapping[Target, bool], now: float
     ) -> float:
         answered = (
-            {address for (_, address), _ in self._sockets[key].answers()} if key in self._sockets else ()
+            {address for (_, address), _ in self._sockets[key].answers()}
+            if states and key in self._sockets
+            else ()
         )
         due_at = math.inf
         for target, state in states.items():
@@ -116,7 +118,7 @@ class NodeProbes:
         return due_at
 
     def _note_answer(self, target: Target, state: _State) -> None:
-        if state.is_silent:
+        if state.is_silent or not state.was_heard:
             self._log(Report.info("node-answers", node=target.node, address=str(target.address)))
         if not state.was_heard:
             state.due_at = -math.inf

@@ -89,6 +89,7 @@ class NodeChoice(NamedTuple):
     chosen: str | None = None
     device: str | None = None
     owner: str | None = None
+    previous: str | None = None
 
 
 class NodeElection:
@@ -131,6 +132,21 @@ class NodeElection:
             for address, role in self._roles.items()
             if address not in self._owners and not address.is_link_local
         }
+
+    def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
+        """The choice with `previous`, if the address comes here from a node that can still serve it."""
+        if not choice.here or node is None or node not in self._profiles:
+            return choice
+        version, links = _parsed(choice.address).version, self._profiles[self._me].links
+        networks = [net for link in links if link.name == choice.device for net in link.networks]
+        found = (
+            str(own.ip)
+            for link in self._profiles[node].links
+            if link.state != "down" and link.hardware and link.hardware not in self._absent
+            for own in link.addresses
+            if own.version == version and own.network in networks
+        )
+        return choice._replace(previous=next(found, None))
 
     def disturbances(self) -> list[object]:
         """Changes, as JSON, whenever two nodes may have had one address."""

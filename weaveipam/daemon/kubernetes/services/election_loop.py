@@ -133,6 +133,8 @@ class ElectionLoop:
         self._input: tuple[object, ...] = ()
         self._election: tuple[object, NodeElection] | None = None
         """With its input. It stays while only Services and their endpoints change."""
+        self._others: dict[str, str | None] = {}
+        """The last other node that announced each address."""
         self._profile = b""
         """The profile that this daemon is to publish."""
         self._answer = encoded_answer(name, why=self._services.trouble)
@@ -332,7 +334,11 @@ class ElectionLoop:
             return write(why="this daemon is not part of a cluster"), profile
         if snapshot.services and not (own and own.is_running):
             why = "weaveipam routes does not run on this node"
-        choices = election.choices(snapshot.services)
+        choices, last = election.choices(snapshot.services), self._others
+        self._others = {
+            choice.address: last.get(choice.address) if choice.here else choice.node for choice in choices
+        }
+        choices = [election.with_previous(choice, last.get(choice.address)) for choice in choices]
         digest = hashlib.sha256(json.dumps(election.disturbances() if choices else []).encode()).hexdigest()
         watched = [link._asdict() for link in election.watched(choices)]
         return write([choice._asdict() for choice in choices], digest[:16], why, watched=watched), profile

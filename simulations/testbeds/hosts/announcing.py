@@ -1,36 +1,41 @@
 """
 Kubernetes nodes without kubelets on one segment, and a client beside them, for the addresses of Services.
 
-Each node has a real daemon and routes process. A server that answers with the node's name stands for
-kube-proxy and the pods. This module writes the objects that controllers would.
+Each node has a real daemon and routes process. A server that sends the node's name, and then echoes,
+stands for kube-proxy and the pods. This module writes the objects that controllers would.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import os
 import select
 import shutil
+import signal
 import socket
 import subprocess
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+from simulations.testbeds.hosts.callers import Callers
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.routed import RoutesProcess
 from simulations.testbeds.hosts.segments import Segments
+from simulations.testbeds.installation import ACCOUNT as POD_ACCOUNT
 from simulations.testbeds.installation import NAMESPACE, apply, install
+from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
-from weaveipam.kube.client import NODES, Client
+from weaveipam.kube.client import NODES, PODS, Client, ExistsError
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
 from weaveipam.kube.service_status import LABEL, RECORD, SERVICES, Announced, text_of
@@ -153,6 +158,33 @@ class AnnouncingCluster(Closable):
             lambda client: client.patch(SLICES[0], name, {"endpoints": _endpoints(nodes)}, _SPACE)
         )
 
+    def proxy(self, addresses: Iterable[str]) -> None:
+        """Makes all nodes translate these addresses, as kube-proxy does also if a node does not have them."""
+        for address in addresses:
+            for number, host in enumerate(self._hosts.values(), 1):
+                program, own = ("ip6tables", "fd30::") if ":" in address else ("iptables", "172.30.0.")
+                rule = f"-t nat -A PREROUTING -d {address} -p tcp --dport {PORT} -j DNAT --to {own}{number}"
+                subprocess.run(["ip", "netns", "exec", host, program, "-w", *rule.split()], check=True)
+
+    def set_pod(self, name: str, *, is_ready: bool) -> None:
+        """Writes the pod of a node's daemon, which counts as ready while there is none."""
+        about = {"name": f"weaveipam-{name}", "labels": dict([DAEMON_LABEL])}
+        containers = [{"name": "weaveipam", "image": "weaveipam"}]
+        spec = {
+            "nodeName": name,
+            "hostNetwork": True,
+            "serviceAccountName": POD_ACCOUNT,
+            "containers": containers,
+        }
+        status = {"conditions": [{"type": "Ready", "status": str(is_ready)}]}
+
+        async def write(client: Client) -> None:
+            with suppress(ExistsError):
+                await client.create(PODS, {"metadata": about, "spec": spec}, NAMESPACE)
+            await client.patch(PODS, f"weaveipam-{name}", {"status": status}, NAMESPACE, part="status")
+
+        self.administer(write)
+
     def start(self, *names: str) -> None:
         """Connects these nodes, starts their processes, and waits until the daemons are ready."""
         for name in names:
@@ -167,6 +199,20 @@ class AnnouncingCluster(Closable):
         self.lab.cut(name)
         self.daemons[name].kill()
         self.routes[name].kill()
+
+    @contextmanager
+    def stopped(self, name: str) -> Iterator[None]:
+        """Stops both processes of a node meanwhile, as if it had no time for them."""
+        with ExitStack() as stack:
+            for pid in (self.daemons[name].pid, self.routes[name].pid):
+                assert pid is not None
+                os.kill(pid, signal.SIGSTOP)
+                stack.callback(os.kill, pid, signal.SIGCONT)
+            yield
+
+    def callers(self, addresses: Sequence[str]) -> Callers:
+        """Begins to use the Service at these addresses from the client."""
+        return Callers(self._client, [(address, PORT) for address in addresses])
 
     def reach(self, address: str, port: int = PORT) -> str | None:
         """The node that answers the client at an address; None if none does at once."""
@@ -223,6 +269,8 @@ def _endpoints(nodes: Iterable[str]) -> list[dict[str, Any]]:
 
 def _greet(name: str, connection: socket.socket) -> None:
     connection.sendall(name.encode())
+    while data := connection.recv(64):
+        connection.sendall(data)
 
 
 def _serve(stack: ExitStack, host: str, at: tuple[str, int], handle: Callable[[socket.socket], None]) -> None:

@@ -26,6 +26,7 @@ def test_it_is_read_as_it_was_written() -> None:
     node = Abilities(
         (UPLINK,), (ADDRESS,), {ADDRESS: AddressConflict("m", (ADDRESS,))}, {ADDRESS: "no"}, selectors=(7,)
     )
+    node = node._replace(is_holding=True, silent=(ADDRESS,), silences=2)
     document = json.loads(json.dumps(document_of(node)))
     document["links"][0].append("later")
 

@@ -1,0 +1,144 @@
+"""Which nodes probe which, and where addresses are while a node is silent or absent."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from ipaddress import ip_address, ip_interface
+from typing import Any
+
+import pytest
+
+from weaveipam.core.protocol.abilities import Abilities, AddressConflict, Link
+from weaveipam.daemon.kubernetes.services.candidates import PoolRules
+from weaveipam.daemon.kubernetes.services.election import (
+    AnnouncedService,
+    ClusterView,
+    NodeChoice,
+    NodeElection,
+    without_own_conflicts,
+)
+from weaveipam.daemon.kubernetes.services.watchers import WATCHERS, WatchedLink
+from weaveipam.kube.service_status import Announced
+
+ADDRESS, OF_A = "10.0.200.1", ip_address("10.0.0.1")
+FOUND_AT_A = {ip_address(ADDRESS): AddressConflict("mac 1")}
+
+
+def host(number: int, **more: Any) -> Abilities:
+    """A node with both families on eth0, and Docker's bridge."""
+    own = (ip_interface(f"fd00::{number}/64"), ip_interface(f"10.0.0.{number}/16"))
+    bridge = Link("docker0", (ip_interface("172.17.0.1/16"),), f"bridge {number}")
+    return Abilities((Link("eth0", own, f"mac {number}"), bridge), **more)
+
+
+def web(endpoints: Collection[str], address: str = ADDRESS, *, is_local: bool = False) -> AnnouncedService:
+    """A Service with one local address."""
+    return AnnouncedService(address, [Announced(address, "local")], is_local, [*endpoints])
+
+
+def election(me: str, live: str = "ab", **changed: Abilities) -> NodeElection:
+    """Among the nodes `a` and `b`, and those that are named. A node filters its conflicts as it does."""
+    cluster = ClusterView({}, [*live], {"a": host(1), "b": host(2), **changed})
+    profiles = {name: without_own_conflicts(node, cluster) for name, node in cluster.profiles.items()}
+    return NodeElection(me, cluster._replace(profiles=profiles), PoolRules())
+
+
+def choice(me: str, service: AnnouncedService, live: str = "ab", **changed: Abilities) -> NodeChoice:
+    """The choice of `election` for a Service."""
+    return election(me, live, **changed).choices([service])[0]
+
+
+def watched(hosts: Mapping[str, Abilities], services: list[AnnouncedService]) -> list[list[WatchedLink]]:
+    """The links that each node asks."""
+    elections = [NodeElection(me, ClusterView({}, hosts.keys(), hosts), PoolRules()) for me in hosts]
+    return [made.watched(made.choices(services)) for made in elections]
+
+
+@pytest.mark.parametrize(("nodes", "services"), [(2, 1), (3, 50), (12, 1), (12, 100)])
+def test_the_probes_of_a_node_are_limited(nodes: int, services: int) -> None:
+    """Each announcing node has two watchers, and no node asks more than two, whatever the numbers."""
+    hosts = {f"node-{number}": host(number) for number in range(1, nodes + 1)}
+    all_services = [web([""], f"10.0.200.{number}") for number in range(services)]
+    choices = NodeElection("", ClusterView({}, hosts.keys(), hosts), PoolRules()).choices(all_services)
+
+    asked = watched(hosts, all_services)
+
+    needed = Counter(link.node for links in asked for link in links if link.is_needed)
+    assert dict.fromkeys((found.node for found in choices), min(WATCHERS, nodes - 1)) == needed
+    assert max(map(len, asked)) <= WATCHERS
+
+
+def test_only_segments_with_addresses_are_probed() -> None:
+    """IPv4 is asked if the link has it, and IPv6 otherwise."""
+    hosts = {"a": host(1), "b": host(2)}
+    only6 = {
+        name: Abilities((node.links[0]._replace(addresses=node.links[0].addresses[:1]),))
+        for name, node in hosts.items()
+    }
+
+    assert [[], []] == watched(hosts, [web([])])
+    assert [("a", "10.0.0.1", "mac 1", "eth0", "10.0.0.2", True)] == watched(hosts, [web("a")])[1]
+    assert [("a", "fd00::1", "mac 1", "eth0", "fd00::2", True)] == watched(only6, [web("a", "fd00::99")])[1]
+
+
+def test_a_silent_node_loses_its_addresses() -> None:
+    """Gossip need not know. The node is still asked, and keeps the addresses itself."""
+    watcher = host(2, silent=(OF_A,))
+    at_b = election("b", b=watcher)
+    choices = at_b.choices([web("a")])
+
+    assert ("b", [True]) == (choices[0].node, [link.is_needed for link in at_b.watched(choices)])
+    assert choice("a", web("a"), b=watcher).here
+
+
+def test_a_silence_needs_a_watcher_and_another_node() -> None:
+    """That of a lost or stopped watcher does not count, and the only possible node stays chosen."""
+    watcher = host(3, silent=(OF_A,))
+
+    assert "b" == choice("b", web("a"), "abc", c=watcher._replace(is_excluded=True)).node
+    assert "a" == choice("b", web("a"), "ab", c=watcher).node
+    assert "a" == choice("b", web("a"), "abc", c=watcher._replace(is_running=False)).node
+    assert "a" == choice("b", web("a", is_local=True), "abc", c=watcher).node
+
+
+@pytest.mark.parametrize(
+    ("live", "a", "silent"),
+    [
+        ("b", host(1), ()),
+        ("ab", host(1, is_running=False), ()),
+        ("ab", host(1, is_ready=False, is_holding=True), ()),
+        ("ab", host(1), (OF_A,)),
+    ],
+    ids=["busy", "without routes", "upgraded", "wrongly silent"],
+)
+def test_an_absent_node_that_answers_keeps_its_address(live: str, a: Abilities, silent: Any) -> None:
+    """The next node waits, unless the address would not return to the absent one."""
+    b = host(2, conflicts=FOUND_AT_A, silent=silent)
+
+    found = choice("b", web("a"), live, a=a, b=b)
+
+    assert ("a", "b", False, True) == (found.node, found.chosen, found.here, found.announced)
+    assert choice("b", web("b"), live, a=a, b=b).here
+    assert choice("b", web("a"), live, a=a._replace(is_excluded=True), b=b).here
+
+
+def test_a_node_that_stays_unready_gives_way() -> None:
+    """The next one does not wait for it."""
+    assert choice("b", web("a"), a=host(1, is_ready=False), b=host(2, conflicts=FOUND_AT_A)).here
+
+
+def test_a_short_silence_is_a_disturbance() -> None:
+    """So a node tells its neighbours again, although it has never heard that it was silent."""
+    assert election("a").disturbances() != election("a", b=host(2, silences=1)).disturbances()
+
+
+@pytest.mark.parametrize(
+    ("address", "live", "previous"),
+    [(ADDRESS, "ab", "10.0.0.1"), ("fd00::99", "ab", "fd00::1"), (ADDRESS, "b", None)],
+)
+def test_connections_go_on_to_a_running_node(address: str, live: str, previous: str | None) -> None:
+    """It is named by its address of the same family."""
+    made = election("b", live)
+
+    assert previous == made.with_previous(made.choices([web("b", address)])[0], "a").previous

@@ -1,0 +1,133 @@
+"""The node of a Service is drained, upgraded, busy or off, while a client uses both families."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.callers import OPEN
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from weaveipam.kube.service_status import Announced
+
+pytestmark = pytest.mark.root
+
+RIGHTS = Path(__file__).parents[2] / "deploy" / "services" / "node-rights.yaml"
+ADDRESSES = ("172.30.0.200", "fd30::200")
+NAMES = FIRST, SECOND, THIRD = "node-1", "node-2", "node-3"
+
+
+@pytest.fixture
+def cluster(
+    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+) -> Iterator[AnnouncingCluster]:
+    """Three nodes, of which the first has the endpoint and the addresses. The parameter is their preset."""
+    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
+    if why := why_unavailable() or (missing and f"not installed: {', '.join(missing)}"):
+        pytest.skip(why)
+    preset = getattr(request, "param", "test")
+    with (
+        ApiServer(tmp_path_factory.mktemp("server")) as server,
+        AnnouncingCluster(tmp_path_factory.mktemp("nodes"), server.kubeconfig, 3, preset) as made,
+    ):
+        made.allow(RIGHTS)
+        made.add_service("web", [Announced(address, "local") for address in ADDRESSES], [FIRST])
+        made.proxy(ADDRESSES)
+        made.start(*NAMES)
+        wait_for_only(made, FIRST)
+        yield made
+
+
+def entries(cluster: AnnouncingCluster, name: str) -> list[dict[str, Any]]:
+    """What a daemon says about the addresses."""
+    return list(cluster.daemons[name].ask("GET", "/v1/announcements")["addresses"])
+
+
+def wait_for_only(cluster: AnnouncingCluster, name: str) -> None:
+    """Waits until all daemons choose a node, and it alone has the addresses and answers."""
+
+    def is_so() -> bool:
+        chosen = [entry["chosen"] for other in NAMES for entry in entries(cluster, other)]
+        holders = [other for address in ADDRESSES for other in cluster.holders(address)]
+        answers = [cluster.reach(address) for address in ADDRESSES]
+        return chosen == holders * len(NAMES) and holders == answers == [name] * len(ADDRESSES)
+
+    cluster.wait(is_so, f"only {name} has the addresses")
+
+
+def wait_for_waiting(cluster: AnnouncingCluster) -> None:
+    """Waits until another node is chosen, and has found that the first one still answers."""
+
+    def is_so() -> bool:
+        found = [(entry["node"], "still answers" in entry["why"]) for entry in entries(cluster, SECOND)]
+        return found == [(FIRST, True)] * len(ADDRESSES)
+
+    cluster.wait(is_so, "the next node waits")
+
+
+def check_busy(cluster: AnnouncingCluster) -> None:
+    """The addresses stay on a node whose processes are stopped until gossip has lost it."""
+    with cluster.stopped(FIRST):
+        wait_for_waiting(cluster)
+    wait_for_only(cluster, FIRST)
+
+
+def check_upgrade(cluster: AnnouncingCluster) -> None:
+    """They stay while its pod ends, while it has none, and while the new one is not ready."""
+    cluster.set_pod(FIRST, is_ready=False)
+    wait_for_waiting(cluster)
+    cluster.routes[FIRST].close()
+    cluster.daemons[FIRST].terminate()
+    cluster.start(FIRST)
+    cluster.wait(lambda: [entry for entry in entries(cluster, FIRST) if entry["here"]], "routes has reported")
+    wait_for_waiting(cluster)
+    cluster.set_pod(FIRST, is_ready=True)
+    wait_for_only(cluster, FIRST)
+
+
+@pytest.mark.slow
+def test_no_connection_fails(cluster: AnnouncingCluster) -> None:
+    """The addresses stay on a busy node and in an upgrade. In a drain they move with their connections."""
+    with cluster.callers(ADDRESSES) as callers:
+        cluster.wait(lambda: callers.are_answered(FIRST), "connections are open")
+        check_busy(cluster)
+        check_upgrade(cluster)
+        assert [{FIRST}, {FIRST}] == [answers.keys() for answers in callers.answers.values()]
+
+        cluster.move_endpoints("web", [SECOND])
+        wait_for_only(cluster, SECOND)
+        count = OPEN + max(answers[SECOND] for answers in callers.answers.values())
+        cluster.wait(lambda: callers.are_answered(SECOND, count), "all connections were used again")
+
+    assert [] == callers.failures
+
+
+@pytest.mark.parametrize("cluster", ["wan"], indirect=True)
+@pytest.mark.parametrize(
+    "lost",
+    [
+        pytest.param((FIRST,), marks=pytest.mark.slow),
+        pytest.param((FIRST, SECOND), marks=pytest.mark.nightly),
+    ],
+    ids=["alone", "with a watcher"],
+)
+def test_probes_notice_a_power_cut(cluster: AnnouncingCluster, lost: tuple[str, ...]) -> None:
+    """Gossip is slow here. The addresses move, and come back with the node."""
+
+    def has_logged(event: str) -> bool:
+        return re.search(f"{event}.*{FIRST}", cluster.routes[THIRD].log.read_text()) is not None
+
+    cluster.wait(lambda: has_logged("node-answers"), "the probes run")
+    for name in lost:
+        cluster.kill(name)
+
+    cluster.wait(lambda: has_logged("node-silent"), "the probes get no answer")
+    cluster.wait(lambda: all(map(cluster.reach, ADDRESSES)), "other nodes answer")
+    cluster.start(*lost)
+    wait_for_only(cluster, FIRST)

@@ -139,6 +139,7 @@ TESTED_THROUGH = {
     "weaveipam.core.requests.name_pools": "tests/core/node/test_name_pools.py",
     "weaveipam.core.requests.routing": "tests/core/node/test_routing.py",
     "weaveipam.core.requests.views": "tests/core/node/test_node.py",
+    "simulations.testbeds.hosts.keepalived": "tests/simulations/bench/test_failover.py",
     "weaveipam.routing.services.loop": "tests/e2e/test_announcing.py",
     "weaveipam.routing.services.address_probe": "tests/routing/services/test_address_holder.py",
     "weaveipam.routing.check.echo": "tests/e2e/test_situations.py",

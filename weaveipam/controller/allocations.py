@@ -192,9 +192,11 @@ class DaemonAllocations:
         try:
             return await self._daemon.allocate({**request, "cluster_key": True}, KEY_S)
         except RefusedError as error:
-            if error.reason != Reason.NOT_READY:
+            if error.reason not in {Reason.NOT_READY, Reason.NO_SUCH_POOL}:
                 raise
-        return await self._daemon.allocate(request)  # the daemon that may have the key is away
+        # The daemon that may have the key is away, or this one is of an earlier release and lacks a pool for
+        # names.
+        return await self._daemon.allocate(request)
 
     async def _avoid(self, ip: AddressRange, network: str, why: str) -> None:
         """Adds all addresses of the member that owns this one to `away`."""

@@ -130,6 +130,27 @@ def meeting(ranges: Sequence[Range], other: Range) -> tuple[Range, ...]:
     return tuple(both for addresses in ranges[low:high] if (both := addresses.meet(other)))
 
 
+def spliced(
+    ranges: tuple[Range, ...], region: Sequence[Range], new: Sequence[Range]
+) -> tuple[tuple[Range, ...], int]:
+    """
+    Replace what some ranges have within a region. Also returns the number of addresses that were there.
+
+    All arguments are as from `union`, and `new` is within `region`. Ranges beyond its ends are only copied.
+
+    >>> spliced((Range(0, 4), Range(8, 9)), [Range(2, 6)], [Range(2, 3)])
+    ((Range(start=0, stop=3), Range(start=8, stop=9)), 2)
+    """
+    if not ranges or not region:
+        return ranges or tuple(new), 0
+    low = bisect_left(ranges, region[0].start, key=_STOP)
+    high = bisect_right(ranges, region[-1].stop, key=_START)
+    near = ranges[low:high]
+    old = [both for addresses in near for both in meeting(region, addresses)]
+    middle = union((*subtract(near, old), *new))
+    return ranges[:low] + middle + ranges[high:], sum(addresses.size for addresses in old)
+
+
 def parse_address(text: str) -> tuple[Family, int]:
     """
     The family and value of one address as text.

@@ -36,6 +36,10 @@ class Peer(NamedTuple):
         return f"{self.name}#{self.incarnation:016x}"
 
 
+_GAP = Peer("", 0)
+"""In `Ring.overlaid`, a run with this very object as its owner leaves a gap."""
+
+
 class Token(NamedTuple):
     """
     The version of an address's ownership. It only grows, and is ordered by generation, then epoch.
@@ -309,9 +313,19 @@ class Ring:
         ring = Ring(tuple(chunks), firsts, count, self._chunk_runs_max)
         return Overlaid(ring, tuple(removed.values()), tuple(added.values()))
 
+    def without(self, ranges: Sequence[Range]) -> Overlaid:
+        """
+        This ring with gaps in some ranges.
+
+        Args:
+            ranges: Sorted, disjoint.
+        """
+        gaps = [Run(part.start, part.stop, Token(0, 0), _GAP, _GAP) for part in ranges]
+        return self.overlaid(gaps)
+
     def _rebuilt(self, runs: Sequence[Run]) -> Overlaid:
         """As `overlaid`, in time linear in both."""
-        pieces = [*runs]
+        pieces = [run for run in runs if run.owner is not _GAP]
         at = 0
         for old in self:
             while at < len(runs) and runs[at].stop <= old.start:
@@ -377,7 +391,7 @@ def _lay(chunks: list[Chunk], firsts: list[int], over: Run, runs_max: int) -> tu
 def _laid(touched: Sequence[Run], over: Run) -> tuple[Run, ...]:
     """Runs that overlap or touch another one, with that one replacing what it covers; neighbours joined."""
     pieces = [run.clipped(run.start, over.start) for run in touched if run.start < over.start]
-    pieces.append(over)
+    pieces += () if over.owner is _GAP else (over,)
     pieces += [run.clipped(over.stop, run.stop) for run in touched if run.stop > over.stop]
     return joined(pieces)
 

@@ -23,6 +23,7 @@ class Space:
     Args:
         cooldown_s: Seconds that a released address cools before it is free again; 0 for none.
         on_cooling: Called when `take_cooling_changes` has something to return, and had nothing before.
+        on_free: Called when addresses become free, or are free no longer.
         lowest_first: Always take the lowest address, and give other owners no more than they need.
             Otherwise as `allocate` and `donate` say.
         packed: Take the lowest address too, but give as `donate` says. So whole blocks stay free.
@@ -42,12 +43,14 @@ class Space:
         self,
         cooldown_s: float,
         on_cooling: Callable[[], object] | None = None,
+        on_free: Callable[[], object] | None = None,
         *,
         lowest_first: bool = False,
         packed: bool = False,
     ) -> None:
         self._cooldown_s = cooldown_s
         self._on_cooling = on_cooling
+        self._on_free = on_free
         self.lowest_first = lowest_first
         self._packed = packed
         self._starts: list[int] = []
@@ -71,6 +74,10 @@ class Space:
     def cooldown_ends_at(self) -> float:
         """Seconds on the monotonic clock: when the next cooldown ends; infinity if there is none."""
         return next(iter(self._cooling.values()))[0] if self._cooling else math.inf
+
+    def detach(self) -> None:
+        """Call `on_cooling` and `on_free` no more."""
+        self._on_cooling = self._on_free = None
 
     def _mark_changed(self, at: int) -> None:
         if not self._changed and self._on_cooling is not None:
@@ -142,6 +149,8 @@ class Space:
         self._starts[low:high] = [start]
         self._stops[low:high] = [stop]
         self.free_count += span.size
+        if self._on_free is not None:
+            self._on_free()
 
     def remove(self, span: Range) -> tuple[Range, ...]:
         """Remove the free and cooling addresses of a range, and return them: free ones first, each sorted."""
@@ -319,6 +328,8 @@ class Space:
         self._starts[index : index + 1] = [start for start, _ in (*left, *right)]
         self._stops[index : index + 1] = [stop for _, stop in (*left, *right)]
         self.free_count -= span.size
+        if self._on_free is not None:
+            self._on_free()
 
     def _take_cooling(self, span: Range) -> tuple[Range, ...]:
         """Remove and return the cooling addresses of a range."""

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ring.address import Family, Range
+from ring.address import Family, Range, union
 from ring.changes import coalesce, divide, grant, take_over
 from ring.invariants import violations
 from ring.merge import merge
@@ -372,3 +372,14 @@ def test_there_is_no_run_beyond_the_last() -> None:
     """A rank without a run is an error."""
     with pytest.raises(IndexError):
         EMPTY.nth(0)
+
+
+@given(doubles, st.lists(ranges), tiny)
+def test_without_leaves_gaps_and_all_else(double: Double, gaps: list[Range], size: int) -> None:
+    """The result also names exactly the runs that went and came."""
+    before = ring_of(double, size)
+    after, removed, added = before.without(union(gaps))
+
+    assert ring_of({at: said for at, said in double.items() if not any(at in gap for gap in gaps)}) == after
+    assert (set(before) - set(after), set(after) - set(before)) == (set(removed), set(added))
+    assert len(after) == len(list(after))

@@ -36,7 +36,7 @@ P = pool("p", (0, 100))
 
 def config(*pools: Pool, networks: tuple[str, ...] = ()) -> ClusterConfig:
     """A configuration with these pools."""
-    return ClusterConfig(0, (), pools, (), networks)
+    return ClusterConfig(0, (), tuple(sorted(pools, key=lambda pool: pool.name)), (), networks)
 
 
 def requested(change: Change, *pools: Pool, networks: tuple[str, ...] = ()) -> DecisionRequest:

@@ -20,7 +20,15 @@ from ring.address import union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.core.decisions.names import EndedNames
 from weaveipam.core.protocol.codec import WIRE_VERSION, digest_key, run_digests
-from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, RingRanges, Vote, first_config
+from weaveipam.core.protocol.decisions import (
+    Ballot,
+    ClusterConfig,
+    RingRanges,
+    Vote,
+    differences,
+    first_config,
+    with_changes,
+)
 from weaveipam.core.protocol.effects import Durability, Persist, Publish, Report, Step
 from weaveipam.core.protocol.messages.voting import Accept, AddressUse, Declined, Objection, Prepare, Promise
 from weaveipam.core.protocol.records import (
@@ -36,6 +44,7 @@ from weaveipam.core.protocol.values import Birth, Pool, RingId, RingRuns, is_ide
 from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.extent import merge_spans, removed_ranges
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import RingChange, combine
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.sticky_names import keep_names, own_names
@@ -127,10 +136,17 @@ class AcceptorState:
         If an address of a vote could be in use, a proposer could not tell whether all others have accepted
         it.
         """
+        return self.withheld_among(lambda _put, _drop: self.pools)
+
+    def withheld_among(
+        self, concerned: Callable[[Sequence[Pool], Sequence[str]], tuple[Pool, ...]]
+    ) -> tuple[RingRanges, ...]:
+        """As `withheld`, with a function like `Pools.concerned`."""
         if self.vote is None:
             return self.withholds
-        after = self.config.after(self.vote.command).pools
-        return merge_spans((*self.withholds, *removed_ranges(self.config.pools, after)))
+        put, drop = self.vote.command.put, self.vote.command.drop
+        before = concerned(put, drop)
+        return merge_spans((*self.withholds, *removed_ranges(before, with_changes(before, put, drop))))
 
     @property
     def electors(self) -> frozenset[Peer]:
@@ -345,13 +361,13 @@ def statements_about(
     """
     The known runs within `spans`, and those that fenced members own or have stated; by ring.
 
-    Cost: linear in the runs of all rings.
+    Cost: if members are fenced, linear in the runs of all rings.
     """
     ranges = {span.ring: span.ranges for span in spans}
     found = []
-    for ring in sorted(ranges.keys() | known.keys()):
+    for ring in sorted(ranges.keys() | known.keys() if fenced else ranges):
         runs = known.get(ring, EMPTY)
-        theirs = [run.range for run in runs if run.owner in fenced or run.author in fenced]
+        theirs = [run.range for run in runs if run.owner in fenced or run.author in fenced] if fenced else []
         parts = union((*ranges.get(ring, ()), *theirs))
         inside = tuple(run for part in parts for run in runs.within(part))
         if inside:
@@ -395,6 +411,8 @@ class Acceptor:
         self.state = AcceptorState.new(me, Birth(b"", (), ()))
         self._removed: frozenset[Peer] = frozenset()
         """Members that decisions have removed, as far as the configuration names them."""
+        self._withheld: tuple[RingRanges, ...] = ()
+        """That of `state`."""
         self._heard: dict[Peer, tuple[float, int]] = {}
         """When each member was last heard, and its highest wire version."""
 
@@ -402,11 +420,28 @@ class Acceptor:
         """Load the state from the records of the store."""
         self._key = digest_key(birth)
         self._set_state(AcceptorState.restore(self.me, birth, records))
+        self._withheld = self.state.withheld
 
     @property
     def rings(self) -> Known:
         """All rings of this daemon, by id."""
         return self._local.rings.all()
+
+    @property
+    def pools(self) -> Pools:
+        """The pools of the configuration, with their indexes. The object follows later decisions."""
+        return self._local.pools
+
+    @property
+    def owners(self) -> Collection[Peer]:
+        """The identities that own addresses."""
+        return self._local.rings.owners
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether this daemon knows an owner of each address, and none of them was removed."""
+        rings = self._local.rings  # they have no addresses outside of the pools
+        return rings.size == self._local.pools.size and self._removed.isdisjoint(rings.owners)
 
     def save(self, state: AcceptorState, now: float) -> list[Persist]:
         """Switch to a new state. Perform the returned write before any message that depends on it."""
@@ -442,8 +477,11 @@ class Acceptor:
             # No gossip: members that know the decision have the statements, and others would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
         writes.append(keep_names(self._local, state.config.kept, changes))
-        writes += self._local.names.drop(EndedNames(state.config) if state.stores_names() else lambda _: True)
-        donors = {run.author for _, run in self._local.rings.owned()}.union(self._local.departing)
+        if self._local.names:
+            ended = EndedNames(state.config, self._local.pools.name_space())
+            writes += self._local.names.drop(ended if state.stores_names() else lambda _: True)
+        owned = self._local.rings.owned() if removed else ()
+        donors = {run.author for _, run in owned}.union(self._local.departing)
         for peer in sorted(donors.intersection(removed)):
             after += forget_departed(self._local, peer, now)
         writes += [step for step in after if isinstance(step, Persist)]  # nothing repeats them after a crash
@@ -495,10 +533,11 @@ class Acceptor:
         put, delete = state.records_since(before)
         persist = Persist(tuple(put), tuple(delete), Durability.HOST)
         self._set_state(state)
-        is_same = state.pools is before.pools or is_identical(state.pools, before.pools)
-        if is_same and state.withheld == before.withheld:
+        # A state with other pools has no vote, so the present pools are those that a vote changes.
+        was_withheld, self._withheld = self._withheld, state.withheld_among(self._local.pools.concerned)
+        if state.pools is before.pools and self._withheld == was_withheld:
             return persist
-        return combine(persist, self._local.set_pools(state.pools, state.withheld, now))
+        return combine(persist, self._local.set_pools(state.pools, self._withheld, now))
 
     def _set_state(self, state: AcceptorState) -> None:
         if state.config is not self.state.config:  # electors change the state often, but rarely this part
@@ -509,12 +548,12 @@ class Acceptor:
 
 def _report(before: ClusterConfig, after: ClusterConfig, removed: Iterable[Peer]) -> Report:
     """Report what decisions have changed, with the names of members and of pools."""
-    old, new = ({pool.name: pool for pool in config.pools} for config in (before, after))
+    pools = differences(before.pools, after.pools)
     names = {
         "closed": [peer.name for peer in sorted(set(after.closed).difference(before.closed))],
-        "created": [name for name in new if name not in old],
-        "changed": [name for name in new if name in old and not is_identical([old[name]], [new[name]])],
-        "deleted": [name for name in old if name not in new],
+        "created": [name for name, old, _ in pools if old is None],
+        "changed": [name for name, old, new in pools if old and new and not is_identical([old], [new])],
+        "deleted": [name for name, _, new in pools if new is None],
     }
     changes = {field: ",".join(found) for field, found in names.items() if found}
     return Report.info(

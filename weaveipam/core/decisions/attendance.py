@@ -70,11 +70,7 @@ class Attendance:
         return reachable(self._acceptor.me, self._neighbours)
 
     def absent(self) -> frozenset[Peer]:
-        """
-        The members that cannot answer, among those on the roster, all owners, and those of the last ballot.
-
-        Cost: linear in the runs of all rings.
-        """
+        """The members that cannot answer, among those on the roster, all owners, and the last ballot's."""
         state = self._acceptor.state
         members = state.roster.union(state.electors, self.owners(), self._asked)
         return members - state.fenced - state.config.former_peers - self.present()
@@ -88,7 +84,7 @@ class Attendance:
 
     def owners(self) -> set[Peer]:
         """The identities that own addresses."""
-        return {run.owner for ring in self._acceptor.rings.values() for run in ring}
+        return set(self._acceptor.owners)
 
     def is_expected(self, member: Peer, now: float) -> bool:
         """Whether a member will probably answer within a moment."""

@@ -139,6 +139,8 @@ class Proposal:
         request: DecisionRequest,
         ballot_round: int,
         more: Collection[Peer] = (),
+        *,
+        is_settled: bool = False,
     ) -> Self:
         """
         A new ballot.
@@ -149,14 +151,17 @@ class Proposal:
             request: What to decide, if no earlier proposal has to be repeated.
             ballot_round: Higher than in each ballot that the proposer began or promised.
             more: Fenced members that others have named.
+            is_settled: As `Acceptor.is_settled`. It saves a search through all rings.
         """
         ignored = request.removes.union(state.fenced, more, state.config.closed)
         # An earlier release does not know closed members.
         fenced = ignored if request.mixed else ignored.difference(state.config.closed)
         gone = ignored.union(state.config.removed_peers)
-        statements = statements_about(known, ignored, owned_by(gone, known))
+        statements = (
+            () if is_settled and not ignored else statements_about(known, ignored, owned_by(gone, known))
+        )
         mine = {statement.ring: Ring.of(statement.runs) for statement in statements}
-        without = without_owner(state.pools, known)
+        without = () if is_settled else without_owner(state.pools, known)
         return cls(
             state=state,
             request=request,
@@ -368,10 +373,12 @@ class Proposal:
             return False
         return not rules.owners_suffice(subtract_spans(self.vacates, self.withheld))
 
-    def with_command(self, rings: Known, rules: Rules = RULES) -> Proposal:
-        """Choose the command to propose.  `rings` are those of the proposer."""
+    def with_command(self, rings: Known, rules: Rules = RULES, *, is_settled: bool = False) -> Proposal:
+        """Choose the command to propose.  `rings` are the proposer's, and `is_settled` is as in `begin`."""
         vote, names = self._vote(rules), NameStore(chain.from_iterable(self.listed)).all()
-        command = self._new_command(rings, names, rules) if vote is None else vote.command
+        command = (
+            self._new_command(rings, names, rules, is_settled=is_settled) if vote is None else vote.command
+        )
         return replace(self, command=command, names=names, listed=())
 
     def with_names_question(self, rules: Rules = RULES) -> Proposal | None:
@@ -431,9 +438,12 @@ class Proposal:
     def _frees(self, rules: Rules) -> bool:
         return rules.may_free(all_promised=self.all_promised(rules))
 
-    def _new_command(self, rings: Known, names: Sequence[NameRecord], rules: Rules) -> Command:
+    def _new_command(
+        self, rings: Known, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
+    ) -> Command:
         request, frees, skips = self.request, self._frees(rules), self._skips(rules)
-        owners = self._owners(rings) if frees else {}
+        takes_nothing = is_settled and not self.ignored and not owned_by(self.gone, self.known)
+        owners = self._owners(rings) if frees and not takes_nothing else {}
         kept = orphaned(names, owners, self.gone)
         takeover = Takeover(
             number=self.number + skips,

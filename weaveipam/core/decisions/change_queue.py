@@ -22,6 +22,7 @@ from weaveipam.core.protocol.requests.pools import (
     NetworkChanged,
     PoolChanged,
 )
+from weaveipam.core.state.pools import Pools
 
 CHANGES_MAX = 64
 """Changes that may wait.  Further ones are refused."""
@@ -32,12 +33,13 @@ class _QueuedChange:
     request_id: int
     change: Change
     deadline: float
+    index: Pools | None
     _last: tuple[ClusterConfig, DecisionRequest | Refusal | None] | None = None
 
     def request(self, config: ClusterConfig) -> DecisionRequest | Refusal | None:
-        """The result of `request_for`. It is cached, as that function looks at every pool."""
+        """The result of `request_for`. It is cached, as a pool may have many ranges."""
         if self._last is None or self._last[0] is not config:
-            self._last = config, request_for(self.change, config)
+            self._last = config, request_for(self.change, config, self.index)
         return self._last[1]
 
 
@@ -66,9 +68,13 @@ class ChangeQueue:
         deadlines = (queued.deadline for queued in self._queue if queued.request_id != besides)
         return min(deadlines, default=math.inf)
 
-    def add(self, request_id: int, change: Change, now: float) -> None:
-        """Add a change at the end."""
-        self._queue.append(_QueuedChange(request_id, change, now + max(0.0, change.wait_s)))
+    def add(self, request_id: int, change: Change, now: float, index: Pools | None = None) -> None:
+        """Add a change at the end. `index` is as in `request_for`, and follows the configuration."""
+        self._queue.append(_QueuedChange(request_id, change, now + max(0.0, change.wait_s), index))
+
+    def last_request(self, config: ClusterConfig) -> DecisionRequest | Refusal | None:
+        """The result of `request_for` for the change that was added last."""
+        return self._queue[-1].request(config)
 
     def cancel(self, request_id: int) -> None:
         """Remove a change, as its client has gone."""
@@ -137,4 +143,4 @@ class ChangeQueue:
 def _result(change: Change, config: ClusterConfig) -> PoolChanged | NetworkChanged:
     if isinstance(change, ChangeNetwork):
         return NetworkChanged(change.name, change.exists)
-    return PoolChanged(next((pool for pool in config.pools if pool.name == change.name), None))
+    return PoolChanged(config.pool(change.name))

@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from random import Random
 
 from ring.ring import Peer
-from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.acceptor import HEARD_MAX, Acceptor
 from weaveipam.core.decisions.admission import Admission
 from weaveipam.core.decisions.electors import electors_to_replace
 from weaveipam.core.decisions.proposer import Proposer
@@ -44,6 +44,8 @@ from weaveipam.core.state.settings import AllocationSettings
 
 NOTICE_INTERVAL_S = 1.0
 """Between two notices to removed daemons that still send packets."""
+SHARED_AT_ONCE_MAX = 32
+"""Pools of a configuration that a member gets as soon as it seems to be behind."""
 MISSED_DECISION = "knows a decision that was made without this daemon"
 
 
@@ -73,6 +75,8 @@ class DecisionMember:
         self._told_at = -math.inf
         """When the last `RemovalNotice` was sent."""
         self._promised_at = -math.inf
+        self._behind: dict[str, int] = {}
+        """By name: the number of decisions with which a member was last behind this one."""
 
     def restore(self, birth: Birth, records: Sequence[Record], now: float) -> None:
         """Take part in the decisions of a cluster, with the state that is on disk."""
@@ -301,7 +305,7 @@ class DecisionMember:
     def _receive_number(self, header: Header, decided: Decided, now: float) -> list[Step]:
         state, number = self.acceptor.state, decided.number
         if number < state.config.number:
-            return [self._config_for(header)]
+            return [self._help_behind(header, number)]
         if state.has_accepted(number, ballot=decided.ballot):
             return self._complete(now)
         if number > state.config.number:
@@ -324,6 +328,21 @@ class DecisionMember:
             return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
         why = f"{header.sender.name} {MISSED_DECISION}"
         return [TakeNewIdentity(f"{why}: it was removed, or its disk went back in time")]
+
+    def _help_behind(self, header: Header, number: int) -> Tell:
+        """
+        The configuration for a member that knows only `number` decisions; or a request to say that again.
+
+        While decisions follow each other quickly, most such members have caught up by now. So a large
+        configuration goes only to a member that names the same number twice.
+        """
+        is_large = len(self.acceptor.state.pools) > SHARED_AT_ONCE_MAX
+        if not is_large or self._behind.get(header.sender.name) == number:
+            return self._config_for(header)
+        if len(self._behind) >= HEARD_MAX:
+            self._behind.clear()
+        self._behind[header.sender.name] = number
+        return Tell(header.endpoint, Decided(self.number))
 
     def _config_for(self, header: Header) -> Tell:
         return Tell(header.endpoint, ConfigShare(self.acceptor.state.config))

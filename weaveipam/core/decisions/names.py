@@ -73,8 +73,11 @@ def keepers(kept: Iterable[Allocation], members: Sequence[Peer]) -> dict[Peer, t
 class EndedNames:
     """A predicate for the records of names that are obsolete after the decisions of a configuration."""
 
-    def __init__(self, config: ClusterConfig) -> None:
-        self._space = {span.ring: span.ranges for span in name_space(config.pools)}
+    def __init__(self, config: ClusterConfig, space: Iterable[RingRanges] | None = None) -> None:
+        """`space` is the `name_space` of its pools, if the caller knows that."""
+        self._space = {
+            span.ring: span.ranges for span in (name_space(config.pools) if space is None else space)
+        }
         self._stated = {statement.ring: Ring.of(statement.runs) for statement in config.statements}
         self._kept = {allocation.ranges[-1] for allocation in config.kept}
 

@@ -10,10 +10,10 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from itertools import pairwise
 
-from ring.address import Range, format_range
+from ring.address import Family, Range, format_range
 from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.protocol import nesting
-from weaveipam.core.protocol.decisions import ClusterConfig
+from weaveipam.core.protocol.decisions import ClusterConfig, RingRanges
 from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.nesting import Prefix
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -23,11 +23,12 @@ from weaveipam.core.protocol.wording import did_you_mean, listed
 from weaveipam.core.state.extent import added_ranges, removed_ranges
 from weaveipam.core.state.families import marked
 from weaveipam.core.state.nesting import prefix_of, prefixes
+from weaveipam.core.state.pools import Pools
 
 NETWORKS_MAX = 1_000
 """Network instances of a cluster: every copy of the cluster's configuration lists all of them."""
 POOLS_MAX = 10_000
-"""Pools of a cluster: each daemon looks at all of them whenever one of its timers is due."""
+"""Pools of a cluster: a new member gets all of them in one packet, and lists of pools have no pages."""
 RANGES_MAX = 250_000
 """Ranges of all pools together: a new member gets them in one packet of at most 64 MiB."""
 OVERLAPS_MAX = 20
@@ -45,23 +46,36 @@ def clashes(pools: Collection[Pool]) -> list[str]:
     return [*found, *_overlaps(pools)]
 
 
-def exceeded_limit(pools: Collection[Pool], before: Collection[Pool] = ()) -> str:
+def exceeded_limit(
+    pools: Collection[Pool], before: Collection[Pool] = (), totals: tuple[int, int] | None = None
+) -> str:
     """
     A sentence about the limit that these pools exceed; empty if they exceed none.
 
     A cluster of an earlier release may have more than the limit.  It can change its pools, but not add to
     them.
+
+    Args:
+        pools: The pools after a change.
+        before: The pools before it.
+        totals: If both are only a part of all pools: the `Pools.counts` before the change.
     """
-    pools, before = ([pool for pool in some if not is_automatic(pool)] for some in (pools, before))
-    if len(pools) > max(POOLS_MAX, len(before)):
-        return f"there would be {len(pools)} pools. A cluster has at most {POOLS_MAX}."
-    count, had = (sum(len(pool.ranges) for pool in some) for some in (pools, before))
+    new, old = _counts(pools), _counts(before)
+    had_pools, had = totals or old
+    pools_count, count = had_pools + new[0] - old[0], had + new[1] - old[1]
+    if pools_count > max(POOLS_MAX, had_pools):
+        return f"there would be {pools_count} pools. A cluster has at most {POOLS_MAX}."
     if count > max(RANGES_MAX, had):
         return (
             f"all pools together would have {count} ranges. A cluster has at most {RANGES_MAX}: "
             "write neighbouring ranges as one."
         )
     return ""
+
+
+def _counts(pools: Iterable[Pool]) -> tuple[int, int]:
+    sizes = [len(pool.ranges) for pool in pools if not is_automatic(pool)]
+    return len(sizes), sum(sizes)
 
 
 def _overlaps(pools: Iterable[Pool]) -> list[str]:
@@ -116,20 +130,21 @@ def _misplaced(pools: Collection[Pool]) -> list[str]:
     ]
 
 
-def request_for(change: Change, config: ClusterConfig) -> DecisionRequest | Refusal | None:
+def request_for(
+    change: Change, config: ClusterConfig, index: Pools | None = None
+) -> DecisionRequest | Refusal | None:
     """
     The request that makes a change. A refusal: the change is impossible. None: it is made already.
 
     Args:
         change: The request of a client.
         config: The current configuration of the cluster.
+        index: Has the pools of `config`, and finds those that matter. None: look at all of them.
     """
     if isinstance(change, ChangeNetwork):
-        return _network_for(change, config)
-    pools = config.pools
-    current = next((pool for pool in pools if pool.name == change.name), None)
-    there = frozenset(pools)
-    beside = tuple(pool for pool in change.beside if pool not in there)
+        return _network_for(change, config, index)
+    current = config.pool(change.name)
+    beside = tuple(pool for pool in change.beside if pool != config.pool(pool.name))
     if is_identical([current], [change.wanted]) and not beside:
         return None
     if current != change.base:
@@ -137,24 +152,30 @@ def request_for(change: Change, config: ClusterConfig) -> DecisionRequest | Refu
     put = tuple(marked(pool, None) for pool in beside)
     if change.wanted is not None:
         put = (marked(change.wanted, current), *put)
-    missing = sorted({pool.network for pool in put}.difference(config.all_networks))
+    missing = sorted(pool.network for pool in put if not config.has_network(pool.network))
     if missing:
         return Refusal(Reason.NOT_FOUND, _no_network(missing[0], config))
+    drop = (change.name,) if change.wanted is None else ()
+    pools = config.pools if index is None else index.concerned(put, drop)
     replaced = _replaced(pools, put)
     others = [pool for pool in pools if pool.name != change.name and pool.name not in replaced]
     after = [*others, *put]
-    too_many = exceeded_limit(after, pools)
+    too_many = exceeded_limit(after, pools, None if index is None else index.counts)
     if too_many:
         return Refusal(Reason.CONFLICT, too_many)
     refusal = None if current is None else _unchangeable(current, change.wanted, others)
     problems = clashes(after)
     if refusal is None and problems:
+        # The advice for a misplaced prefix names a free place among all others.
+        networks, seen = {pool.network for pool in put if pool.kind}, {pool.name for pool in pools}
+        if further := [pool for pool in config.pools if pool.network in networks and pool.name not in seen]:
+            problems = clashes([*after, *further])
         more = len(problems) - PROBLEMS_SHOWN
         problems = [*problems[:PROBLEMS_SHOWN], *([f"and {more} more like these"] if more > 0 else ())]
         refusal = Refusal(Reason.CONFLICT, "; ".join(problems))
     return refusal or DecisionRequest(
         put=put,
-        drop=(*((change.name,) if change.wanted is None else ()), *replaced),
+        drop=(*drop, *replaced),
         new_space=added_ranges(pools, after),
         # The names stay, so they count as addresses of the new pool, which may exclude some.
         vacates=removed_ranges(
@@ -188,8 +209,10 @@ def _unchangeable(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> 
     return None
 
 
-def _network_for(change: ChangeNetwork, config: ClusterConfig) -> DecisionRequest | Refusal | None:
-    if change.exists == (change.name in config.all_networks):
+def _network_for(
+    change: ChangeNetwork, config: ClusterConfig, index: Pools | None
+) -> DecisionRequest | Refusal | None:
+    if change.exists == config.has_network(change.name):
         return None
     if change.exists:
         if len(config.networks) >= NETWORKS_MAX:
@@ -198,7 +221,9 @@ def _network_for(change: ChangeNetwork, config: ClusterConfig) -> DecisionReques
         return DecisionRequest(open=(change.name,))
     if change.name == DEFAULT_NETWORK:
         return Refusal(Reason.INVALID, f"network {DEFAULT_NETWORK} always exists. Delete its pools instead.")
-    pools = [pool for pool in config.pools if pool.network == change.name]
+    everything = (RingRanges(RingId(change.name, family), (Range(0, family.size),)) for family in Family)
+    near = config.pools if index is None else index.overlapping(everything)
+    pools = [pool for pool in near if pool.network == change.name]
     inside = [pool.name for pool in pools if not is_automatic(pool)]
     if inside:
         detail = f"network {change.name} has pools: {listed(inside)}; delete them first"

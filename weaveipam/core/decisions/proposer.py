@@ -22,9 +22,7 @@ from weaveipam.core.decisions.attendance import Attendance
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue
 from weaveipam.core.decisions.housekeeping import Housekeeping
-from weaveipam.core.decisions.names import name_space
 from weaveipam.core.decisions.obstacles import ask_for_survivors, has_heard, objection
-from weaveipam.core.decisions.pool_change import request_for
 from weaveipam.core.decisions.progress import Progress, in_use, survivors_problem
 from weaveipam.core.protocol.decisions import MAJORITY_SINCE, Ballot
 from weaveipam.core.protocol.effects import Reply, Step, Tell
@@ -125,13 +123,13 @@ class Proposer:
 
     def change(self, request_id: int, change: Change, now: float) -> list[Step]:
         """Change a pool or a network, after all earlier requests.  The reply comes with the decision."""
-        request = request_for(change, self._acceptor.state.config)
+        self.changes.add(request_id, change, now, self._acceptor.pools)
+        request = self.changes.last_request(self._acceptor.state.config)
+        if not isinstance(request, Refusal) and len(self.changes) > CHANGES_MAX:
+            request = Refusal(Reason.OVERLOADED, f"{CHANGES_MAX} changes wait already; try again shortly")
         if isinstance(request, Refusal):
+            self.changes.cancel(request_id)
             return [Reply(request_id, request)]
-        if len(self.changes) >= CHANGES_MAX:
-            detail = f"{CHANGES_MAX} changes wait already; try again shortly"
-            return [Reply(request_id, Refusal(Reason.OVERLOADED, detail))]
-        self.changes.add(request_id, change, now)
         self._is_housekeeping = False
         steps = self._answer_changes(now)
         return [*steps, *(self._go_on(now) if self.busy else self._next(now))]
@@ -223,10 +221,13 @@ class Proposer:
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
         request = replace(request, away=self.housekeeping.away, mixed=self.attendance.is_mixed)
-        request = replace(request, name_space=name_space(state.pools))
+        request = replace(request, name_space=self._acceptor.pools.name_space())
         if now < self._leaving_soon_until:
             request = replace(request, leaving_soon=self._leaving_soon)
-        proposal = Proposal.begin(state, self._acceptor.rings, request, ballot_round, self._also_fenced)
+        rings, is_settled = self._acceptor.rings, self._acceptor.is_settled
+        proposal = Proposal.begin(
+            state, rings, request, ballot_round, self._also_fenced, is_settled=is_settled
+        )
         survivors = [self._neighbours.get(name) for name in sorted(request.survivors or ())]
         proposal = proposal.with_survivors(member.peer for member in survivors if member is not None)
         self.proposal = proposal.withholding_later()
@@ -354,7 +355,7 @@ class Proposer:
         if (more := proposal.with_names_question()) is not None:
             self.proposal = more
             return self._ask_all(now)
-        proposal = proposal.with_command(self._acceptor.rings)
+        proposal = proposal.with_command(self._acceptor.rings, is_settled=self._acceptor.is_settled)
         request = proposal.accept(self._acceptor.me)
         state, declined = self._acceptor.state.accept(request)
         if declined is not None:

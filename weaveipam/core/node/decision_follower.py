@@ -22,7 +22,7 @@ class DecisionFollower:
         """The acceptor's state at the last call."""
         self._number = -1
         """Decisions that are applied. -1 after a start: the last one may not have been applied before it."""
-        self._pools = self._local.pools
+        self._revision = self._local.pools.revision
 
     def join(self, birth: Birth, now: float) -> list[Step]:
         """Take part in the decisions of a cluster, and own this node's share of its addresses."""
@@ -35,7 +35,7 @@ class DecisionFollower:
         self._begin(birth, few, now)
         steps = self._allocator.restore(birth, self._state.pools, records, now)
         self._local.withhold(self._state.withheld)
-        self._pools = self._local.pools
+        self._revision = self._local.pools.revision
         return steps
 
     def _begin(self, birth: Birth, records: Sequence[Record], now: float) -> None:
@@ -61,8 +61,8 @@ class DecisionFollower:
         if is_decided:
             self._number = self._decisions.number
             steps += self._allocator.giver.follow_decisions()
-        if self._pools is not self._local.pools:
-            self._pools = self._local.pools
+        if self._revision is not self._local.pools.revision:
+            self._revision = self._local.pools.revision
             steps += self._allocator.follow_pools(now)
         if is_decided:
             steps += self._allocator.follow_name_owners(now)

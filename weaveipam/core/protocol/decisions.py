@@ -6,14 +6,26 @@ Decisions are numbered from 1. `weaveipam.core.decisions` makes them, with Paxos
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import compress, count
+from operator import attrgetter, is_not
 from typing import NamedTuple
 
-from ring.address import Range, union
+from ring.address import Range, subtract, union
 from ring.merge import merge
-from ring.ring import EMPTY, Peer, Ring, Token
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Birth, Pool, RingId, RingRuns, by_ring
+from ring.ring import Peer, Ring, Run, Token
+from weaveipam.core.protocol.values import (
+    DEFAULT_NETWORK,
+    Allocation,
+    Birth,
+    Pool,
+    RingId,
+    RingRuns,
+    by_ring,
+    is_identical,
+)
 
 ELECTORS_MAX = 7
 """
@@ -32,6 +44,8 @@ SURVIVORS_SKIP = 1_000_000
 
 MAJORITY_SINCE = 3
 """The wire version that all members must speak before a majority of the electors decides."""
+
+_NAME = attrgetter("name")
 
 
 class Ballot(NamedTuple):
@@ -163,43 +177,110 @@ class ClusterConfig:
         """All networks, sorted."""
         return tuple(sorted((DEFAULT_NETWORK, *self.networks)))
 
+    def has_network(self, name: str) -> bool:
+        """Whether a network exists."""
+        return name == DEFAULT_NETWORK or name in self.networks
+
+    def pool(self, name: str) -> Pool | None:
+        """The pool of a name; None if there is none."""
+        index = bisect_left(self.pools, name, key=_NAME)
+        return self.pools[index] if index < len(self.pools) and self.pools[index].name == name else None
+
     def after(self, command: Command) -> ClusterConfig:
-        """The configuration after the next decision."""
-        gone = {pool.name for pool in command.put}.union(command.drop)
-        pools = (*(pool for pool in self.pools if pool.name not in gone), *command.put)
+        """The configuration after the next decision. Pools that it does not change stay the same objects."""
+        pools = with_changes(self.pools, command.put, command.drop)
         number = self.number + 1 + command.skips
         removed = (*self.removed, *(Removal(number, peer) for peer in command.removes))
-        by_name = sorted(pools, key=lambda pool: pool.name)
-        networks = tuple(sorted({*self.networks, *command.open}.difference(command.close)))
-        earlier = () if command.all_promised else self.statements
+        networks = self.networks
+        if command.open or command.close:
+            opened = (name for name in command.open if name not in networks)
+            networks = tuple(sorted(name for name in (*networks, *opened) if name not in command.close))
         return ClusterConfig(
             number,
             command.electors,
-            tuple(by_name),
+            pools,
             removed[-REMOVED_MAX:],
             networks,
             command.by_majority,
             tuple(sorted({*self.closed, *command.closes}.difference(command.removes))),
-            _within((*earlier, *command.statements), by_name) if command.by_majority else (),
+            self._statements_after(command, pools) if command.by_majority else (),
             command.kept if command.all_promised or not command.by_majority else self.kept,
         )
 
+    def _statements_after(self, command: Command, pools: Sequence[Pool]) -> tuple[RingRuns, ...]:
+        """The newest statements about the addresses of the pools after a decision; by ring."""
+        earlier = () if command.all_promised else self.statements
+        merged = _merged(earlier, command.statements)
+        # Statements can be outside of the pools only where a pool was before, or if they are new.
+        changed = filter(None, map(self.pool, (*command.drop, *map(_NAME, command.put))))
+        before, after = _ranges(changed if earlier else ()), _ranges(command.put)
+        for statement in command.statements:
+            before.setdefault(statement.ring, []).extend(run.range for run in statement.runs)
+        doubtful = {ring for ring, ranges in before.items() if subtract(ranges, after.get(ring, ()))}
+        networks = {ring.network for ring in doubtful}
+        ranges = _ranges(pool for pool in pools if pool.network in networks) if networks else {}
+        for ring in doubtful.intersection(merged):
+            runs = Ring.of(merged[ring])
+            merged[ring] = tuple(run for part in union(ranges.get(ring, ())) for run in runs.within(part))
+        return tuple(RingRuns(ring, merged[ring]) for ring in sorted(merged) if merged[ring])
 
-def _within(statements: Iterable[RingRuns], pools: Sequence[Pool]) -> tuple[RingRuns, ...]:
-    """The newest statements about the addresses of some pools; by ring."""
-    rings: dict[RingId, Ring] = {}
-    for statement in statements:
-        rings[statement.ring] = merge(rings.get(statement.ring, EMPTY), Ring.of(statement.runs)).ring
-    if not rings:
-        return ()
-    ranges = by_ring(
-        (RingId(pool.network, part.family), part.range) for pool in pools for part in pool.ranges
-    )
-    inside = (
-        RingRuns(ring, tuple(run for part in union(ranges.get(ring, ())) for run in rings[ring].within(part)))
-        for ring in sorted(rings)
-    )
-    return tuple(statement for statement in inside if statement.runs)
+
+def _merged(earlier: Iterable[RingRuns], new: Iterable[RingRuns]) -> dict[RingId, tuple[Run, ...]]:
+    """The newest of some statements. `earlier` has at most one for each ring."""
+    merged = {statement.ring: statement.runs for statement in earlier}
+    for statement in new:
+        known = Ring.of(merged.get(statement.ring, ()))
+        merged[statement.ring] = tuple(merge(known, Ring.of(statement.runs)).ring)
+    return merged
+
+
+def _ranges(pools: Iterable[Pool]) -> dict[RingId, list[Range]]:
+    return by_ring((RingId(pool.network, part.family), part.range) for pool in pools for part in pool.ranges)
+
+
+def with_changes(pools: tuple[Pool, ...], put: Sequence[Pool], drop: Sequence[str]) -> tuple[Pool, ...]:
+    """Pools that are sorted by name, after the changes of a `Command`."""
+    if not put and not drop:
+        return pools
+    changed = list(pools)
+    for name in (*drop, *map(_NAME, put)):
+        index = bisect_left(changed, name, key=_NAME)
+        if index < len(changed) and changed[index].name == name:
+            del changed[index]
+    for pool in put:
+        changed.insert(bisect_left(changed, pool.name, key=_NAME), pool)
+    return tuple(changed)
+
+
+class PoolDifference(NamedTuple):
+    """A pool before and after a change. None: it does not exist then."""
+
+    name: str
+    before: Pool | None
+    after: Pool | None
+
+
+def differences(before: Sequence[Pool], after: Sequence[Pool]) -> list[PoolDifference]:
+    """
+    The pools that differ in any field between two lists, sorted by name.
+
+    It is quick if both begin and end with the same objects, as after `with_changes`.
+    """
+    if before is after:
+        return []
+    both = min(len(before), len(after))
+    head = next(compress(count(), map(is_not, before, after)), both)
+    tail = next(compress(count(), map(is_not, reversed(before), reversed(after))), both)
+    tail = min(tail, both - head)
+    old, new = ({pool.name: pool for pool in pools[head : len(pools) - tail]} for pools in (before, after))
+    found = (PoolDifference(name, old.get(name), new.get(name)) for name in sorted(old.keys() | new.keys()))
+    return [difference for difference in found if not _is_same(difference.before, difference.after)]
+
+
+def _is_same(pool: Pool | None, other: Pool | None) -> bool:
+    if pool is None or other is None:
+        return False
+    return pool.keeps_families == other.keeps_families and is_identical([pool], [other])
 
 
 def first_config(birth: Birth) -> ClusterConfig:

@@ -13,7 +13,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.node_blocks import PodSubnet, block_size, pod_subnet, ranges_of
-from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
 
 
@@ -23,10 +23,10 @@ class NodeBlockLimits:
     def __init__(self, local: LocalState, claims: NodeBlockClaims) -> None:
         self._local = local
         self._claims = claims
-        self._pools: Pools | None = None
-        """The pools at the last request."""
-        self._divided: frozenset[str] = frozenset()
-        """The names of the pools in `_pools` that have `per_node`."""
+
+    @property
+    def _divided(self) -> set[str]:
+        return self._local.pools.divided
 
     def limit(
         self, queries: Sequence[AddressQuery], *, sticky: bool
@@ -41,9 +41,6 @@ class NodeBlockLimits:
         Returns:
             A refusal if nothing is left of a query. None while this node is taking a block.
         """
-        pools = self._local.pools
-        if self._pools is not pools:
-            self._pools, self._divided = pools, frozenset(pool.name for pool in pools if pool.per_node)
         if not self._divided:
             return tuple(queries)
         if sticky:
@@ -88,7 +85,7 @@ class NodeBlockLimits:
 
     def why_waiting(self) -> str:
         """Why this node cannot choose its block yet: its `podCIDR` is not known. Otherwise empty."""
-        if self._local.pod_cidrs or not any(pool.pod_cidr for pool in self._local.pools):
+        if self._local.pod_cidrs or not any(self._local.pools[name].pod_cidr for name in self._divided):
             return ""
         return (
             "the podCIDR of this node is not known yet. The daemon reads it from the Node object, if it runs "

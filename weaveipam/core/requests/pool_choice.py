@@ -57,11 +57,11 @@ def candidates(
     """
     names = pools.names(request.network)
     for name in want.pools:
-        if name not in names:
+        if not pools.serves(request.network, name):
             detail = f"network {request.network} has no pool {name}.{did_you_mean(name, names)}"
             return Refusal(Reason.NO_SUCH_POOL, f"{detail} {TO_LIST}")
     is_new_pod = bool(request.subject.name) and node_labels is not None
-    for name in names if is_new_pod else ():
+    for name in (names if want.within else sorted(want.pools)) if is_new_pod else ():
         if pools[name].services and (name in want.pools or _names_addresses_of(pools[name], want)):
             return Refusal(Reason.INVALID, f"pool {name} serves Services, and no pods. {TO_LIST}")
     if want.pools and not want.fallback:

@@ -48,14 +48,18 @@ def cache_key(request: Allocate, pools: Pools, node_labels: Mapping[str, str] | 
     return _relevant(request), request.name if has_names else "", subject, node
 
 
+def _selective(pools: Pools, network: str) -> list[str]:
+    return [name for name in pools.selective if pools.serves(network, name)]
+
+
 def _has_preallocations(pools: Pools, network: str) -> bool:
-    return any(pools[name].preallocations for name in pools.names(network))
+    return any(pools[name].preallocations for name in _selective(pools, network))
 
 
 def _labels(pools: Pools, network: str) -> frozenset[str]:
     """The labels of namespaces and pods in the selectors of a network's pools."""
     found: set[str] = set()
-    for name in pools.names(network):
+    for name in _selective(pools, network):
         for text in (pools[name].namespace_selector, pools[name].pod_selector):
             try:
                 found.update(requirement.key for requirement in parse_selector(text).requirements if text)

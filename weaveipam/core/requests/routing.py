@@ -59,7 +59,7 @@ class Routing:
         """
         rings, loans = map(local.rings.__getitem__, _RINGS), map(local.loans.of, _RINGS)
         # Quick to compare: unchanged parts are the same objects.
-        basis = (state, moves, known, older, local.pools, *rings, *loans, borrowed)
+        basis = (state, moves, known, older, local.pools.revision, *rings, *loans, borrowed)
         before, view = self._kept.get(query, (None, None))
         if view is not None and basis == before:
             return view

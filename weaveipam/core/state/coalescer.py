@@ -7,12 +7,17 @@ It waits, as more may come, and each join is sent to all daemons.
 from __future__ import annotations
 
 import math
+from collections import OrderedDict
 from collections.abc import Callable
+from itertools import islice, takewhile
 
 from ring.address import Range
 from ring.changes import coalesce
 from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.values import RingId
+
+AT_ONCE_MAX = 256
+"""Ranges that are joined at a time, so that clients do not wait for all those of a large new pool."""
 
 
 class Coalescer:
@@ -23,12 +28,13 @@ class Coalescer:
         self._me = me
         self._pause_s = pause_s
         self._restatable = restatable
-        self._due: dict[tuple[RingId, Range], float] = {}
+        self._due: dict[tuple[RingId, Range], float] = OrderedDict()
+        """In the order in which they are due."""
 
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when the first one is due."""
-        return min(self._due.values()) if self._due else math.inf
+        return next(iter(self._due.values()), math.inf)
 
     def expect(self, ring: RingId, gained: Range, now: float) -> None:
         """Schedule the joining of gained addresses with their neighbours."""
@@ -40,12 +46,13 @@ class Coalescer:
 
         Does nothing if it has no neighbour to join.
         """
-        if self._neighbourhood(owners, addresses) != addresses:
+        beside = (owners.at(addresses.start - 1), owners.at(addresses.stop))
+        if any(run is not None and self._restatable(run) for run in beside):
             self.expect(ring, addresses, now)
 
     def take_due(self, now: float) -> list[tuple[RingId, Range]]:
-        """Remove and return the addresses that are due."""
-        due = [key for key, at in self._due.items() if at <= now]
+        """Remove and return the addresses that are due; at most `AT_ONCE_MAX`."""
+        due = list(islice(takewhile(lambda key: self._due[key] <= now, self._due), AT_ONCE_MAX))
         for key in due:
             del self._due[key]
         return due

@@ -45,22 +45,28 @@ class CooldownRecords:
             sorted(Cooling(ring, addresses).record_key for (ring, _), addresses in self._stored.items())
         )
 
-    def end(self, pools: Pools) -> list[Cooling]:
+    def end(self, pools: Pools, region: Iterable[RingRanges]) -> list[Cooling]:
         """
-        Remove all cooling ranges, and return them.
+        End withholding, and return the cooling ranges within a region, which has all withheld addresses.
 
-        The caller starts their cooldown again in new `Pools`.
+        The caller removes them from the pools, and starts their cooldown again after it has changed these.
         """
         cooling = [
-            Cooling(pool_slice.ring, addresses)
-            for pool_slice, pool_space in pools.spaces.items()
-            for addresses in pool_space.space.cooling_ranges()
+            Cooling(span.ring, cooling)
+            for span in (region if pools.cooling else ())
+            for addresses in span.ranges
+            for pool_space, piece in pools.spaces_in(span.ring, addresses)
+            for cooling in pool_space.space.cooling_within(piece)
         ]
         cooling += [Cooling(ring, addresses) for (ring, _), addresses in self._aside.items()]
         self._aside.clear()
         self._withheld.clear()
-        self._changed = dict.fromkeys(self._stored)
+        self._changed.update(((record.ring, record.range.start), None) for record in cooling)
         return cooling
+
+    def all_withheld(self) -> tuple[RingRanges, ...]:
+        """The addresses of all rings that a decision may remove."""
+        return tuple(RingRanges(ring, ranges) for ring, ranges in self._withheld.items())
 
     def withhold(self, pools: Pools, spans: Iterable[RingRanges]) -> None:
         """Replace the addresses that must not be allocated, because a decision may remove them."""

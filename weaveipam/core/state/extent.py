@@ -3,12 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from itertools import groupby
+from operator import attrgetter
 
 from ring.address import Range, meeting, subtract, union
 from ring.ring import EMPTY, Ring
-from weaveipam.core.protocol.decisions import RingRanges
-from weaveipam.core.protocol.values import Pool, RingId, by_ring
+from weaveipam.core.protocol.decisions import PoolDifference, RingRanges
+from weaveipam.core.protocol.values import Pool, PoolRange, RingId, by_ring
 from weaveipam.core.state.nesting import Nest, moved, nest
+
+_FAMILY = attrgetter("family")
+_SPACE_SETTINGS = attrgetter(
+    "network",
+    "kind",
+    "order",
+    "cooldown_s",
+    "preallocations",
+    "per_node",
+    "block_size",
+    "pod_cidr",
+    "node_selector",
+)
 
 
 def added_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[RingRanges, ...]:
@@ -31,6 +46,33 @@ def removed_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[R
         for ring, ranges in _set_aside(pools_before.get(pool.name), pool, earlier).items():
             gone.setdefault(ring, []).extend(ranges)
     return _spans({ring: union(ranges) for ring, ranges in gone.items()})
+
+
+def changed_ranges(changes: Iterable[PoolDifference]) -> tuple[RingRanges, ...]:
+    """The addresses whose pool, range or rules of allocation differ after changes; as `added_ranges`."""
+    found: dict[RingId, list[Range]] = {}
+    for _, before, after in changes:
+        kept: Collection[tuple[int, int]] = ()
+        if before is not None and after is not None and allocates_alike(before, after):
+            if before.ranges is after.ranges:
+                continue
+            old = {(part.family, part.range.start): part for part in before.ranges}
+            places = (((part.family, part.range.start), part) for part in after.ranges)
+            kept = {place for place, part in places if _is_same(old.get(place), part)}
+        for pool in filter(None, (before, after)):
+            for family, parts in groupby(pool.ranges, key=_FAMILY):
+                ranges = (part.range for part in parts if (family, part.range.start) not in kept)
+                found.setdefault(RingId(pool.network, family), []).extend(ranges)
+    return _spans({ring: union(ranges) for ring, ranges in found.items()})
+
+
+def allocates_alike(pool: Pool, other: Pool) -> bool:
+    """Whether two states of a pool have the same settings that its free space depends on, besides ranges."""
+    return bool(_SPACE_SETTINGS(pool) == _SPACE_SETTINGS(other))
+
+
+def _is_same(part: PoolRange | None, other: PoolRange) -> bool:
+    return part is other or (part is not None and part == other and part.written == other.written)
 
 
 def without_owner(pools: Collection[Pool], known: Mapping[RingId, Ring]) -> tuple[RingRanges, ...]:
@@ -63,9 +105,9 @@ def _spans(ranges: dict[RingId, tuple[Range, ...]]) -> tuple[RingRanges, ...]:
 
 def _beyond(pools: Iterable[Pool], others: Collection[Pool]) -> dict[RingId, tuple[Range, ...]]:
     """The addresses of some pools that none of the others has."""
-    # Most pools stay the same objects when one changes; those have nothing that the others lack.
-    same = {id(pool) for pool in others}
-    its = _ranges(pool for pool in pools if id(pool) not in same)
+    # Most pools keep their ranges when one changes; those have nothing that the others lack.
+    same = {(pool.name, pool.network): pool.ranges for pool in others}
+    its = _ranges(pool for pool in pools if pool.ranges != same.get((pool.name, pool.network)))
     if not its:
         return {}
     theirs = _ranges(others)
@@ -74,13 +116,15 @@ def _beyond(pools: Iterable[Pool], others: Collection[Pool]) -> dict[RingId, tup
 
 def _set_aside(before: Pool | None, after: Pool, earlier: Nest) -> dict[RingId, list[Range]]:
     """The addresses that stay in a pool, but are excluded from now on."""
-    if before is None or before is after or before == after:
+    if before is None or before.ranges == after.ranges:
         return {}
     excluded = _ranges([before], excluded=True)
-    own: dict[RingId, tuple[Range, ...]] = {}
-    for pool_range in before.ranges:
-        ring = RingId(before.network, pool_range.family)
-        own[ring] = union((*own.get(ring, ()), *earlier.own_ranges(before, pool_range)))
+    parts = by_ring(
+        (RingId(before.network, pool_range.family), addresses)
+        for pool_range in before.ranges
+        for addresses in earlier.own_ranges(before, pool_range)
+    )
+    own = {ring: union(ranges) for ring, ranges in parts.items()}
     return {
         ring: [
             both

@@ -8,21 +8,24 @@ After a restart, the latter are unknown until a request names them again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
 
 from ring.address import Family, Range, meeting, union
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.selectors import Operator, parse_selector
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.state.pools import PoolSlice
 
 HOST_LABEL = "kubernetes.io/hostname"
 """The label that distinguishes nodes."""
 NAMED_MAX = 256
 """Ranges of requests that are stored. The oldest is dropped first."""
+_EVERYTHING = Range(0, Family.V6.size)
 
 
+@lru_cache(1 << 14)
 def only_host(selector: str) -> str | None:
     """
     The only host name that a node selector matches; None if there are several, or if it is invalid.
@@ -58,10 +61,10 @@ class HomeRanges:
         self._local = local
         self._named: dict[tuple[RingId, tuple[Range, ...]], None] = {}
         self._labels: Mapping[str, str] = {}
-        self._pools: Pools | None = None
-        """The pools and labels from which `_own` and `_others` were calculated."""
+        self._revision: object = None
+        """With `_labels`, the state of the pools and labels for which `_own` is valid."""
         self._own: dict[PoolSlice, tuple[Range, ...]] = {}
-        self._others: frozenset[str] = frozenset()
+        """The results of `of` so far."""
 
     def name(self, request: Allocate) -> bool:
         """Store the ranges that a request on this node names. Returns whether some are new."""
@@ -76,55 +79,51 @@ class HomeRanges:
             self._named[key] = None
             if len(self._named) > NAMED_MAX:
                 del self._named[next(iter(self._named))]
-            self._pools = None
+        if fresh:
+            self._own.clear()
+            self._local.pools.review_all()
         return bool(fresh)
 
     def own(self) -> dict[PoolSlice, tuple[Range, ...]]:
-        """The home ranges by pool slice: sorted, disjoint, assignable."""
-        pools = self._local.pools
-        if self._pools is not pools or self._labels is not self._local.node_labels:
-            self._labels = self._local.node_labels
-            hosts = {pool.name: host for pool in pools if (host := only_host(pool.node_selector)) is not None}
-            here = self._labels.get(HOST_LABEL)
-            self._others = frozenset(name for name, host in hosts.items() if host != here)
-            self._own = {
-                pool_slice: pool_space.assignable
-                for pool_slice, pool_space in pools.spaces.items()
-                if not pool_slice.reserved
-                and pool_slice.pool in hosts
-                and pool_slice.pool not in self._others
-                if not pools[pool_slice.pool].per_node
-            }
-            for ring, within in self._named:
-                for pool_slice, ranges in self._parts(ring, within):
-                    self._own[pool_slice] = union((*self._own.get(pool_slice, ()), *ranges))
-            self._pools = pools
-        return self._own
+        """The home ranges of all pool slices that have any, as `of`."""
+        spaces = self._local.pools.spaces
+        return {pool_slice: ranges for pool_slice in spaces if (ranges := self.of(pool_slice))}
 
     def of(self, pool_slice: PoolSlice) -> tuple[Range, ...]:
-        """The home ranges in a pool slice, as `own`."""
-        return self.own().get(pool_slice, ())
+        """The home ranges in a pool slice: sorted, disjoint, assignable."""
+        pools = self._local.pools
+        if self._revision is not pools.revision or self._labels is not self._local.node_labels:
+            self._revision, self._labels, self._own = pools.revision, self._local.node_labels, {}
+        found = self._own.get(pool_slice)
+        if found is None:
+            found = self._own[pool_slice] = self._find(pool_slice)
+        return found
 
-    def inside(self, ring: RingId) -> list[Range]:
-        """All home ranges in a ring."""
-        own = self.own()
-        return [part for pool_slice in own if pool_slice.ring == ring for part in own[pool_slice]]
+    def inside(self, ring: RingId, ranges: Iterable[Range] = (_EVERYTHING,)) -> list[Range]:
+        """The home ranges of all pool slices that have addresses in some ranges of a ring."""
+        areas = (self._local.pools.areas_in(ring, addresses) for addresses in ranges)
+        slices = dict.fromkeys(pool_slice for found in areas for pool_slice, _ in found)
+        return [part for pool_slice in slices for part in self.of(pool_slice)]
 
     def is_elsewhere(self, pool: str) -> bool:
         """Whether a pool is for one other node."""
-        self.own()
-        return pool in self._others
+        pools = self._local.pools
+        host = only_host(pools[pool].node_selector) if pool in pools else None
+        return host is not None and host != self._local.node_labels.get(HOST_LABEL)
 
-    def _parts(self, ring: RingId, within: Sequence[Range]) -> Iterable[tuple[PoolSlice, tuple[Range, ...]]]:
-        """The pool slices that a request names in part, with the named addresses."""
-        for pool_slice, pool_space in self._local.pools.spaces.items():
-            if (
-                pool_slice.ring == ring
-                and not pool_slice.reserved
-                and not self._local.pools[pool_slice.pool].per_node
-            ):
-                named = tuple(
-                    both for addresses in union(within) for both in meeting(pool_space.assignable, addresses)
-                )
-                if 1 < sum(addresses.size for addresses in named) < pool_space.size:
-                    yield pool_slice, named
+    def _find(self, pool_slice: PoolSlice) -> tuple[Range, ...]:
+        pools = self._local.pools
+        pool_space = pools.spaces.get(pool_slice)
+        if pool_space is None or pool_slice.reserved or pools[pool_slice.pool].per_node:
+            return ()
+        host = only_host(pools[pool_slice.pool].node_selector)
+        if host is not None and not self.is_elsewhere(pool_slice.pool):
+            return pool_space.assignable
+        found: list[Range] = []
+        for within in (within for ring, within in self._named if ring == pool_slice.ring):
+            named = [
+                both for addresses in union(within) for both in meeting(pool_space.assignable, addresses)
+            ]
+            if 1 < sum(addresses.size for addresses in named) < pool_space.size:
+                found += named
+        return union(found)

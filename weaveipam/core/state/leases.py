@@ -57,6 +57,10 @@ class Leases:
         by_key = self._by_key.get(network, {})
         return by_key.get(key) or by_key.get(self._shared.get((network, key), ""))
 
+    def has_any(self, ring: RingId) -> bool:
+        """Whether an address of a ring is allocated here."""
+        return bool(self._by_start.get(ring))
+
     def networks(self) -> list[str]:
         """The networks with allocations, sorted."""
         return sorted(self._by_key)

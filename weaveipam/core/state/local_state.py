@@ -10,14 +10,14 @@ exceptions:
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from ring.address import Range, meeting, subtract, union
 from ring.changes import divide, grant
 from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.codec import digest_key
-from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.decisions import RingRanges, differences
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.voting import AddressUse
@@ -37,7 +37,7 @@ from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Birth, P
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
 from weaveipam.core.state.cordons import Cordons
-from weaveipam.core.state.extent import merge_spans
+from weaveipam.core.state.extent import changed_ranges, merge_spans
 from weaveipam.core.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.inspections import Inspections
@@ -88,6 +88,7 @@ class LocalState:
     def set_object_labels(self, labels: Iterable[tuple[str, str]]) -> None:
         """Change the labels that this node has in Kubernetes."""
         self.node_labels = dict((*self.settings.node_labels, *labels))
+        self.pools.review_all()
 
     # Start
 
@@ -142,6 +143,8 @@ class LocalState:
         for ring in self.pools.rings():
             domain = self.pools.domain(ring)
             gaps = subtract(domain, (run.range for run in self.rings[ring]))
+            if not gaps:
+                continue
             shares = Ring.of(run for addresses in domain for run in divide(addresses, birth.seeds))
             change = self.rings.merge(ring, Ring.of(run for gap in gaps for run in shares.within(gap)))
             steps += change.writes
@@ -278,25 +281,57 @@ class LocalState:
         """
         Replace all pools, as a decision says. The write must be committed together with the decision.
 
+        Only the addresses that change, or were withheld so far, are counted anew.
+
         Args:
             pools: The new pools.
             vacated: Addresses that must not be allocated, as a later decision is about to remove them.
-            now: Seconds on the monotonic clock. Cooldowns begin anew.
+            now: Seconds on the monotonic clock. The cooldowns of those addresses begin anew.
         """
-        rings = {*self.pools.rings()}
-        cooling = self.cooldowns.end(self.pools)
-        self.pools = Pools(pools, self.settings.cooldown_s, self.pools.initial)
-        put: list[Record] = []
-        delete: list[RecordKey] = []
-        for ring in sorted(rings.union(self.pools.rings())):
-            added, removed = self.rings.confine(ring, self.pools.whole(ring))
-            put += added
-            delete += removed
-        self._fill_spaces()
+        pools = tuple(pools)
+        changes = differences(self.pools.listed, pools)
+        region = merge_spans((*changed_ranges(changes), *self.cooldowns.all_withheld()))
+        writes = [Persist((), (), Durability.PROCESS), self.record_cooldowns()]
+        cooling = self.cooldowns.end(self.pools, region)
+        deleted = {name for name, _, after in changes if after is None}
+        for span in region:
+            self._empty_spaces(span, deleted)
+        self.pools.change(pools, changes, region)
+        for span in region:
+            writes.append(self.rings.remove(span.ring, self.pools.outside(span)))
+            self._refill_spaces(span)
         for record in cooling:
             self.start_cooldown(record.ring, record.range, now)
         self.withhold(vacated)
-        return combine(Persist(tuple(put), tuple(delete), Durability.PROCESS), self.record_cooldowns())
+        return combine(*writes, self.record_cooldowns())
+
+    def _empty_spaces(self, span: RingRanges, deleted: Container[str]) -> None:
+        """Count nothing of some ranges as free, cooling, owned or used, except in pools that are deleted."""
+        ring = span.ring
+        for addresses in span.ranges:
+            for pool_slice, piece in self.pools.areas_in(ring, addresses):
+                if pool_slice.pool in deleted:
+                    continue
+                pool_space = self.pools.spaces[pool_slice]
+                pool_space.space.remove(piece)
+                pool_space.owned -= sum(owned.size for owned in self._received(ring, piece))
+                pool_space.used -= sum(loan.range.size for loan in self.leases.held_within(ring, piece))
+
+    def _refill_spaces(self, span: RingRanges) -> None:
+        """As `_fill_spaces`, after `_empty_spaces`."""
+        ring, lent = span.ring, self.loans.ranges(span.ring)
+        in_use = self.leases.has_any(ring)
+        for addresses in span.ranges:
+            for owned in self._received(ring, addresses):
+                self.pools.gain(ring, owned)
+            taken = union(loan.range for loan in self.leases.held_within(ring, addresses)) if in_use else ()
+            for piece in taken:
+                self.pools.mark_used(ring, piece)
+            if not all(self.has_received(ring, piece) for piece in taken):
+                for allocation in self.leases.within(ring, addresses):
+                    self._note_foreign(allocation)
+            for piece in meeting(lent, addresses):
+                self.pools.remove_free(ring, piece)
 
     def withhold(self, spans: Iterable[RingRanges]) -> None:
         """Allocate none of these addresses until the next `set_pools`: a decision may remove them."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -12,7 +13,7 @@ from weaveipam.core.protocol.codec import run_digests
 from weaveipam.core.protocol.effects import Durability, Persist, Publish, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.name_pools import size_without_names
-from weaveipam.core.protocol.records import Owned, Record, RecordKey
+from weaveipam.core.protocol.records import Owned, Record
 from weaveipam.core.protocol.values import RingId, by_ring
 
 
@@ -94,6 +95,10 @@ class Rings:
 
         A change costs as much as the runs that it changes.
         """
+        self.size = 0
+        """The number of addresses that have an owner."""
+        self.owners: Counter[Peer] = Counter()
+        """The number of runs of each daemon that has any."""
         self._audit = self._audits()
         self.merge_counts: dict[RingId, int] = {}
         """How many merges have changed each ring since the start."""
@@ -154,35 +159,27 @@ class Rings:
         self._count(ring, merged.removed, merged.added)
         self.merge_counts[ring] = self.merge_counts.get(ring, 0) + 1
         gained, lost = self._moved(mine, merged.won)
-        replaced = {run.start for run in merged.added}
         durable = gained or lost or any(run.author == self._me for run in merged.won)
-        persist = Persist(
-            tuple(Owned(ring, run) for run in merged.added),
-            tuple(Owned(ring, run).record_key for run in merged.removed if run.start not in replaced),
-            Durability.HOST if durable else Durability.PROCESS,
+        persist = _write(
+            ring, merged.removed, merged.added, Durability.HOST if durable else Durability.PROCESS
         )
         return RingChange(ring, merged.won, gained, lost, merged.conflicts, persist)
 
-    def confine(self, ring: RingId, domain: Sequence[Range]) -> tuple[list[Owned], list[RecordKey]]:
+    def remove(self, ring: RingId, ranges: Sequence[Range]) -> Persist | None:
         """
-        Remove the runs of addresses that are in no pool any more. Returns the records to write and to delete.
+        Remove the runs of addresses that are in no pool any more. Returns the write; None if there were none.
 
         Args:
             ring: The ring.
-            domain: Its addresses from now on; sorted, disjoint.
+            ranges: The addresses; sorted, disjoint.
         """
-        before = self[ring]
-        after = Ring.of(run for addresses in domain for run in before.within(addresses))
-        if after == before:
-            return [], []
-        removed = sorted(set(before).difference(after))
-        added = sorted(set(after).difference(before))
+        after, removed, added = self[ring].without(ranges)
+        if not removed:
+            return None
         self._rings[ring] = after
         self._count(ring, removed, added)
         self.merge_counts[ring] = self.merge_counts.get(ring, 0) + 1
-        replaced = {run.start for run in added}
-        delete = [Owned(ring, run).record_key for run in removed if run.start not in replaced]
-        return [Owned(ring, run) for run in added], delete
+        return _write(ring, removed, added, Durability.PROCESS)
 
     def tables(self) -> list[tuple[RingId, RingTable]]:
         """All rings for comparison, by ring id."""
@@ -230,6 +227,8 @@ class Rings:
                 if difference:
                     self._add(ring, difference)
                     self._rings[ring] = Ring.of(self._rings[ring])  # new chunks, without cached sums
+                    self.size, self.owners = 0, Counter()
+                    self._count_owners((run for runs in self._rings.values() for run in runs), 1)
                     yield True
 
     def owned(self) -> Iterator[tuple[RingId, Run]]:
@@ -247,8 +246,17 @@ class Rings:
         return sizes
 
     def _count(self, ring: RingId, removed: Iterable[Run], added: Iterable[Run]) -> None:
+        self._count_owners(added, 1)
+        self._count_owners(removed, -1)
         digest = run_digests(ring, self._key)
         self._add(ring, sum(map(digest, added)) - sum(map(digest, removed)))
+
+    def _count_owners(self, runs: Iterable[Run], sign: int) -> None:
+        for run in runs:
+            self.size += sign * (run.stop - run.start)
+            self.owners[run.owner] += sign
+            if self.owners[run.owner] <= 0:
+                del self.owners[run.owner]
 
     def _add(self, ring: RingId, weight: int) -> None:
         self._sums[ring] = (self._sums.get(ring, 0) + weight) % TOTALS
@@ -268,6 +276,13 @@ class Rings:
         return tuple(gained), tuple(lost)
 
 
+def _write(ring: RingId, removed: Iterable[Run], added: Sequence[Run], durability: Durability) -> Persist:
+    """The write that replaces some runs of a ring by others."""
+    replaced = {run.start for run in added}
+    delete = tuple(Owned(ring, run).record_key for run in removed if run.start not in replaced)
+    return Persist(tuple(Owned(ring, run) for run in added), delete, durability)
+
+
 def _weightless(_run: Run) -> int:
     """The digest for a ring without runs."""
     return 0
@@ -281,7 +296,8 @@ def combine(*persists: Persist | None) -> Persist:
     put: list[Record] = []
     for write in writes:
         if put and write.delete:  # a write deletes before it puts
-            put = [record for record in put if record.record_key not in write.delete]
+            deleted = set(write.delete)
+            put = [record for record in put if record.record_key not in deleted]
         put += write.put
     return Persist(
         tuple(put),

@@ -99,10 +99,13 @@ def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) 
     found: list[Island] = []
     for ring in local.pools.rings():
         runs = local.rings[ring]
-        pinned = union((*home_ranges.inside(ring), *own_blocks(local, ring)))
+        mine = runs.ranges_of(local.me)
+        if not any(_beside(addresses, runs) for addresses in mine):
+            continue
+        pinned = union((*home_ranges.inside(ring, mine), *own_blocks(local, ring)))
         unused: list[Range] = []
         by_pool: defaultdict[str, list[tuple[int, int, Range]]] = defaultdict(list)
-        for addresses in runs.ranges_of(local.me):
+        for addresses in mine:
             free = None if meeting(pinned, addresses) else _free_sizes(local, ring, addresses)
             if free is not None:
                 unused.append(addresses)
@@ -137,7 +140,7 @@ def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
     """This node's blocks in pools with `per_node` that select it."""
     found = [
         block_of(local.me, local.rings[ring], ranges_of(pool, ring.family), size)
-        for pool in local.pools
+        for pool in map(local.pools.__getitem__, sorted(local.pools.divided))
         if pool.network == ring.network and (size := block_size(pool, ring.family))
         if selects_node(pool.node_selector, local.node_labels)
     ]

@@ -23,7 +23,7 @@ from weaveipam.core.state.leases import ranges_held
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, reachable
 from weaveipam.core.state.node_blocks import block_of, block_size, blocks_of, claim, ranges_of, spare_blocks
-from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
@@ -50,7 +50,7 @@ class NodeBlockClaims:
         self._local = local
         self._leaver = leaver
         self._requests = requests
-        self._pools: Pools | None = None
+        self._revision: object = None
         self._pod_cidrs: Mapping[Family, Range] = {}
         self._labels: Mapping[str, str] = {}
         self._parts: dict[PoolSlice, int] = {}
@@ -104,7 +104,7 @@ class NodeBlockClaims:
         """
         local = self._local
         if (
-            self._pools is not local.pools
+            self._revision is not local.pools.revision
             or self._pod_cidrs is not local.pod_cidrs
             or self._labels is not local.node_labels
         ):
@@ -141,13 +141,14 @@ class NodeBlockClaims:
         return self._local.readiness.serving and self._local.readiness.admitted and not leaves
 
     def _follow_pools(self) -> None:
-        self._pools, self._is_new = self._local.pools, True
+        self._revision, self._is_new = self._local.pools.revision, True
         self._pod_cidrs = self._local.pod_cidrs
         self._labels = labels = self._local.node_labels
         pools = self._local.pools
         self._parts = {
             pool_slice: size
-            for pool_slice in pools.spaces
+            for name in sorted(pools.divided)
+            for pool_slice in pools.slices_of(name)
             if not pool_slice.reserved
             and (size := block_size(pools[pool_slice.pool], pool_slice.ring.family))
             if selects_node(pools[pool_slice.pool].node_selector, labels)

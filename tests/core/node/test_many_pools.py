@@ -1,0 +1,129 @@
+"""A change of pools touches only what it changes, and has the same result as a start with these pools."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from ring.address import Family, Range
+from support.cluster import Cluster, messages
+from weaveipam.core.decisions.member import SHARED_AT_ONCE_MAX
+from weaveipam.core.decisions.pool_change import request_for
+from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages.voting import ConfigShare, Decided
+from weaveipam.core.protocol.records import Cooling
+from weaveipam.core.protocol.requests.allocation import Allocate, Release
+from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.core.protocol.values import Endpoint, Pool, PoolRange, Preallocation
+from weaveipam.core.state.audit import audit
+from weaveipam.core.state.pools import Pools
+
+
+def plain(name: str, start: int, size: int = 64, kind: str = "") -> Pool:
+    """A pool of one range."""
+    return Pool(name, "default", (PoolRange(Family.V4, Range(start, start + size), 24),), kind=kind)
+
+
+def crowded(count: int) -> Cluster:
+    """Three daemons with an aggregate, and about so many pools inside it and beside it."""
+    pools = [plain(f"n{number}", number << 7, kind="pool") for number in range(count // 2)]
+    pools += [plain(f"p{number}", (1 << 24) + (number << 7)) for number in range(count // 2)]
+    cluster = Cluster()
+    cluster.form("abc", *sorted((plain("top", 0, 1 << 24, "aggregate"), *pools), key=lambda pool: pool.name))
+    cluster.run(5)
+    return cluster
+
+
+def test_a_large_configuration_goes_only_to_a_member_that_stays_behind() -> None:
+    """A late message costs no configuration, and a member that was off gets it."""
+    cluster = crowded(2 * SHARED_AT_ONCE_MAX)
+    cluster.delay = lambda name, send: 0.5 * (name == "c" and isinstance(messages(send)[0], Decided))
+    node = cluster.running("c")
+    late = node._effects([Tell(Endpoint("a", 1), Decided(node._decisions.number))])
+    cluster._perform("c", late)
+    cluster.ask("a", ChangePool("o", None, plain("o", 1 << 25)), 2.0)
+
+    assert not any(isinstance(told, ConfigShare) for _, send in cluster.sent for told in messages(send))
+    cluster.cut = {"c"}
+    assert isinstance(cluster.answer("a", ChangePool("q", None, plain("q", 1 << 26))), PoolChanged)
+    cluster.cut = set()
+    cluster.run(5)
+    assert "q" in [use.pool.name for use in cluster.status("c").pools]
+
+
+def drawn(name: str, rng: Random) -> Pool:
+    """A pool among few addresses, so that it often touches, overlaps or contains others."""
+
+    def part(addresses: Range, family: Family = Family.V4) -> PoolRange:
+        out, kept = (Range(at, at + 1) for at in rng.sample(range(addresses.start, addresses.stop), 2))
+        return PoolRange(family, addresses, 24, None, (out,) * rng.randrange(2), (kept,) * rng.randrange(2))
+
+    if name in "tuvwxyz":
+        size = rng.choice((4, 8, 16, 32, 64))
+        start = rng.randrange(0, 64, size)
+        kind = "aggregate" if name in "tuvw" else "pool"
+        pool = Pool(name, "default", (part(Range(start, start + size)),), kind=kind)
+    else:
+        places = sorted(rng.sample([(family, at) for family in Family for at in range(64, 96, 4)], 3))
+        steady = [PoolRange(family, Range(at, at + 4), 24) for family, at in places]
+        pool = Pool(name, "default", (part(steady[0].range, steady[0].family), *steady[1:]))
+    first = pool.ranges[0]
+    named = (Preallocation("n", first.family, first.range.start),) * (
+        rng.random() < 0.2 and not first.excluded
+    )
+    return replace(pool, preallocations=named, disabled=rng.random() < 0.1)
+
+
+def changed(pool: Pool, rng: Random) -> Pool | None:
+    """The pool with other labels, with fewer ranges, or with everything new; or None."""
+    labelled = replace(pool, labels=(("a", str(rng.random())),))
+    return rng.choice((None, labelled, replace(pool, ranges=pool.ranges[:2]), drawn(pool.name, rng)))
+
+
+def layout(pools: Pools) -> object:
+    """All that follows from the pools alone."""
+    places = [(ring, address) for ring in pools.rings() for address in range(96)]
+    return (
+        {pool_slice: (space.assignable, space.size) for pool_slice, space in pools.spaces.items()},
+        [
+            (pools.domain(ring), pools.whole(ring), [*pools.areas_in(ring, Range(0, 96))])
+            for ring in pools.rings()
+        ],
+        [(pools.range_at(ring, at), pools.preallocated_to(ring, Range(at, at + 1))) for ring, at in places],
+        [(pool, pools.parent(pool.name)) for pool in pools],
+        (pools.names("default"), pools.has_kinds("default"), pools.size, pools.counts),
+        (pools.bounded, pools.selective),
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(20))
+def test_changes_lead_to_the_state_of_a_start(seed: int) -> None:
+    """After any changes among allocations, indexes, accounts and disk are those that all pools imply."""
+    rng, cluster = Random(seed), Cluster(seed)
+    cluster.form("ab")
+    cluster.run(3)
+    for step in range(120):
+        host, name = rng.choice("ab"), rng.choice("pqrtuvwxyz")
+        node = cluster.running(host)
+        config, local = node._decisions.acceptor.state.config, node._local
+        current = config.pool(name)
+        change = ChangePool(name, current, drawn(name, rng) if current is None else changed(current, rng))
+        assert request_for(change, config) == request_for(change, config, local.pools)
+        cluster.ask(host, change, 0.2)
+        cluster.ask(host, Allocate(f"k{step % 5}", wait_s=0.1), 0.2)
+        cluster.ask(rng.choice("ab"), Release(f"k{rng.randrange(5)}"), 0.01)
+
+        assert layout(Pools(node._decisions.acceptor.state.pools, 0)) == layout(local.pools)
+        assert [] == audit(local, None)
+        assert local.rings.size == sum(run.size for ring in local.rings.all().values() for run in ring)
+        stored = sorted(key for key in cluster.hosts[host].disk if key.kind == "Resting")
+        cooling = {
+            Cooling(pool_slice.ring, addresses).record_key
+            for pool_slice, space in local.pools.spaces.items()
+            for addresses in space.space.cooling_ranges()
+        }
+        assert cooling <= set(stored) if local.cooldowns.all_withheld() else sorted(cooling) == stored
+    assert cluster.running("a")._decisions.number > 20

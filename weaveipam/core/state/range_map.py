@@ -1,0 +1,84 @@
+"""A map from addresses to values, stored as sorted ranges."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from typing import Generic, TypeVar
+
+from ring.address import Range
+
+_T = TypeVar("_T")
+
+
+class RangeMap(Generic[_T]):
+    """
+    Disjoint ranges, each with a value. Touching ranges with equal values are joined.
+
+    Cost: a search is logarithmic in the ranges. A change also moves the end of three lists.
+    """
+
+    __slots__ = ("_starts", "_values", "ranges")
+
+    def __init__(self) -> None:
+        self.ranges: list[Range] = []
+        """Sorted. Do not change it."""
+        self._starts: list[int] = []
+        self._values: list[_T] = []
+
+    def at(self, address: int) -> tuple[Range, _T] | None:
+        """The range that contains an address, and its value."""
+        index = bisect_right(self._starts, address) - 1
+        if index < 0 or address >= self.ranges[index].stop:
+            return None
+        return self.ranges[index], self._values[index]
+
+    def within(self, addresses: Range) -> Iterator[tuple[_T, Range]]:
+        """The values in a range, each with the part of the range that has it; in order."""
+        for index in range(*self._meeting(addresses)):
+            found = self.ranges[index]
+            if found.start < addresses.start or addresses.stop < found.stop:
+                found = Range(max(found.start, addresses.start), min(found.stop, addresses.stop))
+            yield self._values[index], found
+
+    def put(self, addresses: Range, value: _T) -> None:
+        """Give a value to addresses that have none."""
+        ranges, values = self.ranges, self._values
+        low = high = bisect_left(self._starts, addresses.start)
+        if low and ranges[low - 1].stop == addresses.start and values[low - 1] == value:
+            low -= 1
+            addresses = Range(ranges[low].start, addresses.stop)
+        if high < len(ranges) and ranges[high].start == addresses.stop and values[high] == value:
+            addresses = Range(addresses.start, ranges[high].stop)
+            high += 1
+        ranges[low:high], values[low:high], self._starts[low:high] = (
+            (addresses,),
+            (value,),
+            (addresses.start,),
+        )
+
+    def clear(self, addresses: Range) -> int:
+        """Remove the values of a range, and return the number of addresses that had one."""
+        low, high = self._meeting(addresses)
+        if low == high:
+            return 0
+        first, last = self.ranges[low], self.ranges[high - 1]
+        kept: list[Range] = []
+        values: list[_T] = []
+        if first.start < addresses.start:
+            kept.append(Range(first.start, addresses.start))
+            values.append(self._values[low])
+        if addresses.stop < last.stop:
+            kept.append(Range(addresses.stop, last.stop))
+            values.append(self._values[high - 1])
+        size = sum(part.size for part in self.ranges[low:high]) - sum(part.size for part in kept)
+        self.ranges[low:high], self._values[low:high] = kept, values
+        self._starts[low:high] = [part.start for part in kept]
+        return size
+
+    def _meeting(self, addresses: Range) -> tuple[int, int]:
+        """The first index of the ranges that overlap another one, and the index after the last."""
+        low = bisect_right(self._starts, addresses.start)
+        if low and addresses.start < self.ranges[low - 1].stop:
+            low -= 1
+        return low, bisect_left(self._starts, addresses.stop, low)

@@ -8,6 +8,8 @@ format that this one cannot read, the store stays unchanged, and the daemon does
 Records of `OPTIONAL_KINDS` are in a second table, where a release skips the kinds that it does not know.
 It cannot delete them when it takes a new identity. So each row names its identity, and is valid only
 while the store has that identity.
+
+A large `ConfigRecord` is stored in parts; see `config_parts`.
 """
 
 from __future__ import annotations
@@ -22,7 +24,8 @@ from pathlib import Path
 
 from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
 from weaveipam.core.protocol.effects import Durability, Persist
-from weaveipam.core.protocol.records import Identity, Record, RecordKey
+from weaveipam.core.protocol.records import ConfigRecord, Identity, Record, RecordKey
+from weaveipam.daemon.config_parts import CONFIG_KEY, PART_KINDS, ConfigWrite, StoredConfig, joined
 from weaveipam.errors import DiskFullError, OtherReleaseError, StorageError
 from weaveipam.system import files
 
@@ -103,9 +106,15 @@ class Store:
     """
 
     def __init__(
-        self, path: Path, connection: sqlite3.Connection, optional: frozenset[str], identity: str
+        self,
+        path: Path,
+        connection: sqlite3.Connection,
+        optional: frozenset[str],
+        identity: str,
+        config: StoredConfig,
     ) -> None:
         self._path = path
+        self._config = config
         self._connection = connection
         self._optional = optional
         self._identity = identity
@@ -141,8 +150,9 @@ class Store:
             if path.exists():
                 _settle(path)
                 try:
-                    connection, records = _load(path, optional)
-                    store = cls(path, connection, optional, _identity_in(records))
+                    connection, stored = _load(path, optional)
+                    records, config = joined(stored)
+                    store = cls(path, connection, optional, _identity_in(records), config)
                     return Opened(store, records, None, cut=_is_cut(path, connection))
                 except _DamagedError as error:
                     damage = str(error)
@@ -155,7 +165,7 @@ class Store:
             raise OtherReleaseError(f"cannot open the store {path} ({error}): {_ADVICE_RELEASE}") from error
         except (OSError, sqlite3.Error, _DamagedError) as error:
             raise _storage_error("open", path, error) from error
-        return Opened(cls(path, connection, optional, ""), records, set_aside, damage)
+        return Opened(cls(path, connection, optional, "", StoredConfig()), records, set_aside, damage)
 
     def write(self, persists: Sequence[Persist]) -> None:
         """
@@ -175,12 +185,14 @@ class Store:
             raise StorageError(f"the store {self._path} has failed before. Restart the daemon")
         if not persists:
             return
-        # Encoded first, so that an invalid record, which is a bug of the caller, changes nothing.
-        puts, deletes = _net_changes(persists)
+        last, config = _net_changes(persists), None
+        if CONFIG_KEY in last:
+            record = last.pop(CONFIG_KEY)
+            config = self._config.write(record.config if isinstance(record, ConfigRecord) else None)
         durability = max(persist.durability for persist in persists)
         identity = _identity_in(record for persist in reversed(persists) for record in reversed(persist.put))
         try:
-            self._commit(puts, deletes, durability, identity or self._identity)
+            self._commit(last, config, durability, identity or self._identity)
         except (OSError, sqlite3.Error) as error:
             # After a failed sync, another one may succeed although data was lost. So there is no second
             # attempt.
@@ -205,21 +217,30 @@ class Store:
         This takes as long as `open`.
         """
         try:
-            return _read(self._connection, self._optional)
+            records, self._config = joined(_read(self._connection, self._optional))
         except (sqlite3.Error, _DamagedError) as error:
             raise _storage_error("read", self._path, error) from error
+        return records
 
     def close(self) -> None:
         """Moves everything into the database file, syncs it, and closes it."""
+        config, self._config = self._config, StoredConfig()
+        if config.has_parts and not self._failed:
+            with suppress(OSError, sqlite3.Error):  # the parts stay, and this release reads them
+                self._commit({}, config.write_whole(config.current), Durability.HOST, self._identity)
         self._connection.close()
 
     def _commit(
         self,
-        puts: list[tuple[str, str, bytes]],
-        deletes: list[RecordKey],
+        records: dict[RecordKey, Record | None],
+        config: ConfigWrite | None,
         durability: Durability,
         identity: str,
     ) -> None:
+        records = records if config is None else records | config.records
+        # Encoded first, so that an invalid record, which is a bug of the caller, changes nothing.
+        puts = [(*key, encode_record(record)) for key, record in records.items() if record is not None]
+        deletes = [key for key, record in records.items() if record is None]
         execute = self._connection.execute
         if durability is not self._durability:
             execute(f"PRAGMA synchronous = {_SYNCHRONOUS[durability]}")
@@ -233,11 +254,14 @@ class Store:
         if has_optional:
             self._write_optional(puts, deletes, identity)
             puts = [row for row in puts if row[0] not in self._optional]
+        if config is not None and config.drops_parts:
+            self._connection.executemany("DELETE FROM records WHERE kind = ?", zip(PART_KINDS))
         if deletes:
             self._connection.executemany("DELETE FROM records WHERE kind = ? AND key = ?", deletes)
         self._connection.executemany("REPLACE INTO records VALUES (?, ?, ?)", puts)
         execute("COMMIT")
         self._identity = identity
+        self._config = self._config if config is None else config.after
         self._has_tidied |= has_optional
         if durability is Durability.HOST and self._connection.total_changes == changes_before:
             _settle(self._path)  # in this mode SQLite syncs nothing, not even earlier commits
@@ -270,14 +294,13 @@ def _identity_in(records: Iterable[Record]) -> str:
     )
 
 
-def _net_changes(persists: Sequence[Persist]) -> tuple[list[tuple[str, str, bytes]], list[RecordKey]]:
-    """The records to put and the keys to delete in the end, each key at most once."""
+def _net_changes(persists: Sequence[Persist]) -> dict[RecordKey, Record | None]:
+    """The record that each key has in the end. None: it is deleted."""
     last: dict[RecordKey, Record | None] = {}
     for persist in persists:
         last.update(dict.fromkeys(persist.delete))
         last.update({record.record_key: record for record in persist.put})
-    puts = [(*key, encode_record(record)) for key, record in last.items() if record is not None]
-    return puts, [key for key, record in last.items() if record is None]
+    return last
 
 
 def _connect(path: Path) -> sqlite3.Connection:

@@ -373,6 +373,9 @@ RECORDS: dict[type, st.SearchStrategy[Record]] = {
         lambda f: st.builds(records.PendingGrant, U64, PEER, ring(f), runs(f), *CONTENTS, st.booleans())
     ),
     records.ConfigRecord: st.builds(records.ConfigRecord, CONFIG),
+    records.ConfigHead: st.builds(records.ConfigHead, CONFIG),
+    records.ConfigPool: st.builds(records.ConfigPool, TEXT, st.none() | POOL),
+    records.ConfigNetwork: st.builds(records.ConfigNetwork, TEXT, st.booleans()),
     records.Admitted: st.builds(records.Admitted, U64),
     records.RosterEntry: st.builds(records.RosterEntry, PEER),
     records.Promised: st.builds(records.Promised, st.none() | BALLOT, some(PEER), st.booleans()),

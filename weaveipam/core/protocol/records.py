@@ -19,6 +19,7 @@ from weaveipam.core.protocol.values import (
     CoolingRange,
     Endpoint,
     Loan,
+    Pool,
     RingId,
     RingRuns,
 )
@@ -230,6 +231,50 @@ class ConfigRecord(Single):
 
 
 @dataclass(frozen=True, slots=True)
+class ConfigHead:
+    """
+    Replaces the `ConfigRecord`, except for its pools and networks.
+
+    Only the store sees this record and the next two; see `weaveipam.daemon.config_parts`.
+    """
+
+    config: ClusterConfig
+    """Without pools and networks."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """There is only one."""
+        return RecordKey("ConfigHead", "")
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigPool:
+    """A pool that has changed since the `ConfigRecord`."""
+
+    name: str
+    pool: Pool | None
+    """None: it is deleted."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """One for each name."""
+        return RecordKey("ConfigPool", self.name)
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigNetwork:
+    """A network that was created or deleted since the `ConfigRecord`."""
+
+    name: str
+    exists: bool
+
+    @property
+    def record_key(self) -> RecordKey:
+        """One for each name."""
+        return RecordKey("ConfigNetwork", self.name)
+
+
+@dataclass(frozen=True, slots=True)
 class Admitted(Single):
     """This daemon has been admitted: it may own addresses."""
 
@@ -370,6 +415,9 @@ Record: TypeAlias = (
     | Lent
     | RollbackMark
     | ConfigRecord
+    | ConfigHead
+    | ConfigPool
+    | ConfigNetwork
     | Admitted
     | RosterEntry
     | Promised

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import ip_address, ip_network
 from itertools import product
+from random import Random
 from typing import Any
 
 import pytest
 
 from support.network_plans import claim, prefix
 from weaveipam.core.protocol.nesting import PrefixKind
-from weaveipam.core.protocol.selectors import labels_problems
+from weaveipam.core.protocol.selectors import labels_problems, parse_selector
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.documents import read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -127,3 +128,33 @@ def test_owners_are_stored_as_valid_labels(name: str) -> None:
     owner = Owner.of("Interface.v1alpha1.req.nephio.org", "edge", name, "edge", "upf")
     labels = names.owner_labels(owner)
     assert (labels_problems(labels), names.owner_in(labels)) == ([], owner)
+
+
+def test_a_changed_plan_equals_a_new_one() -> None:
+    """Its indexes follow each prefix that comes or goes, and the earlier plan stays as it was."""
+    blocks = (
+        "10.0.0.0/8",
+        "10.0.0.0/16",
+        "10.0.0.0/24",
+        "10.0.1.0/24",
+        "10.255.255.254/31",
+        "11.0.0.0/8",
+        "a::/16",
+    )
+    every = plan(*(("aggregate", block) for block in blocks)).prefixes
+    selector, rng, present = parse_selector("n notin (2)"), Random(1), plan()
+
+    def seen(of: InstancePlan) -> object:
+        places = [
+            (of.inside(it.block), of.around(it.block), of.gaps(it.block), of.at(it.block)) for it in every
+        ]
+        return [*of.prefixes], [*of.matching(selector)], places
+
+    for prefix_to_turn in rng.choices(every, k=60):
+        earlier, was = present, seen(present)
+        is_there = prefix_to_turn in present.prefixes
+        present = present.changed([prefix_to_turn] * is_there, [prefix_to_turn] * (not is_there))
+
+        assert seen(InstancePlan(present.instance, present.prefixes)) == seen(present)
+        assert was == seen(earlier)
+    assert every[1:5] == InstancePlan(present.instance, every).inside(every[0].block)

@@ -10,7 +10,7 @@ from weaveipam.core.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PA
 from weaveipam.core.protocol.selectors import Operator, Selector
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
-from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, order
+from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, order, range_of
 from weaveipam.integrations.nephio.values import GATEWAY_LABEL, NAME_LABEL, Block, Claim, Holding, Query
 
 KIND_LABEL = "nephio.org/prefix-kind"
@@ -159,16 +159,22 @@ def indexed(source: PlanPrefix, claim: Claim, index: int) -> Block:
     return ip_network((source.block[index << (bits - length)], length))
 
 
-def best_fit(space: Block, used: Iterable[Block], length: int, avoided: Iterable[Range] = ()) -> Block | None:
-    """The beginning of the smallest free CIDR that has room for a length. Of equal ones, the lowest."""
+def best_fit(
+    space: Block,
+    used: Iterable[Block],
+    length: int,
+    avoided: Iterable[Range] = (),
+    among: Sequence[Range] | None = None,
+) -> Block | None:
+    """
+    The beginning of the smallest free CIDR that has room for a length. Of equal ones, the lowest.
+
+    `among` has the parts of `space` that can be free. None: all of it.
+    """
     size = 1 << (space.max_prefixlen - length)
-    gaps = subtract((_range(space),), [*map(_range, used), *avoided])
+    gaps = subtract((range_of(space),) if among is None else among, [*map(range_of, used), *avoided])
     free = [(part.size, part.start) for gap in gaps for part in blocks(gap) if part.size >= size]
     return type(space)((min(free)[1], length)) if free else None
-
-
-def _range(block: Block) -> Range:
-    return Range(int(block[0]), int(block[0]) + block.num_addresses)
 
 
 def suits(plan: InstancePlan, claim: Claim, block: Block) -> bool:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from itertools import islice
 from typing import TypeAlias
 
+from ring.address import Range, spliced, subtract
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import Selector
 from weaveipam.integrations.nephio import names
@@ -18,6 +20,8 @@ Ip: TypeAlias = IPv4Address | IPv6Address
 
 SELECTORS_MAX = 1024
 """Selectors whose prefixes a plan keeps."""
+CARRIED_MAX = 16
+"""Selectors, and blocks with their gaps, that a changed plan takes over."""
 
 
 @dataclass(frozen=True)
@@ -106,16 +110,59 @@ def order(block: Block) -> tuple[int, int, int]:
     return block.version, int(block.network_address), block.prefixlen
 
 
+def _place(prefix: PlanPrefix) -> tuple[int, int, int]:
+    return order(prefix.block)
+
+
+def range_of(block: Block) -> Range:
+    """The addresses of a block."""
+    return Range(int(block.network_address), int(block.network_address) + block.num_addresses)
+
+
 class InstancePlan:
     """The prefixes of one instance at one time."""
 
     def __init__(self, instance: InstanceName, prefixes: Iterable[PlanPrefix]) -> None:
         self.instance = instance
-        self.prefixes = sorted(prefixes, key=lambda prefix: order(prefix.block))
+        self.prefixes = sorted(prefixes, key=_place)
         self._by_pool = {prefix.pool: prefix for prefix in self.prefixes}
         self._by_place = {order(prefix.block): prefix for prefix in self.prefixes}
         self._lengths = sorted({prefix.block.prefixlen for prefix in self.prefixes}, reverse=True)
         self._matching: dict[Selector, list[PlanPrefix]] = {}
+        self._gaps: dict[Block, tuple[Range, ...]] = {}
+        """The results of `gaps` so far."""
+
+    def changed(self, gone: Sequence[PlanPrefix], new: Sequence[PlanPrefix]) -> InstancePlan:
+        """The plan without some of its prefixes, and with others. Its indexes are copied, not calculated."""
+        plan = InstancePlan(self.instance, ())
+        plan.prefixes = self.prefixes.copy()
+        plan._by_pool, plan._by_place = self._by_pool.copy(), self._by_place.copy()
+        plan._lengths = sorted({*self._lengths, *(prefix.block.prefixlen for prefix in new)}, reverse=True)
+        plan._gaps = {} if gone else dict(islice(self._gaps.items(), CARRIED_MAX))
+        recent = islice(reversed(self._matching.items()), CARRIED_MAX)
+        plan._matching = {selector: [*found] for selector, found in recent}
+        for prefix in gone:
+            plan._remove(prefix)
+        for prefix in new:
+            plan._add(prefix)
+        return plan
+
+    def _remove(self, prefix: PlanPrefix) -> None:
+        del self._by_pool[prefix.pool], self._by_place[_place(prefix)]
+        for found in (self.prefixes, *self._matching.values()):
+            index = bisect_left(found, _place(prefix), key=_place)
+            if index < len(found) and found[index] is prefix:
+                del found[index]
+
+    def _add(self, prefix: PlanPrefix) -> None:
+        self._by_pool[prefix.pool] = self._by_place[_place(prefix)] = prefix
+        insort(self.prefixes, prefix, key=_place)
+        for selector, found in self._matching.items():
+            if selector.matches(self.labels_of(prefix)):
+                insort(found, prefix, key=_place)
+        for block, gaps in self._gaps.items():
+            if block != prefix.block and covers(block, prefix.block):
+                self._gaps[block], _ = spliced(gaps, [range_of(prefix.block)], ())
 
     @cached_property
     def digest(self) -> str:
@@ -138,20 +185,20 @@ class InstancePlan:
 
     def inside(self, block: Block) -> list[PlanPrefix]:
         """The smaller prefixes in a block, outer ones first."""
-        return [prefix for prefix in self.prefixes if prefix.block != block and covers(block, prefix.block)]
+        last = (block.version, range_of(block).stop - 1, block.max_prefixlen)
+        low, high = (bisect_right(self.prefixes, place, key=_place) for place in (order(block), last))
+        return self.prefixes[low:high]
+
+    def gaps(self, block: Block) -> tuple[Range, ...]:
+        """The addresses of a block that are in no smaller prefix; sorted, disjoint."""
+        if block not in self._gaps:
+            inner = (range_of(prefix.block) for prefix in self.inside(block))
+            self._gaps[block] = subtract([range_of(block)], inner)
+        return self._gaps[block]
 
     def is_filled(self, prefix: PlanPrefix) -> bool:
         """Whether all addresses of a prefix are in other prefixes."""
-        return self._given_away[prefix.pool] == prefix.block.num_addresses
-
-    @cached_property
-    def _given_away(self) -> Counter[str]:
-        """By pool, the number of addresses in the prefixes directly inside it."""
-        sizes: Counter[str] = Counter()
-        for prefix in self.prefixes:
-            for parent in self.around(prefix.block)[:1]:
-                sizes[parent.pool] += prefix.block.num_addresses
-        return sizes
+        return not self.gaps(prefix.block)
 
     def without(self, gone: PlanPrefix) -> InstancePlan:
         """The plan after the deletion of a prefix and all that it contains."""

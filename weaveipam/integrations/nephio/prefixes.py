@@ -62,12 +62,11 @@ async def _choose(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
     doubtful = []
     for source in sources:
         listed = await store.addresses(plan.instance, source.block, pool=source.pool)
-        used = [inner.block for inner in plan.inside(source.block)]
-        used += [address.block for address in listed.found]
+        used, gaps = [address.block for address in listed.found], plan.gaps(source.block)
         avoided = await store.out_of_reach(plan.instance, listed, source.block.version)
-        if block := placement.best_fit(source.block, used, claim.length, avoided):
+        if block := placement.best_fit(source.block, used, claim.length, avoided, gaps):
             return block
-        if avoided and placement.best_fit(source.block, used, claim.length):
+        if avoided and placement.best_fit(source.block, used, claim.length, among=gaps):
             doubtful.append(listed)
     for listed in doubtful:
         listed.complete()  # refused, as there may be room at a silent daemon

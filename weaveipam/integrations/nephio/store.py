@@ -96,26 +96,34 @@ class PlanStore:
         return names.digest(electors, [(it["name"], it["incarnation"], it["removed"]) for it in members])
 
     def _apply(self, changes: PoolChanges) -> None:
-        """Stores changed pools, and makes the plans of their networks anew."""
+        """Stores changed pools, and changes the plans of their networks."""
         gone = [*self._networks] if changes["complete"] else changes["deleted"]
-        changed: dict[str, None] = {}
+        changed: dict[str, tuple[list[_KnownPool], list[_KnownPool]]] = {}
         for name in (*gone, *(pool["name"] for pool in changes["pools"])):
             if network := self._networks.pop(name, ""):
-                del self._pools[network][name]
-                changed[network] = None
+                changed.setdefault(network, ([], []))[0].append(self._pools[network].pop(name))
         for pool in changes["pools"]:
             self._networks[pool["name"]] = network = pool["network"]
-            self._pools.setdefault(network, {})[pool["name"]] = _known(pool)
-            changed[network] = None
-        for network in changed:
-            if before := self._instances.pop(network, None):
-                self._plans.pop(before, None)
-            pools = self._pools[network].values()
-            if instance := next((pool.instance for pool in pools if pool.instance), None):
-                self._instances[network] = instance
-                self._plans[instance] = InstancePlan(instance, _prefixes(pools))
-            elif not pools:
-                del self._pools[network]
+            self._pools.setdefault(network, {})[pool["name"]] = known = _known(pool)
+            changed.setdefault(network, ([], []))[1].append(known)
+        for network, (old, new) in changed.items():
+            self._change_plan(network, old, new)
+
+    def _change_plan(self, network: str, old: Sequence[_KnownPool], new: Sequence[_KnownPool]) -> None:
+        before = self._instances.get(network)
+        is_only = before is not None and names.network_of(before) == network and before in self._plans
+        if before is not None and is_only and not any(pool.instance for pool in (*old, *new)):
+            self._plans[before] = self._plans[before].changed(_prefixes(old), _prefixes(new))
+            return
+        if before is not None:
+            del self._instances[network]
+            self._plans.pop(before, None)
+        pools = self._pools[network].values()
+        if instance := next((pool.instance for pool in pools if pool.instance), None):
+            self._instances[network] = instance
+            self._plans[instance] = InstancePlan(instance, _prefixes(pools))
+        elif not pools:
+            del self._pools[network]
 
     async def plan(self, instance: InstanceName) -> InstancePlan:
         """The prefixes of an instance, which must exist."""

@@ -147,7 +147,8 @@ class Plugin:
         else:
             allocation = await self._claimed(environment, request, pod, self.claims)
         if any(may_have_default_gateway(request.ipam, given) for given in allocation.given):
-            listing = _expect(PoolList, await self._ask(GetPools()))
+            names = tuple({given.pool for given in allocation.given})
+            listing = _expect(PoolList, await self._ask(GetPools(only=names)))
             allocation = without_default_gateways(
                 request.ipam, allocation, (use.pool for use in listing.pools)
             )
@@ -291,7 +292,7 @@ class Plugin:
 
         A full pool is no error here, because the runtime would start no pods at all.
         """
-        status = _expect(Status, await self._ask(GetStatus()))
+        status = _expect(Status, await self._ask(GetStatus(only_pools=())))
         if not status.ready:
             why = status.why_not_ready or status.state
             raise CniError(Code.NOT_AVAILABLE, f"the daemon is not ready: {why}", "see `weaveipam status`")

@@ -156,7 +156,7 @@ class Inspector:
         has_losses = any(probe.full_us is None and not probe.skipped for probe in network.probes)
         if not network.routes or depth is Depth.ADDRESSES or not (has_losses or depth is Depth.PACKETS):
             return network
-        status = await ask(GetStatus())
+        status = await ask(GetStatus(only_pools=()))
         if depth is not Depth.PACKETS and not (isinstance(status, Status) and status.ready):
             return network  # without members, a probe would end the findings
         async with self._probing:

@@ -111,7 +111,7 @@ class Queries:
             case GetLeaveProgress():
                 return self._departure(now)
             case GetPools():
-                return PoolList(views.pool_uses(self._local, self._reachable()))
+                return PoolList(views.pool_uses(self._local, self._reachable(), query.only))
             case GetServicePools():
                 labels = tuple(sorted(self._local.node_labels.items()))
                 return ServicePools(tuple(pool for pool in self._local.pools if pool.services), labels)

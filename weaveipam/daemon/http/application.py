@@ -313,11 +313,11 @@ class _Handlers:
 
     async def healthz(self, _request: web.Request) -> web.Response:
         """A daemon that answers is healthy, even if it is not ready."""
-        await self.ask(GetStatus())
+        await self.ask(GetStatus(only_pools=()))
         return as_json({"status": "ok"})
 
     async def readyz(self, _request: web.Request) -> web.Response:
-        status = await self.ask(GetStatus())
+        status = await self.ask(GetStatus(only_pools=()))
         if not isinstance(status, Status):
             return await reply(status)  # the daemon is stopping
         if status.ready:

@@ -117,7 +117,7 @@ class _Handlers:
         return await reply(await self.ask(ChangePool(name, current, None, drain, wait_s)))
 
     async def _current(self, name: str) -> Pool | None:
-        answer = await self.ask(GetPools())
+        answer = await self.ask(GetPools(only=(name,)))
         if isinstance(answer, Refusal):
             raise NodeRefusalError(answer)
         assert isinstance(answer, PoolList)
@@ -125,7 +125,7 @@ class _Handlers:
 
     async def _unknown(self, name: str) -> web.Response:
         """The refusal for a pool that does not exist, or of a daemon that belongs to no cluster yet."""
-        status = await self.ask(GetStatus())
+        status = await self.ask(GetStatus(only_pools=()))
         if isinstance(status, Status) and not status.cluster_id:
             return await reply(Refusal(Reason.NOT_READY, status.why_not_ready))
         detail = f"there is no pool {name}. To list the pools: weaveipam pools"

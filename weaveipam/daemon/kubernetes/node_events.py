@@ -35,7 +35,7 @@ async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = 
     said, repeat_at = "", -math.inf
     while True:
         await asyncio.sleep(look_s)
-        status = await ask(GetStatus())
+        status = await ask(GetStatus(only_pools=()))
         if not isinstance(status, Status):
             continue
         if status.ready:

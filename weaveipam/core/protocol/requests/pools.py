@@ -12,6 +12,9 @@ from weaveipam.core.protocol.values import MemberBlock, Pool, RingId
 class GetPools:
     """Lists the pools, and how full they are."""
 
+    only: tuple[str, ...] | None = None
+    """The names of the pools to list, if they exist. None: all."""
+
 
 @dataclass(frozen=True, slots=True)
 class ChangePool:

@@ -342,8 +342,8 @@ def _profiles(trouble: Trouble, rng: Random) -> str:
 
 def _slow_machine(trouble: Trouble, rng: Random) -> str:
     machine = rng.choice(list(trouble.world.machines.values()))
-    machine.work_s = rng.choice((0.001, 0.02))
-    return f"{machine.name} takes {1000 * machine.work_s:g} ms for each batch"
+    machine.processor.slowness = rng.choice((2.0, 30.0))
+    return f"{machine.name} takes {machine.processor.slowness:g} times as long for its work"
 
 
 def _join(trouble: Trouble, rng: Random) -> str:
@@ -578,7 +578,7 @@ def end(trouble: Trouble) -> None:
     world.network.impair(list(world.machines), None)
     for machine in world.machines.values():
         machine.clock.drift(1.0)
-        machine.mortality = machine.work_s = 0.0
+        machine.mortality = machine.processor.slowness = 0.0
         machine.disk.slowness = 1.0
         machine.disk.free()
         if machine.paused:

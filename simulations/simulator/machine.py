@@ -26,6 +26,7 @@ from simulations.simulator.network import Network, Port
 from simulations.simulator.releases import PREVIOUS, as_read_before
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
+from simulations.simulator.work import Processor
 from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.node.node import Node
 from weaveipam.core.protocol.effects import (
@@ -143,8 +144,7 @@ class Machine:
         self.stepwise = False
         self.mortality = 0.0
         """The chance, before each effect, that the daemon is killed there."""
-        self.work_s = 0.0
-        """Seconds that each batch keeps the daemon busy; more on a slow machine."""
+        self.processor = Processor()
         self.reports: Counter[str] = Counter()
         """Events that the daemons here reported, with their counts."""
         self.on_report: Callable[[Machine, Report], None] = lambda _machine, _report: None
@@ -367,12 +367,14 @@ class Machine:
         assert node is not None
         effects: list[Effect] = []
         for _ in range(min(len(self._requests), 1 if self.stepwise else REQUESTS_MAX)):
+            self.processor.take_request()
             effects += self._feed_request(node, now)
             if _ends(effects):
                 return effects
         packets_max = PACKETS_MAX if not self.stepwise else int(not effects)
         for _ in range(min(len(self._packets), packets_max)):
             packet, source = self._packets.popleft()
+            self.processor.take_packet(packet)
             self._trace.note(self.name, "receive", packet)
             effects += self._call(node.receive, packet, source, now)
             if _ends(effects):
@@ -428,12 +430,12 @@ class Machine:
                 self._step(effect)
                 if self.node is None:
                     return
-            self._work()
+            self._work(effects)
             return
         persists = [effect for effect in effects if type(effect) is Persist]
         if not persists:
             self._perform(effects)
-            self._work()
+            self._work(effects)
             return
         if self._dies(effects, effects.index(persists[0])):
             return
@@ -455,14 +457,15 @@ class Machine:
         self._busy = False
         self._wrote(persists)
         self._perform(effects)
-        self._work()
+        self._work(effects)
         self._pump()
 
-    def _work(self) -> None:
+    def _work(self, effects: Sequence[Effect]) -> None:
         """Keep a slow machine busy with a batch for a while."""
-        if self.work_s and self.node is not None:
+        seconds = self.processor.finish(effects)
+        if seconds and self.node is not None:
             self._busy = True
-            self._timeline.after(self.work_s, self._worked, self._starts)
+            self._timeline.after(seconds, self._worked, self._starts)
 
     def _worked(self, starts: int) -> None:
         if starts == self._starts:

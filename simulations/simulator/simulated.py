@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from random import Random
@@ -23,7 +23,6 @@ from simulations.simulator.policies import Wish, exactly
 from simulations.simulator.pools import is_mixed, rings_of, size_of
 from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.settled_cluster import season
-from simulations.simulator.stage import UNOPENED
 from simulations.simulator.trouble import Restorable, Trouble
 from simulations.simulator.views import pools_of
 from simulations.simulator.world import World
@@ -278,6 +277,12 @@ class SimulatedStage:
         self._wait(lambda: removal.done, wait_s)
         return removal.done
 
+    def slow_down(self, names: Sequence[str], times: float) -> None:
+        """As `Stage.slow_down`."""
+        self.observer.mark("slow", f"work takes {times:g} times as long", names)
+        for machine in self._those(names):
+            machine.processor.slowness = times
+
     def pause(self, *names: str) -> None:
         """As `Stage.pause`."""
         self.observer.mark("pause", "stopped for a while", names)
@@ -328,11 +333,15 @@ class SimulatedStage:
         for machine in self._those(at):
             self.world.set_keys(machine, ring)
 
-    def unopened(self) -> int:
-        """As `Stage.unopened`."""
-        return sum(machine.reports[event] for machine in self.world.machines.values() for event in UNOPENED)
-
     # Judging
+
+    def reported(self, events: Collection[str]) -> int:
+        """As `Stage.reported`."""
+        return sum(machine.reports[event] for machine in self.world.machines.values() for event in events)
+
+    def processor_s(self) -> float:
+        """As `Stage.processor_s`."""
+        return sum(machine.processor.worked_s for machine in self.world.machines.values())
 
     def claim(self, text: str, held: object) -> None:
         """As `Stage.claim`."""

@@ -6,7 +6,7 @@ Scenarios use only `Stage`, so the same file plays in virtual time and on real h
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 from simulations.simulator.releases import Release
@@ -138,6 +138,10 @@ class Stage(Protocol):
         """Install a release on hosts whose daemons are down; the next start uses it."""
         ...
 
+    def slow_down(self, names: Sequence[str], times: float) -> None:
+        """Make these daemons take this many times as long for their work as on an idle core."""
+        ...
+
     def pause(self, *names: str) -> None:
         """Stop the processes without ending them."""
         ...
@@ -177,11 +181,15 @@ class Stage(Protocol):
         """Make these daemons use the first of these keys, and accept all of them, now and after restarts."""
         ...
 
-    def unopened(self) -> int:
-        """Packets so far that a daemon could not open: it lacked the key, or they were changed."""
+    # Judging
+
+    def reported(self, events: Collection[str]) -> int:
+        """How often the daemons have reported these events so far."""
         ...
 
-    # Judging
+    def processor_s(self) -> float:
+        """Seconds of processor time that the daemons have used; in virtual time only after `slow_down`."""
+        ...
 
     def claim(self, text: str, held: object) -> None:
         """State a sentence that must be true; it is a violation if `held` is false."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import pytest
 
@@ -91,9 +91,19 @@ class Rehearsal:
         assert set(at) <= set(self._names)
         assert KeyRing(keys).keys == keys
 
-    def unopened(self) -> int:
-        """Always 0: there are no packets."""
+    def reported(self, events: Collection[str]) -> int:
+        """Always 0: there are no daemons."""
+        assert events
         return 0
+
+    def processor_s(self) -> float:
+        """Always 0: there are no daemons."""
+        return 0.0
+
+    def slow_down(self, names: Sequence[str], times: float) -> None:
+        """The daemons must exist, and cannot become faster."""
+        self._check_known(names)
+        assert times >= 1
 
     def load(self, adds_per_s: float, hold_s: float, at: Sequence[str] = ()) -> None:
         """The rate must not be negative, and clients must hold addresses for some time."""

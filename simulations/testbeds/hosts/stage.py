@@ -8,7 +8,7 @@ It is meant for few hosts and short times.  If it cannot do something, or only i
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -21,7 +21,7 @@ from simulations.checkers.convergence import disagreements
 from simulations.simulator.facts import Condemned, Departed, Down, Forgot, View
 from simulations.simulator.pools import size_of
 from simulations.simulator.releases import RELEASES, Release
-from simulations.simulator.stage import UNOPENED, CannotError
+from simulations.simulator.stage import CannotError
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS
 from simulations.testbeds.hosts.host import Host, Pod
@@ -333,6 +333,10 @@ class HostStage:
         assert not any(self._hosts[name].daemon.pid for name in names)
         self.lack("every daemon is of the same release")
 
+    def slow_down(self, names: Sequence[str], times: float) -> None:  # noqa: ARG002 - as of Stage
+        """As of `Stage`, but the daemons keep their speed."""
+        self.lack("daemons are not slowed down here")
+
     def pause(self, *names: str) -> None:
         """As of `Stage`."""
         for name in names:
@@ -400,15 +404,19 @@ class HostStage:
             if daemon.pid is not None:
                 daemon.ask("POST", "/v1/keyring/reload")
 
-    def unopened(self) -> int:
-        """As of `Stage`; at least one for each daemon and kind, as a daemon logs only one in a minute."""
+    # Judging
+
+    def reported(self, events: Collection[str]) -> int:
+        """As of `Stage`; at least one for each daemon and event, as a daemon does not log all repeats."""
         count = 0
         for host in self._hosts.values():
             lines = host.daemon.log_tail(LOG_LINES_MAX).splitlines()
-            count += sum(f'"event": "{event}"' in line for line in lines for event in UNOPENED)
+            count += sum(f'"event": "{event}"' in line for line in lines for event in events)
         return count
 
-    # Judging
+    def processor_s(self) -> float:
+        """As of `Stage`; of the processes that run now."""
+        return sum(host.daemon.cpu_s for host in self._hosts.values() if host.daemon.pid)
 
     def claim(self, text: str, held: object) -> None:
         """As of `Stage`."""

@@ -191,7 +191,7 @@ def test_clocks_disks_and_machines_are_as_bad_as_they_say(stage_of: StageOf) -> 
     assert len(paces) == 3
     assert all(0.94 < pace < 1.06 for pace in paces)
     assert all(machine.disk.slowness > 1 and machine.mortality > 0 for machine in machines)
-    assert sum(machine.work_s > 0 for machine in machines) == 1
+    assert sum(machine.processor.slowness > 0 for machine in machines) == 1
 
 
 # Ending
@@ -213,7 +213,7 @@ def test_in_the_end_all_is_whole(stage_of: StageOf) -> None:
 
     assert world.network.quality == usual == Quality()
     assert not world.network.is_cut
-    assert not any(machine.paused or machine.mortality or machine.work_s for machine in machines)
+    assert not any(machine.paused or machine.mortality or machine.processor.slowness for machine in machines)
     assert {machine.disk.slowness for machine in machines} == {1.0}
     assert {round(machine.clock.read() - was, 6) for machine, was in zip(machines, before, strict=True)} <= {
         1.0

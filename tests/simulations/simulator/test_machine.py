@@ -15,6 +15,7 @@ import pytest
 
 from ring.address import Family
 from ring.ring import Peer, Run, Token
+from simulations.simulator import work
 from simulations.simulator.machine import INBOX_MAX, Answered, Machine, NodeError
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
@@ -434,8 +435,8 @@ def test_ownership_is_looked_at_when_it_is_on_disk(lab: Lab) -> None:
 
 
 def test_a_slow_machine_needs_its_time(lab: Lab) -> None:
-    """Each batch takes time on a slow machine, even without a write."""
-    lab.machine.work_s = 0.5
+    """Each batch takes time on a slow machine, even without a write, and more if it contains more."""
+    lab.machine.processor.slowness = 1000.0
     times: list[float] = []
 
     def note(_text: str) -> tuple[Effect, ...]:
@@ -445,10 +446,15 @@ def test_a_slow_machine_needs_its_time(lab: Lab) -> None:
     lab.start().on_packet = note
     lab.deliver("a", "b")
     lab.run(0.1)
-    lab.deliver("c")
+    lab.deliver("c" * 1000)
+    lab.run(1.0)
+    lab.deliver("d")
     lab.run(5.0)
 
-    assert times == [DELAY_S, DELAY_S + 0.5, DELAY_S + 0.5]
+    second_at = DELAY_S + 1000 * (work.BATCH_S + work.PACKET_S + work.RECEIVED_BYTE_S)
+    third_at = second_at + 1000 * (work.BATCH_S + 2 * work.PACKET_S + 1001 * work.RECEIVED_BYTE_S)
+    assert times == pytest.approx([DELAY_S, second_at, second_at, third_at])
+    assert third_at - second_at > 1.5 * (second_at - DELAY_S)
 
 
 def test_the_newest_packets_are_kept(lab: Lab) -> None:

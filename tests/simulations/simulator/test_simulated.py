@@ -8,6 +8,7 @@ import pytest
 
 from simulations.simulator.facts import Fact, Observed
 from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.stage import UNOPENED
 from simulations.simulator.views import is_ready, view_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
@@ -55,12 +56,12 @@ def test_keys_are_set(stage: SimulatedStage) -> None:
     stage.kill("n2")
     stage.start("n2")
     stage.settle()
-    assert stage.unopened() == 0
+    assert stage.reported(UNOPENED) == 0
     assert all(machine.settings.keyring == KeyRing((old,)) for machine in stage.world.running())
 
     stage.set_keys(["n1"], new, old)
     stage.run(1.0)
-    assert stage.unopened() > 0
+    assert stage.reported(UNOPENED) > 0
 
 
 def test_time_passes(stage: SimulatedStage) -> None:

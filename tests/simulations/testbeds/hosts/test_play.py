@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from simulations.scenarios import cloned_image
-from simulations.simulator.stage import CannotError
+from simulations.simulator.stage import UNOPENED, CannotError
 from simulations.testbeds.hosts.impair import Segment
 from simulations.testbeds.hosts.namespaces import processes_in, why_unavailable
 from simulations.testbeds.hosts.play import play
@@ -135,9 +135,9 @@ class TestRoot:
                 for keys in ((PLAIN, old), (old, PLAIN), (old,)):
                     stage.set_keys(stage.names, *keys)
                     stage.run(0.5)
-                refused_before = stage.unopened()
+                refused_before = stage.reported(UNOPENED)
                 stage.set_keys(stage.names[:1], new, old)
-                wait(lambda: stage.unopened() > refused_before)
+                wait(lambda: stage.reported(UNOPENED) > refused_before)
             finally:
                 stage.close()
 

@@ -32,7 +32,8 @@ from weaveipam.core.protocol.effects import Effect
 from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.driver import Driver, Inbox
+from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.lazy_imports import lasting
 from weaveipam.daemon.store import Store
 from weaveipam.daemon.transport import Transport

@@ -57,6 +57,7 @@ from weaveipam.core.protocol.requests import Answer, Request
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.driver import StateMachine
+from weaveipam.daemon.inbox import PACKETS_PER_BATCH_MAX, Inbox
 from weaveipam.errors import StorageError
 
 Inputs = ParamSpec("Inputs")
@@ -65,10 +66,7 @@ Result = TypeVar("Result")
 WAKES_MAX = 500
 """Wakes at one moment; more than this means that a timer is always due."""
 REQUESTS_MAX = 256
-PACKETS_MAX = 64
-"""Inputs that one batch takes, as in the daemon's driver."""
-INBOX_MAX = 4096
-"""Packets that wait; one more drops the oldest, as in the daemon's inbox."""
+"""Requests that one batch takes, as in the daemon's driver."""
 
 Callback: TypeAlias = Callable[["Answered | None"], None]
 """Called once: with the answer, or with None if the daemon is gone."""
@@ -163,7 +161,7 @@ class Machine:
         self._port: Port | None = None
         self._rng = Random(f"{seed}/machine")
         self._starts = 0
-        self._packets: deque[tuple[bytes, Endpoint]] = deque()
+        self._packets = Inbox(clock=self.clock.read)
         self._requests: deque[tuple[int, bool]] = deque()
         self._waiting: dict[int, _Waiting] = {}
         self._busy = False
@@ -305,7 +303,7 @@ class Machine:
         self._overdue = None
         self._starts += 1  # cancels everything planned for this process
         self._armed = math.inf
-        self._packets.clear()
+        self._packets = Inbox(clock=self.clock.read)
         self._requests.clear()
         if self._port is not None:
             self._port.abort()
@@ -341,9 +339,7 @@ class Machine:
 
     def deliver(self, packet: bytes, source: Endpoint) -> None:
         """Deliver a packet to the daemon, which must run."""
-        self._packets.append((packet, source))
-        if len(self._packets) > INBOX_MAX:
-            self._packets.popleft()
+        self._packets.deliver(packet, source)
         self._pump()
 
     # The driver
@@ -371,16 +367,15 @@ class Machine:
             effects += self._feed_request(node, now)
             if _ends(effects):
                 return effects
-        packets_max = PACKETS_MAX if not self.stepwise else int(not effects)
-        for _ in range(min(len(self._packets), packets_max)):
-            packet, source = self._packets.popleft()
+        packets_max = int(not effects) if self.stepwise else PACKETS_PER_BATCH_MAX
+        for packet, source in self._packets.take(packets_max):
             self.processor.take_packet(packet)
             self._trace.note(self.name, "receive", packet)
             effects += self._call(node.receive, packet, source, now)
             if _ends(effects):
                 return effects
         self._due = node.wake_at
-        if self._due <= now and not (self.stepwise and effects):
+        if self._due <= now and not (self.stepwise and effects) and not self._packets.has_before(self._due):
             self._guard(now)
             self._trace.note(self.name, "wake")
             effects += self._call(node.wake, now)

@@ -36,7 +36,8 @@ from weaveipam.core.protocol.requests.allocation import Lookup
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import driver as module
-from weaveipam.daemon.driver import Driver, Inbox
+from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.inbox import PACKETS_PER_BATCH_MAX, Inbox
 from weaveipam.errors import DiskFullError, StorageError
 
 SOURCE = Endpoint("192.0.2.1", 6783)
@@ -62,7 +63,9 @@ class _World:
         self.on_packet: Callable[[str], tuple[Effect, ...]] = lambda _text: ()
         self.on_request: Callable[[int], tuple[Effect, ...]] = lambda number: (Reply(number, ANSWER),)
         self.on_write: Callable[[], None] = lambda: None
-        self.inbox = Inbox()
+        self.arrival = math.inf
+        """What the clock of the inbox shows. So no packet gets old on a busy machine."""
+        self.inbox = Inbox(clock=lambda: self.arrival)
         self.driver = Driver(self, self, self, self.report, self.inbox)
         self.running: asyncio.Task[None] | None = None
 
@@ -200,7 +203,7 @@ async def test_a_request_does_not_wait_behind_a_flood(world: _World) -> None:
     assert before < 600, "the loop had no turn between batches"
     assert await world.driver.ask(REQUEST) == ANSWER
 
-    assert world.log.index("request 2") - before <= 2 * module.PACKETS_PER_BATCH_MAX
+    assert world.log.index("request 2") - before <= 2 * PACKETS_PER_BATCH_MAX
 
 
 async def test_too_many_requests_are_refused(world: _World) -> None:
@@ -420,18 +423,33 @@ async def test_who_waits_for_a_turn_is_told_of_the_next_inputs(world: _World) ->
     await world.finish()
 
 
-def test_the_inbox_is_bounded_by_bytes() -> None:
-    """Above the limit in bytes, the oldest packets are dropped. The newest is always kept."""
-    inbox = Inbox(packets_max=100, bytes_max=10)
+async def test_a_timer_waits_for_earlier_packets(world: _World) -> None:
+    """A time-out does not end while the answer may be in the inbox. Later packets do not delay it."""
+    world.wake_at = asyncio.get_running_loop().time()
+    world.arrival = world.wake_at - 0.001
+    world.deliver(*["early"] * PACKETS_PER_BATCH_MAX, "answer")
+    world.arrival = math.inf
+    world.deliver(*["later"] * 3 * PACKETS_PER_BATCH_MAX)
+    world.arrival = world.wake_at
+    await world.finish()
 
-    for packet in (b"1234", b"5678", b"9abc", b"far too long for it"):
-        inbox.deliver(packet, SOURCE)
+    assert world.log.index("wake") == 2 * PACKETS_PER_BATCH_MAX
 
-    assert [(b"far too long for it", SOURCE)] == list(inbox.take(10))
-    assert inbox.dropped_count == 3
-    inbox.deliver(b"123456", SOURCE)
-    inbox.deliver(b"1234", SOURCE)
-    assert [(b"123456", SOURCE), (b"1234", SOURCE)] == list(inbox.take(10))
+
+async def test_a_backlog_is_read_from_the_socket_between_batches(world: _World) -> None:
+    """The event loop reads few packets in one turn. The driver lets it go on, so that the inbox has all."""
+
+    async def read() -> None:
+        for _ in range(20):
+            world.deliver("p")
+            await asyncio.sleep(0)
+
+    world.start()
+    await read()
+    await world.finish()
+
+    assert world.driver.counters["inputs.packet"] == 20
+    assert world.driver.counters["batches"] <= 4
 
 
 async def test_everything_is_counted(world: _World) -> None:

@@ -41,7 +41,8 @@ from weaveipam.core.protocol.requests.allocation import Release
 from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
-from weaveipam.daemon.driver import PACKETS_PER_BATCH_MAX, REQUESTS_PER_BATCH_MAX, Driver, Inbox
+from weaveipam.daemon.driver import REQUESTS_PER_BATCH_MAX, Driver
+from weaveipam.daemon.inbox import PACKETS_PER_BATCH_MAX, Inbox
 from weaveipam.errors import StorageError
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)
@@ -161,7 +162,7 @@ class DriverPerformer:
         self.answers: dict[int, list[Answer | None]] = {}
         self._asking: dict[int, asyncio.Task[Answer]] = {}
         self._refuses = False
-        self._inbox = Inbox()
+        self._inbox = Inbox(clock=lambda: math.inf)  # no packet gets old on a busy machine
         self._driver = Driver(self.script, self, self, self._told, self._inbox, self.script.again)
         self._running: asyncio.Task[None] | None = None
 

@@ -22,7 +22,7 @@ from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Channel, Send
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import transport as module
-from weaveipam.daemon.driver import Inbox
+from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.resolve import Lookup, system_lookup
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError
@@ -387,7 +387,7 @@ async def test_traffic_is_counted(loopback: _Loopback) -> None:
 
 async def test_a_flood_that_nobody_reads_stays_bounded() -> None:
     """If nobody reads packets, the newest are kept up to the limit, and the others are counted."""
-    inbox = Inbox(packets_max=100)
+    inbox = Inbox(packets_max=100, clock=lambda: 0.0)
     deaf = await Transport.open(Endpoint("127.0.0.1", 0), inbox.deliver)
     flood = 2000
     with contextlib.ExitStack() as stack:

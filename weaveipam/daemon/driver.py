@@ -12,13 +12,12 @@ import asyncio
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Protocol, assert_never
 
 from weaveipam.core.protocol.effects import (
-    STREAM_BYTES_MAX,
     Durability,
     Effect,
     HangUp,
@@ -33,6 +32,7 @@ from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges
+from weaveipam.daemon.inbox import Inbox
 from weaveipam.errors import DiskFullError
 
 PENDING_REQUESTS_MAX = 1024
@@ -43,20 +43,12 @@ A host has about 250 pods at most.
 """
 REQUESTS_PER_BATCH_MAX = 256
 """Requests and cancellations in one batch. They are processed before its packets."""
-PACKETS_PER_BATCH_MAX = 64
+READS_MAX = 64
 """
-Packets in one batch, so that a request never waits for more than these.
+Turns of the event loop between two batches in which the driver lets sockets be read, while packets arrive.
 
-At 0.1 to 0.2 ms each, this is about 10 ms.  With smaller batches fewer packets share a commit.
+So a backlog waits in the inbox, which drops what is too old, and not in the kernel.
 """
-INBOX_PACKETS_MAX = 4096
-"""
-Packets that wait for the driver.
-
-If there are more, the oldest is dropped, because the newest is the most current.
-"""
-INBOX_BYTES_MAX = 4 * STREAM_BYTES_MAX
-"""Bytes of those packets. The newest one is always kept."""
 
 ROOM_RETRY_S = 0.5
 """Seconds between two attempts to write to a disk that is full."""
@@ -121,53 +113,6 @@ class Outbound(Protocol):
 
     def hang_up(self, source: Endpoint) -> None:
         """Ends the TCP connection that a packet came by, if any. Neither waits nor raises."""
-
-
-class Inbox:
-    """
-    Packets that wait for the driver. If there are too many, the oldest are dropped.
-
-    It exists before the transport and the driver, so that neither needs the other first.
-    """
-
-    def __init__(self, packets_max: int = INBOX_PACKETS_MAX, bytes_max: int = INBOX_BYTES_MAX) -> None:
-        self._packets_max = packets_max
-        self._bytes_max = bytes_max
-        self._packets: deque[tuple[bytes, Endpoint]] = deque()
-        self._bytes = 0
-        self._closed = False
-        self.on_arrival: Callable[[], None] | None = None
-        """Called by `deliver` after each packet that is kept. Set by the driver."""
-        self.dropped_count = 0
-
-    def __len__(self) -> int:
-        return len(self._packets)
-
-    def deliver(self, packet: bytes, source: Endpoint) -> None:
-        """Keeps a packet for the driver. Call it in the event loop's thread. Ignored after `close`."""
-        if self._closed:
-            return
-        self._packets.append((packet, source))
-        self._bytes += len(packet)
-        while len(self._packets) > 1 and (
-            len(self._packets) > self._packets_max or self._bytes > self._bytes_max
-        ):
-            dropped, _ = self._packets.popleft()
-            self._bytes -= len(dropped)
-            self.dropped_count += 1
-        if self.on_arrival is not None:
-            self.on_arrival()
-
-    def take(self, count_max: int) -> Iterator[tuple[bytes, Endpoint]]:
-        """Removes and returns the oldest packets with their sources."""
-        for _ in range(min(count_max, len(self._packets))):
-            packet, source = self._packets.popleft()
-            self._bytes -= len(packet)
-            yield packet, source
-
-    def close(self) -> None:
-        """Accepts no more packets. Those that wait can still be taken."""
-        self._closed = True
 
 
 @dataclass(slots=True, eq=False)
@@ -298,8 +243,7 @@ class Driver:
                 await self._turn()
                 self._turned.set()
                 self._turned.clear()  # all tasks that waited for this batch will run
-                # Also with a long queue, sockets are read and clients answered between two batches.
-                await asyncio.sleep(0)
+                await self._read_sockets()
                 self._arm_timer()
                 if self._requests or self._inbox:
                     self._poke()
@@ -316,6 +260,16 @@ class Driver:
 
     def _poke(self) -> None:
         self._poked.set()
+
+    async def _read_sockets(self) -> None:
+        """Lets other tasks run: once, and again while packets arrive and no client waits."""
+        await asyncio.sleep(0)
+        waiting = 0
+        for _ in range(READS_MAX):
+            if self._requests or len(self._inbox) == waiting:
+                return
+            waiting = len(self._inbox)
+            await asyncio.sleep(0)
 
     async def _turn(self) -> None:
         """Processes one batch: the node's inputs, the commit, the other effects."""
@@ -344,6 +298,7 @@ class Driver:
         """
         Passes one batch to the node: requests, then packets, then the timer if it was due before them.
 
+        The timer waits for packets that arrived before it was due: they may be the missing answers.
         Inputs after the node has taken a new identity wait for the next batch.
         """
         node, counts = self._node, self._counts
@@ -359,12 +314,12 @@ class Driver:
                 effects += node.request(request_id, request, now)
             if _ends(effects):
                 return effects
-        for packet, source in self._inbox.take(PACKETS_PER_BATCH_MAX):
+        for packet, source in self._inbox.take():
             counts["inputs.packet"] += 1
             effects += node.receive(packet, source, now)
             if _ends(effects):
                 return effects
-        if self._wake_at <= now:
+        if self._wake_at <= now and not self._inbox.has_before(self._wake_at):
             self.timer_lag_s = now - self._wake_at
             counts["inputs.wake"] += 1
             effects += node.wake(now)

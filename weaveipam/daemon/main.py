@@ -26,7 +26,7 @@ from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
-from weaveipam.daemon.driver import Driver, Inbox
+from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.identity import (
     identity_of,
     identity_record,
@@ -34,6 +34,7 @@ from weaveipam.daemon.identity import (
     name_in_force,
     warn_of_host_name,
 )
+from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys

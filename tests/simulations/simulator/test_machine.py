@@ -16,7 +16,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Run, Token
 from simulations.simulator import work
-from simulations.simulator.machine import INBOX_MAX, Answered, Machine, NodeError
+from simulations.simulator.machine import Answered, Machine, NodeError
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
@@ -29,6 +29,7 @@ from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.settings import NodeSettings
+from weaveipam.daemon.inbox import PACKETS_MAX
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)
 REQUEST, ANSWER = Release("k"), PoolList(())
@@ -461,11 +462,10 @@ def test_the_newest_packets_are_kept(lab: Lab) -> None:
     """If too many packets wait for a daemon, the oldest are dropped."""
     toy = lab.start()
     lab.machine.pause()
-    for number in range(INBOX_MAX + 2):
-        lab.deliver(str(number))
+    lab.deliver(*map(str, range(PACKETS_MAX + 2)))
     lab.machine.resume()
 
-    assert len(toy.heard) == INBOX_MAX
+    assert len(toy.heard) == PACKETS_MAX
     assert toy.heard[0] == "2"
 
 

@@ -11,7 +11,13 @@ import pytest
 
 from ring.ring import Peer
 from weaveipam.core.gossip.members import Members
-from weaveipam.core.gossip.probe import HEALING_PROBES_MAX, RELAYS_MAX, Digest, FailureDetector
+from weaveipam.core.gossip.probe import (
+    HEALING_PROBES_MAX,
+    RELAYS_MAX,
+    RESPITE_ROUNDS,
+    Digest,
+    FailureDetector,
+)
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.effects import Tell
 from weaveipam.core.protocol.messages import Header
@@ -361,3 +367,47 @@ def test_a_lone_daemon_continues_its_rounds() -> None:
 
     assert prober.pinged(3) == []
     assert prober.probe.wake_at < inf
+
+
+def test_few_members_of_a_large_cluster_ping_a_dead_one() -> None:
+    """All together send it two pings a second, so that it can recover if it is only overloaded."""
+    prober = Prober(400)
+    prober.hear(0, DEAD)
+    began = prober.now
+
+    pings = prober.pinged(4000).count("n0")
+
+    assert 1 < 400 * pings / (prober.now - began) < 3
+
+
+def test_a_member_that_has_just_refuted_gets_a_respite() -> None:
+    """For some rounds its missing acks cause neither further pings nor a suspicion. Then they do again."""
+    prober = Prober(1)
+    prober.hear(0, SUSPECT)
+    prober.hear(0, ALIVE, refutation=1)
+    ends_at = prober.now + RESPITE_ROUNDS * SETTINGS.probe_interval_s
+    tells: list[Tell] = []
+    while prober.probe.wake_at < ends_at:
+        tells += prober.wake()
+
+    assert 3 <= len(tells) <= RESPITE_ROUNDS + 1
+    assert not prober.probe.suspicions
+    for _ in range(4):
+        prober.wake()
+    assert prober.probe.suspicions
+
+
+def test_a_late_daemon_waits_longer_for_an_ack() -> None:
+    """It asks for help only after the time that an answer may take."""
+    prober = Prober(5)
+    for _ in range(10):
+        prober.now = prober.probe.wake_at + 0.25
+        prober.ack(prober.wake())
+    while not prober.wake():
+        pass
+    pinged_at, patience_s = prober.now, prober.probe.lateness.round_trip_s
+    while not prober.wake():
+        pass
+
+    assert patience_s > 0.5
+    assert prober.now == pytest.approx(pinged_at + SETTINGS.probe_timeout_s + patience_s)

@@ -170,3 +170,19 @@ def test_a_run_too_long_for_a_datagram_is_dropped() -> None:
     push.add(ownership(1))
 
     assert push.wake_at == inf
+
+
+def test_a_late_daemon_sends_each_push_once_and_seldom() -> None:
+    """What comes during the longer pause shares one burst, and nothing is added to other packets."""
+    push = queue()
+    push.pause_s = 1.0
+    push.add(ownership(1))
+    assert messages(push.burst(MEMBERS, 12.0)) == [ownership(1)]
+    push.add(ownership(3))
+    push.add(ownership(5))
+
+    assert push.offered() == []
+    assert push.wake_at == pytest.approx(13.02)
+    assert messages(push.burst(MEMBERS, 13.1)) == [ownership(5), ownership(3)]
+    assert push.burst(MEMBERS, 15.0) == []
+    assert push.wake_at == inf

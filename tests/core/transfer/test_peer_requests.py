@@ -12,12 +12,18 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from support.members import Member, Members
 from weaveipam.core.protocol.effects import Step, Tell
-from weaveipam.core.protocol.messages.transfer import PieceRequest, RefusalReason, SpaceRefusal
+from weaveipam.core.protocol.messages.transfer import (
+    Need,
+    PieceRequest,
+    RefusalReason,
+    SpaceRefusal,
+    SpaceRequest,
+)
 from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import REFILL_PATIENCE, PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 ME, YOU, THEY = Peer("me", 1), Peer("you", 1), Peer("they", 1)
@@ -137,3 +143,12 @@ def test_a_block_is_collected_piece_by_piece(requests: PeerRequests) -> None:
     assert isinstance(told.message, PieceRequest)
     assert told.message.piece == Range(32, 48)
     assert requests.collect(Feature(), QUERY, Range(0, 32), 1.0) is None
+
+
+@pytest.mark.parametrize(("need", "times"), [(Need.FREE, 1), (Need.REFILL, REFILL_PATIENCE)])
+def test_refills_and_late_daemons_wait_longer(requests: PeerRequests, need: Need, times: int) -> None:
+    """A donor that is late still grants, so the next one is not asked too early."""
+    requests.round_trip_s = 2.0
+    requests.ask(Feature(), QUERY, YOU, SpaceRequest(0, "blue", V4, (), 1, need), 1.0)
+
+    assert requests.wake_at == 1.0 + times * SETTINGS.donor_timeout_s + 2.0

@@ -66,6 +66,9 @@ Packets that each rumour travels on if many are waiting. One member of some twen
 Source: an epidemic leaves out the share s of members that solves s = exp(-times * (1 - s)).
 """
 
+EXCHANGE_ROUND_TRIPS = 3
+"""Round trips of one exchange of anti-entropy. A daemon that is late begins no other one meanwhile."""
+
 STALL_REPORT_INTERVAL_S = 60.0
 """Seconds between two reports that this daemon was stalled. Each names the longest stall."""
 
@@ -116,6 +119,7 @@ class Gossip:
         self._rng = rng
         self._size = size
         self._probe = FailureDetector(self.members, settings, rng, now)
+        self.lateness = self._probe.lateness
         self._rumours = Rumours(size)
         room = DATAGRAM_BYTES_MAX - OVERHEAD_BYTES - codec.HEADER_BYTES_MAX
         self._push = self._PUSH(settings, rng, size, room, now)
@@ -161,6 +165,7 @@ class Gossip:
         effects: list[Effect] = []
         if not self._left:
             effects += self._stalled(self._probe.detect_stall(now), now)
+            self._push.pause_s = self.lateness.pause_s
             for verdict in self._probe.verdicts(now):
                 effects += self._apply(verdict, now)
             effects += self._probe.pings(digest, now)
@@ -445,7 +450,7 @@ class Gossip:
         """When the next burst of rumours is due. Infinity if there are no rumours or no members."""
         if not self._rumours or not self.members.alive_count:
             return math.inf
-        return self._rumoured_at + self._settings.rumour_interval_s
+        return self._rumoured_at + self._settings.rumour_interval_s + self.lateness.pause_s
 
     def _burst(self, now: float) -> list[Tell]:
         """The first rumour, to some members, if a burst is due. Others travel on the same packets."""
@@ -487,10 +492,8 @@ class Gossip:
 
         Only the member that was pinged begins: its first digests travel on the ack.
         """
-        if (
-            fingerprint == digest.fingerprint
-            or now < self._reconciled_at + self._settings.reconcile_interval_s
-        ):
+        pause_s = self._settings.reconcile_interval_s + EXCHANGE_ROUND_TRIPS * self.lateness.round_trip_s
+        if fingerprint == digest.fingerprint or now < self._reconciled_at + pause_s:
             return []
         self._reconciled_at = now
         return [Reconcile(header.sender, header.endpoint)]

@@ -11,7 +11,8 @@ A daemon that is slow or badly connected would suspect members only because it m
 a score of its own health. A round in which the helpers did not answer either makes the score worse, and the
 next rounds and time-outs longer. Until the score is good again every suspect has the longest time-out. If a
 deadline is noticed much too late, this daemon was stalled: it drops the ping under way, and extends all
-suspicions by the length of the stall.
+suspicions by the length of the stall. While its timers are late again and again, it waits longer for acks,
+and every suspect has the longest time-out.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from ring.ring import Peer
+from weaveipam.core.gossip.lateness import Lateness
 from weaveipam.core.gossip.members import Member, MemberChange, Members
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.gossip.suspicions import Suspicions
@@ -49,6 +51,16 @@ HEALING_ROUNDS = 3
 
 HEALING_PROBES_MAX = 32
 """Dead members that one daemon pings each time at most."""
+
+DEAD_PINGERS = 20
+"""About so many members ping each dead one in `dead_probe_rounds`, however large the cluster is."""
+
+RESPITE_ROUNDS = 4
+"""
+Rounds after a refutation in which a missing ack of that member causes nothing.
+
+The pings and rumours of one suspicion keep a slow member busy, and would cause the next one.
+"""
 
 NO_PROBE = -1
 """Stands for no probe. Real numbers are higher."""
@@ -110,6 +122,7 @@ class FailureDetector:
         self._in_order: set[str] = set()
         """The same names, as a set."""
         self._health = 0
+        self.lateness = Lateness(settings.probe_interval_s)
         self._missed = 0.0
         """
         The share of pings to live members without an ack in time. The latest count most.
@@ -144,7 +157,7 @@ class FailureDetector:
             self._nacks.popleft()
         nack_at = self._nacks[0][0] if self._nacks else math.inf
         extra_at = self._extra_pings_at if self._extra_pings else math.inf
-        return min(self._deadline(), nack_at, extra_at, self._healing_at)
+        return min(self._deadline(), nack_at, extra_at, self._healing_at, self.lateness.wake_at)
 
     @property
     def health(self) -> int:
@@ -191,8 +204,11 @@ class FailureDetector:
         """
         Drop the ping under way and extend suspicions, if a deadline is noticed much too late.
 
+        This also measures `lateness`. Call it once in each wake, before the other methods.
+
         Returns: Seconds of the stall, or of a clock jump. 0 if there was none.
         """
+        self.lateness.measure(self._deadline(), now)
         stall_s = now - self._deadline()
         if stall_s <= self._settings.probe_timeout_s:
             return 0.0
@@ -203,10 +219,12 @@ class FailureDetector:
     def verdicts(self, now: float) -> list[Rumour]:
         """Rumours about members whose deadlines have passed: suspect or dead."""
         rumours = []
-        for name in self.suspicions.due(now, ill=self._health > 0):
+        for name in self.suspicions.due(now, ill=self._health > 0 or self.lateness.seconds > 0):
             member = self._members.get(name)
             if member is not None:
                 rumours.append(Rumour(member.peer, member.endpoint, MemberState.DEAD, member.refutation))
+        if self._pending is not None and self._is_excused(self._pending, now):
+            self._pending = None
         if self._pending is not None and self._pending.fail_at <= now:
             rumours += self._failed(self._pending, now)
             self._pending = None
@@ -299,6 +317,14 @@ class FailureDetector:
         if self._pending is None:
             self._round_at = min(self._round_at, now + self._interval_s())
 
+    def _is_excused(self, pending: _Pending, now: float) -> bool:
+        """Whether an ack is overdue, but its member has refuted a suspicion a moment ago."""
+        member = self._members.get(pending.target.name)
+        if now < min(pending.ask_at, pending.fail_at) or member is None or not member.refutation:
+            return False
+        respite_s = RESPITE_ROUNDS * self._settings.probe_interval_s
+        return member.state is MemberState.ALIVE and now < member.since + respite_s
+
     def _failed(self, pending: _Pending, now: float) -> list[Rumour]:
         """Follow a ping without an ack: suspect its target, and adjust this daemon's own health."""
         if pending.silent or not pending.helped:
@@ -326,8 +352,9 @@ class FailureDetector:
         return min(self._round_at, pending_at, self.suspicions.wake_at)
 
     def _interval_s(self) -> float:
-        """Seconds until the next round."""
-        return self._stretch() * self._settings.probe_interval_s * (0.9 + 0.2 * self._rng.random())
+        """Seconds until the next round. The ping needs one round trip, and the helpers two."""
+        seconds = self._stretch() * self._settings.probe_interval_s + 3 * self.lateness.round_trip_s
+        return seconds * (0.9 + 0.2 * self._rng.random())
 
     def _stretch(self) -> int:
         """
@@ -348,14 +375,21 @@ class FailureDetector:
             self.ping_soon(name, now)
         self._round_at = now + self._interval_s()
         target = self._next_target()
-        if target is None or self._rounds % self._settings.dead_probe_rounds == 0:
+        if target is None or self._is_round_for_dead():
             self._ping_dead(1, now)
         if target is None:
             return []
         number = self._next_number()
-        ask_at = now + self._stretch() * self._settings.probe_timeout_s
+        ask_at = now + self._stretch() * self._settings.probe_timeout_s + self.lateness.round_trip_s
         self._pending = _Pending(number, target.peer, ask_at, self._round_at)
         return self._ping(target, number, digest)
+
+    def _is_round_for_dead(self) -> bool:
+        """Whether to ping a dead member. In a large cluster few do: it may only be overloaded."""
+        if self._rounds % self._settings.dead_probe_rounds:
+            return False
+        share = DEAD_PINGERS * len(self._members.dead()) / self._members.alive_count
+        return share >= 1 or (share > 0 and self._rng.random() < share)
 
     def _next_target(self) -> Member | None:
         """The next member of the list that is still present. An empty list is filled and shuffled again."""

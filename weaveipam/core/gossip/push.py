@@ -3,7 +3,8 @@ Spreads changes of ownership at once, in bursts to a few random members. Each bu
 
 A push reaches all members in a few hops of some milliseconds, as each member that learns from it pushes it
 on. Bursts keep a minimum distance, and have one datagram for each member, which bounds their cost.
-Anti-entropy delivers what is dropped for that.
+A daemon that is late keeps a longer distance, and sends each push once. Anti-entropy delivers what is dropped
+for that.
 """
 
 from __future__ import annotations
@@ -68,6 +69,8 @@ class Push:
         self._last_burst = now - settings.push_coalesce_s
         self.lossy = False
         """Whether the network loses so many packets that new pushes are repeated more often."""
+        self.pause_s = 0.0
+        """Further seconds between two bursts, because this daemon is late. 0: it is on time."""
 
     @property
     def wake_at(self) -> float:
@@ -75,7 +78,7 @@ class Push:
         if not self._items:
             return math.inf
         due = min([item.due for item in self._items])
-        return max(due, self._last_burst + self._settings.push_coalesce_s)
+        return max(due, self._last_burst + self._settings.push_coalesce_s + self.pause_s)
 
     def add(self, message: Ownership) -> int:
         """
@@ -110,6 +113,8 @@ class Push:
             return []
         left = self._budget_bytes
         messages: list[Ownership] = []
+        if self.pause_s:
+            self._items = [item for item in self._items if item.first is None]
         for item in self._items:
             if item.due <= now and item.size <= left:
                 left -= item.size
@@ -124,8 +129,11 @@ class Push:
         """
         Pushes that may also travel on other packets, newest first, with encoded sizes.
 
-        Pushes of the latest burst are left out, as the packet may have them already.
+        Pushes of the latest burst are left out, as the packet may have them already. A daemon that is late
+        offers none.
         """
+        if self.pause_s:
+            return []
         return [(item.message, item.size) for item in self._items if item.last < self._last_burst]
 
     def _pieces(self, message: Ownership) -> Iterator[tuple[Ownership, int]]:

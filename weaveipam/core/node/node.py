@@ -271,6 +271,7 @@ class Node:
         else:
             steps += self._startup.wake(now)
             steps += self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
+            self._allocator.follow_lateness(self._gossip.lateness.round_trip_s)
             steps += [*self._name_pools.wake(now), *self._decisions.wake(now), *self._follower.follow(now)]
         steps += [*self._waiting_reasons.say(now), *self._allocator.wake(now), *self._remote.wake(now)]
         if self._allocator.names.needs_decision:

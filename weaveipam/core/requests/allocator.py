@@ -84,12 +84,13 @@ class Allocator:
         self._peer_requests = PeerRequests(neighbours, rng, self.local)
         self._claims = NodeBlockClaims(neighbours, rng, self.local, self.leaver, self._peer_requests)
         self._known_blocks = self._claims.state
+        self._refiller = Refiller(neighbours, rng, self.local, self.giver.home_ranges, self.leaver)
         self._searches = Searches(
             rng,
             self._peer_requests,
             DonorChoice(neighbours, rng, self.local),
             self.local,
-            Refiller(self.local, self.giver.home_ranges, self.leaver),
+            self._refiller,
             self.waiting,
         )
         confirmation = Confirmation(self.local, self.reclaimer, neighbours)
@@ -148,6 +149,8 @@ class Allocator:
     def follow_pools(self, now: float) -> list[Step]:
         """The pools have changed: end searches in removed pools, and try waiting requests again."""
         self._searches.follow_pools()
+        if self.serving and self.readiness.admitted:
+            self._refiller.take_turns(now)
         self.giver.defragment_timer.start(now)
         return self._retry_all(now) if self.serving else []
 
@@ -174,6 +177,10 @@ class Allocator:
         """Begin or end a cordon. A cordoned daemon gives its free addresses away, and does not refill."""
         steps = self._cordon.change(now, cordoned=cordoned)
         return [*steps, *self._searches.refill_all(now)] if self.serving else steps
+
+    def follow_lateness(self, round_trip_s: float) -> None:
+        """Wait this many seconds longer for answers of donors. Only with 0 does this daemon defragment."""
+        self._peer_requests.round_trip_s = round_trip_s
 
     def _retry_all(self, now: float) -> list[Step]:
         """Try all waiting requests again, and ask for all addresses that this node needs."""
@@ -422,7 +429,8 @@ class Allocator:
             steps += self._claims.wake(now)
             steps += self._retry(now)
             busy = bool(self.waiting) or self._searches.busy or self.leaver.leaving
-            steps += self.giver.defragment(now, busy=busy or self.local.cordons.here)
+            is_late = self._peer_requests.round_trip_s > 0
+            steps += self.giver.defragment(now, busy=busy or is_late or self.local.cordons.here)
             steps += self._cordon.wake(now, busy=busy)
             steps += self.rollback.wake(now)
             steps += self.reclaimer.wake(now)

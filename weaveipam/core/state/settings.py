@@ -29,6 +29,12 @@ class AllocationSettings:
     """How often one search asks a silent donor before it counts as unreachable."""
     refill_pause_s: float = 2.0
     """The longest pause after a refused refill; it doubles up to 16 times that."""
+    first_refill_s: float = 0.03
+    """
+    Times the square of the members: how long they take to fetch their first addresses of a new pool.
+
+    Each member asks once, and each grant is news for all. So this limits the work of the whole cluster.
+    """
     round_pause_s: float = 0.1
     """How long a search pauses before its next round, if addresses moved during the last one."""
     repeat_s: float = 0.3
@@ -121,6 +127,7 @@ class AllocationSettings:
             "test": replace(
                 quick,
                 rollback_mark_s=0.3,
+                first_refill_s=0.005,
                 repeat_s=0.1,
                 inquiry_s=0.1,
                 listen_s=0.2,

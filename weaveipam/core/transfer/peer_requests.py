@@ -17,6 +17,7 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import Step, Tell
 from weaveipam.core.protocol.messages.transfer import (
     Grant,
+    Need,
     PieceFindings,
     PieceRequest,
     PieceSurvey,
@@ -30,6 +31,13 @@ from weaveipam.core.transfer.space_query import SpaceQuery
 
 PeerMessage: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
 PeerAnswer: TypeAlias = Grant | PieceFindings | SpaceRefusal
+
+REFILL_PATIENCE = 8
+"""
+A refill waits this many times as long for an answer, as no client waits for it.
+
+A donor that is late still grants. If others were asked meanwhile, all of them would.
+"""
 
 
 class Requester(Protocol):
@@ -61,6 +69,8 @@ class PeerRequests:
         self._rng = rng
         self._local = local
         self._open: dict[int, PeerRequest] = {}
+        self.round_trip_s = 0.0
+        """Further seconds to wait for each answer, because this daemon is late."""
         self.last_number = 0
         """The number of the request that `ask` has sent last."""
 
@@ -101,7 +111,7 @@ class PeerRequests:
         number = self.last_number = self._rng.getrandbits(63)
         message = replace(message, request=number)
         left = (self._local.settings.donor_tries if tries is None else tries) - 1
-        late_at = now + self._local.settings.donor_timeout_s
+        late_at = now + self._timeout_s(message)
         self._open[number] = PeerRequest(requester, query, owner, message, left, late_at)
         return [Tell(member.endpoint, message)]
 
@@ -140,9 +150,15 @@ class PeerRequests:
                 steps += request.requester.answered(request, None, now)
                 continue
             request.repeats_left -= 1
-            request.wake_at = now + self._local.settings.donor_timeout_s
+            request.wake_at = now + self._timeout_s(request.message)
             steps.append(Tell(member.endpoint, request.message))
         return steps
+
+    def _timeout_s(self, message: PeerMessage) -> float:
+        """Seconds to wait for an answer."""
+        is_refill = isinstance(message, SpaceRequest) and message.need is Need.REFILL
+        times = REFILL_PATIENCE if is_refill else 1
+        return times * self._local.settings.donor_timeout_s + self.round_trip_s
 
     def cancel(self, requester: Requester, query: SpaceQuery) -> None:
         """Drop the requests of a requester for a query. Their answers will be ignored."""

@@ -2,12 +2,16 @@
 Chooses the addresses to ask for ahead of need: those of pools that run low, and home ranges.
 
 A daemon that has just given ranges away asks for none in return before it has used some of what it kept.
+Daemons take turns to fetch their first addresses of a new pool.
 """
 
 from __future__ import annotations
 
+from random import Random
+
 from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbours
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.space_query import SpaceQuery
@@ -16,6 +20,8 @@ REFILL_DOUBLINGS_MAX = 4
 """If no owner could give any, the pause before the next refill doubles, so many times at most."""
 HOME_DOUBLINGS_MAX = 8
 """The same for home ranges. Others may use addresses there for a long time."""
+TURNS_MAX_S = 600.0
+"""Seconds in which all members have their turn for one new pool, however many they are."""
 
 
 def refill_below(local: LocalState, pool_slice: PoolSlice) -> int:
@@ -33,13 +39,32 @@ class Refiller:
 
     def __init__(
         self,
+        neighbours: Neighbours,
+        rng: Random,
         local: LocalState,
         home_ranges: HomeRanges,
         leaver: Leaver,
     ) -> None:
+        self._neighbours = neighbours
+        self._rng = rng
         self._local = local
         self._home_ranges = home_ranges
         self._leaver = leaver
+        self._turns_end: float | None = None
+        """When the turns for all pools so far are over. None: the pools are those of this daemon's start."""
+
+    def take_turns(self, now: float) -> None:
+        """Wait for a turn from now on. Call it when pools change, as all members learn of that at once."""
+        self._turns_end = now if self._turns_end is None else self._turns_end
+
+    def begins_at(self, query: SpaceQuery, now: float) -> float:
+        """When a new refill begins: now, or at a random time for the first addresses of a pool slice."""
+        if self._turns_end is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
+            return now
+        members = 1 + len(self._neighbours.alive())
+        turns_s = min(self._local.settings.first_refill_s * members**2, TURNS_MAX_S)
+        self._turns_end = max(self._turns_end, now) + turns_s
+        return self._turns_end - turns_s * self._rng.random()
 
     def all_queries(self) -> list[SpaceQuery]:
         """The queries for all pool slices."""

@@ -144,8 +144,9 @@ class Searches:
         for query in queries:
             search = self._searches.get(query)
             if search is None and not self._waiting.awaits(query):
-                steps += self._continue(self._add(query, Need.REFILL), now)
-            elif search is not None and search.need is Need.REFILL and search.resume_at <= now:
+                search = self._add(query, Need.REFILL)
+                search.resume_at = self._refiller.begins_at(query, now)
+            if search is not None and search.need is Need.REFILL and search.resume_at <= now:
                 search.found_none = False
                 steps += self._continue(search, now)
         return steps

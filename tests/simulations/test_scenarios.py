@@ -344,3 +344,11 @@ def test_a_scenario_holds(name: str, request: pytest.FixtureRequest) -> None:
 
     assert outcome.held, "\n".join([outcome.replay, *(str(violation) for violation in outcome.violations)])
     assert outcome.allocations > 0 or name == "idle"
+
+
+@pytest.mark.nightly
+def test_a_hundred_slow_daemons_calm_down() -> None:
+    """The overload needs the full size: each daemon hears of the transfers of all others."""
+    outcome = run(Plan(seed=1, scenario="overload"))
+
+    assert outcome.held, "\n".join([outcome.replay, *(str(violation) for violation in outcome.violations)])

@@ -7,7 +7,7 @@ import json
 import os
 import socket
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from simulations.testbeds.kubernetes.entering import in_network
 from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
 from support.management import until
+from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
 
 DEPLOY = Path(__file__).resolve().parents[4] / "deploy"
 ADDRESSES = ("192.0.2.200", "2001:db8::200")
@@ -138,11 +139,51 @@ def check_findings(cluster: Cluster) -> None:
         kubectl(cluster, *inside, "weaveipam", "check", option)
 
 
+@contextmanager
+def open_requests(cluster: Cluster) -> Iterator[None]:
+    """Begins a request at each address, and expects its answer afterwards."""
+    with ExitStack() as stack:
+        connections = []
+        for address in ADDRESSES:
+            connect = partial(socket.create_connection, (address, workload.SERVICE_PORT), SLOW_S)
+            connections.append(stack.enter_context(in_network(cluster.network.control, connect)))
+            connections[-1].sendall(b"GET / HTTP/1.0\r\n")
+        yield
+        for connection in connections:
+            connection.sendall(b"\r\n")
+            assert b" 200 " in connection.recv(100)
+
+
+def check_open_connections(cluster: Cluster) -> None:
+    """They last while the weaveipam pod of their node is replaced, and when their address moves."""
+
+    def names() -> list[str]:
+        return [node.name for node in holders(cluster.nodes, ADDRESSES[0])]
+
+    (name,) = until(lambda: len(found := names()) == 1 and found)
+    its_pod = ["--namespace=kube-system", "--selector=app.kubernetes.io/name=weaveipam"]
+    its_pod.append(f"--field-selector=spec.nodeName={name}")
+
+    def is_replaced() -> bool:
+        assert [name] == names()
+        return " 2/2 " in kubectl(cluster, "get", "pods", *its_pod)
+
+    with open_requests(cluster):
+        kubectl(cluster, "delete", "pods", *its_pod)
+        until(is_replaced, SLOW_S)
+    with open_requests(cluster):
+        kubectl(cluster, "label", "node", name, f"{EXCLUDED}=")
+        until(lambda: len(found := names()) == 1 and name not in found)
+    kubectl(cluster, "label", "node", name, f"{EXCLUDED}-")
+    until(lambda: [name] == names())
+
+
 def test_a_client_outside_reaches_the_pods(cluster: Cluster) -> None:
     """Also with the policy `Local`, and after a power cut of its node while the API server is down."""
     pods, outside = serve(cluster), cluster.network.control
     check_reach(cluster, set(pods))
     check_findings(cluster)
+    check_open_connections(cluster)
 
     change(cluster, f"service/{workload.NAME}", externalTrafficPolicy="Local")
 

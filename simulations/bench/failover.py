@@ -27,7 +27,7 @@ from weaveipam.kube.service_status import Announced
 
 RIGHTS = Path("deploy/services/node-rights.yaml")
 NODES = (2, 5)
-ROUNDS = 4
+ROUNDS = 3
 SLOWEST_S = 1.5
 OURS, THEIRS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
 ADDRESSES = dict(zip(("IPv4", "IPv6", "keepalived, IPv4", "keepalived, IPv6"), OURS + THEIRS, strict=True))
@@ -36,7 +36,7 @@ CALM_S = 4.0
 """Seconds before each round, in which gossip gets over the last one."""
 AWAY_S = 10.0
 SERVICES = (1, 20, 200)
-TOLD_S, IDLE_S = 13.0, 8.0
+TOLD_S, IDLE_S = 12.0, 16.0
 """Seconds in which the neighbours are told of new addresses, and seconds in which packets are counted."""
 
 CUT_TEXT = (
@@ -56,6 +56,7 @@ WORK_TEXT = (
 IDLE_TEXT = (
     f"All that the nodes send on their segment in {IDLE_S:g} s, with gossip. Each Service has one address,"
     " and endpoints on all nodes. Only nodes with an address are probed, so it grows until each has one."
+    " Linux also lists the multicast groups of the IPv6 addresses when they are renewed, every 15 s."
 )
 
 

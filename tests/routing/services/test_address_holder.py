@@ -9,7 +9,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
 from typing import Any
 
 import pytest
@@ -23,9 +23,9 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import LOCAL_S, OVERLAP_S, SETTLING_S, AddressHolder, Choice
-from weaveipam.routing.services.addresses import remove_all
+from weaveipam.routing.services.addresses import hold, remove_all
 from weaveipam.routing.services.interfaces import RECOVERY_S
-from weaveipam.routing.underlay import read_underlay
+from weaveipam.routing.underlay import DeviceAddress, read_underlay
 from weaveipam.system.log import PlainLog
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
@@ -125,6 +125,21 @@ def test_the_host_does_not_use_them(node: Node) -> None:
     assert node.held()[f"{V4}/24"] <= LOCAL_S
     assert ["172.30.0.1", "fd30::1"] == [node.source("172.30.0.201"), node.source("fd30::201")]
     assert before == read_underlay(node.netlink, None, 0)
+
+
+def test_addresses_are_renewed_together(node: Node) -> None:
+    """Each renewal of an IPv6 address makes the kernel send packets."""
+    choices = (local(V4), local("172.30.0.201"))
+    node.keep(*choices)
+    for choice, left_s in zip(choices, (LOCAL_S // 2, LOCAL_S - 10), strict=True):
+        place = DeviceAddress(
+            ip_interface((choice.address, 24)), ip(node.namespace, "link show eth0")[0]["ifindex"]
+        )
+        node.netlink.demand(hold(place, left_s, has_route=False))
+
+    node.keep(*choices)
+
+    assert min(node.held().values()) > LOCAL_S - 10
 
 
 def test_the_own_address_is_set_again(node: Node) -> None:

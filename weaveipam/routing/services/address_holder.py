@@ -27,7 +27,7 @@ LOCAL_S = 60
 REMOTE_S = 60
 """Lifetime of a remote address. It outlasts a restart, so that routers notice nothing."""
 RENEWED_BELOW = 0.75
-"""An address is renewed when this share of its lifetime is left."""
+"""The addresses are renewed when one has this share of its lifetime left."""
 OVERLAP_S = 2.0
 """Seconds for which a node keeps an address that moves, because the next node may learn of it later."""
 RETRY_S = 60.0
@@ -264,12 +264,15 @@ class AddressHolder:
 
     def _hold(self, wanted: Mapping[DeviceAddress, Choice], now: float) -> None:
         """Adds and renews addresses."""
-        requests = {}
-        for assigned, choice in wanted.items():
-            held = self._present.held.get(assigned)
-            lifetime_s = REMOTE_S if choice.is_remote else LOCAL_S
-            if held is None or held.left_s < RENEWED_BELOW * lifetime_s:
-                requests[assigned] = hold(assigned, lifetime_s, has_route=choice.is_remote)
+        held = self._present.held
+        lifetimes = {place: REMOTE_S if choice.is_remote else LOCAL_S for place, choice in wanted.items()}
+        # All are renewed together, because after each renewal Linux reports all multicast groups of IPv6.
+        is_due = any(held[place].left_s < RENEWED_BELOW * lifetimes[place] for place in held.keys() & wanted)
+        requests = {
+            place: hold(place, lifetimes[place], has_route=choice.is_remote)
+            for place, choice in wanted.items()
+            if is_due or place not in held
+        }
         errors = dict(zip(requests, self._netlink.change([*requests.values()]), strict=True))
         for assigned, choice in wanted.items():
             if error := errors.get(assigned):

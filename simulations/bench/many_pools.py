@@ -1,0 +1,301 @@
+"""The controller with many pools and network instances: a new leader, and the cost of one more."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import subprocess
+import sys
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing, asynccontextmanager, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from statistics import median
+
+from simulations.bench.bench import Bench
+from simulations.bench.claims import MANIFEST, SPACE, for_each
+from simulations.bench.claims import POOLS as MACHINE_POOLS
+from simulations.bench.daemons import alone, start
+from simulations.bench.results import Row, Table
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.cluster_api import definitions
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, define
+from weaveipam.client import asynchronous
+from weaveipam.controller.machine_claims import cluster_api
+from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES
+from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.objects import condition_of
+from weaveipam.kube.watch import follow
+
+INSTANCES_MANIFEST = Path("deploy/nephio/network-instances.yaml")
+SERVED_S_MAX = 5.0
+COSTLIER_MAX = 2.0
+"""Maximum processor time of the last pool or instance, as a multiple of that of the first."""
+POOLS_MAX, INSTANCES_MAX = 10_000, 1_000
+ROUNDS = 15
+PAUSE_S = 0.5
+"""After each new object. The controller then reads the pools, and this belongs to its cost."""
+PATIENCE_S = 900.0
+_NEW_CLAIMS = (CLAIMS, cluster_api.CLAIMS)
+
+
+@dataclass(frozen=True, slots=True)
+class Sizes:
+    """The objects that a new leader finds."""
+
+    leader_instances: int = 100
+    leader_pools: int = 250
+
+
+def new_leader(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
+    """Measure how soon a new leader serves new claims."""
+    return _with_server(bench, lambda site: site.new_leader(sizes or Sizes()))
+
+
+def more_instances(bench: Bench, count: int = INSTANCES_MAX) -> list[Table]:
+    """Measure the first and the last network instance."""
+    return _with_server(bench, lambda site: site.more_instances(count))
+
+
+def more_pools(bench: Bench, count: int = POOLS_MAX) -> list[Table]:
+    """Measure the first and the last WeavePool."""
+    return _with_server(bench, lambda site: site.more_pools(count))
+
+
+def _with_server(bench: Bench, work: Callable[[_Site], Awaitable[Table]]) -> list[Table]:
+    """Raises FileNotFoundError if the programs of Kubernetes are not installed."""
+    missing = {*PROGRAMS} - find_programs(os.environ).keys()
+    if missing:
+        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+    (bench.directory / "kubernetes").mkdir()
+    with ApiServer(bench.directory / "kubernetes") as server:
+        return [asyncio.run(_measure(bench, server.kubeconfig, work))]
+
+
+async def _measure(bench: Bench, kubeconfig: Path, work: Callable[[_Site], Awaitable[Table]]) -> Table:
+    async with Client(from_kubeconfig([kubeconfig])) as client:
+        await define(client, *definitions("v1beta2"))
+        await apply(client, MANIFESTS / "objects.yaml", MANIFESTS / "controller.yaml")
+        await apply(client, MANIFEST, INSTANCES_MANIFEST)
+        return await work(_Site(bench, client, kubeconfig))
+
+
+@dataclass(frozen=True, slots=True)
+class _Leader:
+    """A controller that has got the Lease, and its daemon."""
+
+    pid: int
+    daemon: Daemon
+
+    def cpu_s(self) -> tuple[float, float]:
+        """The processor time of the controller and of the daemon. `/proc` has only hundredths of seconds."""
+        controller, daemon = ((~pid << 3) | 2 for pid in (self.pid, self.daemon.pid or 0))  # clocks of Linux
+        return time.clock_gettime(controller), time.clock_gettime(daemon)
+
+
+class _Site:
+    """An API server whose controllers lead one after the other."""
+
+    def __init__(self, bench: Bench, client: Client, kubeconfig: Path) -> None:
+        self._bench = bench
+        self._client = client
+        self._kubeconfig = kubeconfig
+        self._numbers = itertools.count()
+
+    @contextmanager
+    def _daemon(self, pools: int = 0) -> Iterator[Daemon]:
+        """Starts a new daemon with so many more pools than its own."""
+        plan = alone(self._bench.directory, f"n{next(self._numbers)}").plan
+        more = (f"p{number}={_range(number)}" for number in range(pools))
+        with Daemon(replace(plan, pools=(*plan.pools, *more))) as daemon:
+            start(daemon)
+            yield daemon
+
+    @contextmanager
+    def _leading(self, daemon: Daemon, *flags: str) -> Iterator[_Leader]:
+        """Starts a controller, and waits until it has the Lease."""
+        command = [sys.executable, "-m", "weaveipam", "controller", f"--socket={daemon.socket}", *flags]
+        log = daemon.plan.directory / "controller.log"
+        with log.open("wb") as file:
+            process = subprocess.Popen(
+                [*command, f"--namespace={NAMESPACE}", "--log-format=json"],
+                env={**os.environ, "KUBECONFIG": str(self._kubeconfig)},
+                stderr=file,
+            )
+        try:
+            while '"leading"' not in (text := log.read_text()):
+                if process.poll() is not None:
+                    raise ChildProcessError(f"the controller has ended:\n{text}")
+                time.sleep(0.01)
+            yield _Leader(process.pid, daemon)
+        finally:
+            process.terminate()
+            process.wait()
+
+    async def new_leader(self, sizes: Sizes) -> Table:
+        """Three controllers lead. The second has the daemon of the first, and the third an empty one."""
+        self._bench.tell("the first leader")
+        count = sizes.leader_instances
+        await for_each(range(count), self._add_instance)
+        await for_each(range(count), lambda number: self._add_claim(f"c{number}", number))
+        await for_each(range(sizes.leader_pools), self._add_machine_pool)
+        with self._daemon() as daemon:
+            with self._leading(daemon, "--only-claims"):
+                await self._until(CLAIMS, count)
+                await self._until(MACHINE_POOLS, sizes.leader_pools)
+            self._bench.tell("new leaders")
+            async with self._taking_over(daemon, "second", sizes) as (_, _, outdated_s):
+                pass
+        with self._daemon() as daemon:
+            async with self._taking_over(daemon, "third", sizes) as (leader, began, empty_s):
+                await _allocations(daemon, count + 4)
+                all_s, (controller_s, daemon_s) = time.perf_counter() - began, leader.cpu_s()
+        rows = [
+            Row(text=f"a new {kind.name} is served after", unit="s", values=taken, bar=SERVED_S_MAX)
+            for kind, *taken in zip(_NEW_CLAIMS, empty_s, outdated_s, strict=True)
+        ]
+        rows += [
+            Row(text="the daemon has all claims again after", unit="s", values=[all_s, None]),
+            Row(text="processor time of the controller until then", unit="s", values=[controller_s, None]),
+            Row(text="processor time of the daemon until then", unit="s", values=[daemon_s, None]),
+        ]
+        text = (
+            f"A controller of `deploy/management` gets the Lease. There are {count:,} network instances with"
+            f" one claim each, and {sizes.leader_pools:,} InClusterIPPools. Two new claims wait, for the last"
+            " instance and for the last pool. Processor times include the start of the process."
+        )
+        columns = ["its daemon is empty", "its daemon has old data"]
+        return Table(title="A new leader", text=text, columns=columns, rows=rows)
+
+    @asynccontextmanager
+    async def _taking_over(
+        self, daemon: Daemon, name: str, sizes: Sizes
+    ) -> AsyncIterator[tuple[_Leader, float, list[float]]]:
+        """Yields a new leader, when it got the Lease, and the seconds until each new claim was served."""
+        await self._add_claim(name, sizes.leader_instances - 1)
+        pool = {"apiGroup": MACHINE_POOLS.group, "kind": MACHINE_POOLS.name}
+        await self._add(cluster_api.CLAIMS, name, poolRef={**pool, "name": f"m{sizes.leader_pools - 1:05}"})
+        with self._leading(daemon, "--only-claims") as leader:
+            began = time.perf_counter()
+
+            async def seconds(kind: Kind) -> float:
+                await self._until(kind, name=name)
+                return time.perf_counter() - began
+
+            yield leader, began, await asyncio.gather(*map(seconds, _NEW_CLAIMS))
+
+    async def more_instances(self, count: int) -> Table:
+        """The controller itself creates all instances before the last ones."""
+        rounds = self._bench.rounds(ROUNDS)
+
+        async def add(number: int) -> None:
+            await self._add_instance(number)
+            await self._until(INSTANCES, name=f"i{number:05}")
+
+        with self._daemon() as daemon, self._leading(daemon) as leader:
+            await add(0)  # the controller is ready
+            first = await _cost(leader, add, range(1, rounds + 1))
+            self._bench.tell(f"creating {count:,} instances")
+            await for_each(range(rounds + 1, count - rounds), self._add_instance)
+            await self._until(INSTANCES, count - rounds)
+            last = await _cost(leader, add, range(count - rounds, count))
+        return _growth("network instance", "A NetworkInstance with one prefix", count, first, last)
+
+    async def more_pools(self, count: int) -> Table:
+        """The second daemon starts with the pools before the last ones, and their objects exist."""
+        rounds = self._bench.rounds(ROUNDS)
+
+        def create(number: int) -> Awaitable[None]:
+            return self._add(POOLS, f"p{number}", ranges=[_range(number)])
+
+        async def add(number: int) -> None:
+            await create(number)
+            await self._until(POOLS, name=f"p{number}")
+
+        with self._daemon() as daemon, self._leading(daemon) as leader:
+            await self._until(POOLS, 1)
+            first = await _cost(leader, add, range(rounds))
+        self._bench.tell(f"creating {count:,} pools")
+        await self._clear()
+        before = count - rounds - 1  # each daemon has a pool of its own
+        with self._daemon(before) as daemon, self._leading(daemon) as leader:
+            await self._until(POOLS, before + 1, lambda item: "used" in item.get("status", ()))
+            last = await _cost(leader, add, range(before, before + rounds))
+        return _growth("pool", "A WeavePool", count, first, last)
+
+    async def _add(self, kind: Kind, name: str, /, **spec: object) -> None:
+        new = {"apiVersion": kind.api_version, "kind": kind.name, "metadata": {"name": name}, "spec": spec}
+        await self._client.create(kind, new, None if kind is POOLS else SPACE)
+
+    async def _add_instance(self, number: int) -> None:
+        await self._add(INSTANCES, f"i{number:05}", prefixes=[{"prefix": "10.0.0.0/8"}])
+
+    async def _add_claim(self, name: str, instance: int) -> None:
+        await self._add(CLAIMS, name, kind="loopback", networkInstance={"name": f"i{instance:05}"})
+
+    async def _add_machine_pool(self, number: int) -> None:
+        await self._add(MACHINE_POOLS, f"m{number:05}", addresses=[_range(number)], prefix=26)
+
+    async def _until(
+        self, kind: Kind, count: int = 1, holds: Callable[[Object], bool] | None = None, name: str = ""
+    ) -> None:
+        """Waits until so many objects are ready, or the one with a name."""
+        ready: set[str] = set()
+        changed = follow(self._client, kind, fields=f"metadata.name={name}" if name else "")
+        async with asyncio.timeout(PATIENCE_S), aclosing(changed):
+            async for changes in changed:
+                ready.update(item["metadata"]["name"] for item in filter(holds or _is_ready, changes.items))
+                if len(ready) >= count:
+                    return
+
+    async def _clear(self) -> None:
+        """Deletes all WeavePools while no controller runs, and what it has stored about its cluster."""
+        await apply(self._client, MANIFESTS / "controller.yaml")
+        for item in (await self._client.listing(POOLS)).items:
+            await self._client.delete(POOLS, item["metadata"]["name"])
+
+
+def _range(number: int) -> str:
+    """One of 16,384 ranges outside the daemon's own pool."""
+    return f"172.{16 + number // 1024}.{number // 4 % 256}.{number % 4 * 64}/26"
+
+
+def _is_ready(item: Object) -> bool:
+    return condition_of(item, "Ready").get("status") == "True" or "addressRef" in item.get("status", ())
+
+
+async def _allocations(daemon: Daemon, count: int) -> None:
+    """Waits until a daemon has so many allocations."""
+    async with asyncio.timeout(PATIENCE_S), aclosing(asynchronous.Daemon(str(daemon.socket))) as client:
+        while len(await client.ask("GET", "/v1/allocations")) < count:  # noqa: ASYNC110 - another process
+            await asyncio.sleep(0.25)
+
+
+async def _cost(leader: _Leader, add: Callable[[int], Awaitable[None]], numbers: range) -> list[float]:
+    """The processor time of the controller and of the daemon for one more object; medians."""
+    await asyncio.sleep(PAUSE_S)
+    marks = [leader.cpu_s()]
+    for number in numbers:
+        await add(number)
+        await asyncio.sleep(PAUSE_S)
+        marks.append(leader.cpu_s())
+    return [median(b - a for a, b in itertools.pairwise(times)) for times in zip(*marks, strict=True)]
+
+
+def _growth(noun: str, what: str, count: int, first: Sequence[float], last: Sequence[float]) -> Table:
+    rows = []
+    for process, few_s, many_s in zip(("controller", "daemon"), first, last, strict=True):
+        rows += [
+            Row(text=f"processor time of the {process}", unit="s", values=[few_s, many_s]),
+            Row(text=f"{process}, beside the first", unit="x", values=[1, many_s / few_s], bar=COSTLIER_MAX),
+        ]
+    text = (
+        f"{what} is created. All that a process does counts, until {PAUSE_S:g} s after the object is ready."
+        f" Medians of the first and of the last {ROUNDS} objects, so they leave out periodic work."
+    )
+    return Table(title=f"One more {noun}", text=text, columns=[1, count], rows=rows, across=f"{noun}s")

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from random import Random
+from types import FrameType
 
 import pytest
 
@@ -12,13 +16,18 @@ from support.cluster import Cluster, messages
 from weaveipam.core.decisions.member import SHARED_AT_ONCE_MAX
 from weaveipam.core.decisions.pool_change import request_for
 from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages.membership import ProbeMessage
 from weaveipam.core.protocol.messages.voting import ConfigShare, Decided
 from weaveipam.core.protocol.records import Cooling
-from weaveipam.core.protocol.requests.allocation import Allocate, Release
-from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.core.protocol.requests import Refusal, Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
+from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, PoolChanged
+from weaveipam.core.protocol.requests.status import GetStatus
 from weaveipam.core.protocol.values import Endpoint, Pool, PoolRange, Preallocation
 from weaveipam.core.state.audit import audit
 from weaveipam.core.state.pools import Pools
+
+MANY = 400
 
 
 def plain(name: str, start: int, size: int = 64, kind: str = "") -> Pool:
@@ -28,12 +37,67 @@ def plain(name: str, start: int, size: int = 64, kind: str = "") -> Pool:
 
 def crowded(count: int) -> Cluster:
     """Three daemons with an aggregate, and about so many pools inside it and beside it."""
-    pools = [plain(f"n{number}", number << 7, kind="pool") for number in range(count // 2)]
+    pools = [plain(f"n{number}", number << 6, kind="pool") for number in range(count // 2)]
     pools += [plain(f"p{number}", (1 << 24) + (number << 7)) for number in range(count // 2)]
     cluster = Cluster()
     cluster.form("abc", *sorted((plain("top", 0, 1 << 24, "aggregate"), *pools), key=lambda pool: pool.name))
     cluster.run(5)
     return cluster
+
+
+def calls_of(work: Callable[[], object]) -> int:
+    """The number of Python functions that a function calls or resumes, except to encode and decode."""
+    count = 0
+
+    def note(frame: FrameType, event: str, _argument: object) -> None:
+        nonlocal count
+        # This cluster writes its whole configuration, unlike a store. Hints fill a ping up to their limit.
+        count += event == "call" and not frame.f_code.co_filename.endswith(("fields.py", "<string>"))
+
+    before = sys.getprofile()
+    sys.setprofile(note)
+    try:
+        work()
+    finally:
+        sys.setprofile(before)
+    return count
+
+
+def costs(cluster: Cluster) -> dict[str, tuple[int, int]]:
+    """The calls and the bytes sent by all daemons for each kind of request, and for an idle time."""
+    new, narrow = plain("o", 1 << 25), plain("o", 1 << 25, 32)
+    inner = plain("m", 1 << 23, kind="pool")
+    requests: dict[str, Request] = {
+        "create": ChangePool("o", None, new),
+        "allocate": Allocate("key", wants=(Want(pools=("o",)),)),
+        "release": Release("key"),
+        "narrow": ChangePool("o", new, narrow),
+        "delete": ChangePool("o", narrow, None),
+        "nest": ChangePool("m", None, inner),
+        "unnest": ChangePool("m", inner, None),
+        "open": ChangeNetwork("red", exists=True),
+        "close": ChangeNetwork("red", exists=False),
+        "idle": GetStatus(only_pools=()),
+    }
+    found = {}
+    for name, request in requests.items():
+        cluster.sent.clear()
+        calls = calls_of(partial(cluster.ask, "a", request, 0.25))
+        sent = (send for _, send in cluster.sent if not isinstance(messages(send)[0], ProbeMessage))
+        found[name] = calls, sum(len(send.packet) for send in sent)
+        cluster.run(2)  # the search for islands looks at all ranges, once for any number of changes
+    assert len(requests) == sum(not isinstance(answer, Refusal) for answer in cluster.answers.values())
+    return found
+
+
+@pytest.mark.slow
+def test_costs_do_not_grow_with_the_pools() -> None:
+    """With 400 pools, no request takes twice the calls or the packets' bytes that it takes with 2."""
+    few, many = costs(crowded(2)), costs(crowded(MANY))
+    ping_bytes = 1000  # other messages may share a packet with one
+
+    assert [] == [name for name, (calls, _) in many.items() if calls > 2 * few[name][0]], f"{few} {many}"
+    assert [] == [name for name, (_, sent) in many.items() if sent > 2 * few[name][1] + ping_bytes]
 
 
 def test_a_large_configuration_goes_only_to_a_member_that_stays_behind() -> None:

@@ -542,8 +542,9 @@ class Pools:
 
     def _drop_space(self, pool_slice: PoolSlice) -> None:
         self.spaces.pop(pool_slice).space.detach()
-        for slices in (self.cooling, self.to_review, self._stocked):
-            slices.pop(pool_slice, None)
+        self.cooling.pop(pool_slice, None)
+        self._stocked.pop(pool_slice, None)
+        self.to_review[pool_slice] = None  # so that its refills end
 
 
 def _preallocations(pool: Pool, within: Mapping[RingId, Sequence[Range]]) -> dict[tuple[RingId, int], str]:

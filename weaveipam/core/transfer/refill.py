@@ -50,6 +50,8 @@ class Refiller:
         self._local = local
         self._home_ranges = home_ranges
         self._leaver = leaver
+        self._wanted_ranges = False
+        """Whether this daemon wanted any at the last `take_slices`."""
         self._turns_end: float | None = None
         """When the turns for all pools so far are over. None: the pools are those of this daemon's start."""
 
@@ -66,14 +68,19 @@ class Refiller:
         self._turns_end = max(self._turns_end, now) + turns_s
         return self._turns_end - turns_s * self._rng.random()
 
-    def all_queries(self) -> list[SpaceQuery]:
-        """The queries for all pool slices."""
-        return [query for pool_slice in self._local.pools.spaces for query in self.queries(pool_slice)]
+    def take_slices(self) -> list[PoolSlice]:
+        """The pool slices whose `queries` may have changed since the last call, also deleted ones."""
+        pools = self._local.pools
+        if self._wanted_ranges != self._leaver.wants_ranges:
+            self._wanted_ranges = self._leaver.wants_ranges
+            pools.review_all()
+        slices, pools.to_review = [*pools.to_review], {}
+        return slices
 
     def queries(self, pool_slice: PoolSlice) -> list[SpaceQuery]:
         """The queries for one pool slice; none if it has enough."""
         # Reserved addresses are asked for one by one.
-        if pool_slice.reserved or not self._leaver.wants_ranges:
+        if pool_slice.reserved or not self._leaver.wants_ranges or pool_slice not in self._local.pools.spaces:
             return []
         queries = [SpaceQuery(pool_slice, (), 1)] if self._is_low(pool_slice) else []
         home = self._home_ranges.of(pool_slice)

@@ -21,6 +21,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.block_assembly import Assembly, AssemblyOutcome
 from weaveipam.core.transfer.donor_choice import DonorChoice
+from weaveipam.core.transfer.paused_refills import PausedRefills
 from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.refill import HOME_DOUBLINGS_MAX, REFILL_DOUBLINGS_MAX, Refiller
 from weaveipam.core.transfer.sequential_search import SequentialSearches
@@ -52,22 +53,21 @@ class Searches:
         self._sequential = SequentialSearches(self, requests, donors, local)
         self._assemblies: dict[SpaceQuery, Assembly] = {}
         self._searches: dict[SpaceQuery, Search] = {}
+        """All but those in `_paused`."""
+        self._paused = PausedRefills()
         self._to_retry: dict[SpaceQuery, None] = {}
 
     @property
     def busy(self) -> bool:
         """Whether a search runs. Refills that wait for their next attempt do not count."""
-        paused = (
-            search.need is Need.REFILL and search.resume_at < math.inf for search in self._searches.values()
-        )
-        return bool(self._sequential) or not all(paused)
+        return bool(self._sequential) or bool(self._searches)
 
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` or `refill_all` has something to do."""
         if self._to_retry:
             return -math.inf
-        return min([search.resume_at for search in self._searches.values()]) if self._searches else math.inf
+        return min([self._paused.wake_at, *[search.resume_at for search in self._searches.values()]])
 
     def take_queries_to_retry(self) -> list[SpaceQuery]:
         """The queries that got addresses, or failed, since the last call. Try their clients again."""
@@ -76,7 +76,7 @@ class Searches:
 
     def get(self, query: SpaceQuery) -> Search | None:
         """The running search for a query, or None."""
-        return self._searches.get(query)
+        return self._searches.get(query) or self._paused.get(query)
 
     def accepts_cooling(self, query: SpaceQuery) -> bool:
         """Whether a query may get addresses in cooldown, because no member seems to have free ones."""
@@ -85,7 +85,7 @@ class Searches:
 
     def has_failed(self, query: SpaceQuery) -> bool:
         """Whether a client's search for a query has just failed, so that other clients need not search."""
-        search = self._searches.get(query)
+        search = self.get(query)
         return search is not None and search.need is Need.REFILL and search.found_none
 
     def is_lowest(self, query: SpaceQuery, waiting: WaitingClient) -> bool:
@@ -112,7 +112,7 @@ class Searches:
         """Search for a client, unless a search for the same query runs."""
         if query in self._sequential:
             return []
-        known = self._searches.get(query)
+        known = self.get(query)
         if self._sequential.should_ask(query, known):
             self.cancel(query)
             return self._ask_lower(query, now)
@@ -133,26 +133,39 @@ class Searches:
 
     def refill_all(self, now: float) -> list[Step]:
         """Start the refills that are due, and end those that are no longer needed."""
-        needed = dict.fromkeys(self._refiller.all_queries())
-        for query, search in list(self._searches.items()):
-            if search.need is Need.REFILL and query not in needed:
+        self._searches.update((search.query, search) for search in self._paused.take_due(now))
+        running = [query for query, search in self._searches.items() if search.need is Need.REFILL]
+        slices = sorted({*self._refiller.take_slices(), *(query.pool_slice for query in running)})
+        needed = dict.fromkeys(query for pool_slice in slices for query in self._refiller.queries(pool_slice))
+        for query in (*running, *(query for pool_slice in slices for query in self._paused.of(pool_slice))):
+            if query not in needed:
                 self.cancel(query)
         return self._refill(needed, now)
 
     def _refill(self, queries: Iterable[SpaceQuery], now: float) -> list[Step]:
         steps: list[Step] = []
         for query in queries:
-            search = self._searches.get(query)
-            if search is None and not self._waiting.awaits(query):
+            search = self.get(query)
+            if search is None and self._waiting.awaits(query):
+                self._review(query)
+            elif search is None:
                 search = self._add(query, Need.REFILL)
                 search.resume_at = self._refiller.begins_at(query, now)
+                if search.resume_at > now:
+                    self._paused.add(self._searches.pop(query))
             if search is not None and search.need is Need.REFILL and search.resume_at <= now:
-                search.found_none = False
+                self._paused.remove(query)
+                self._searches[query], search.found_none = search, False
                 steps += self._continue(search, now)
         return steps
 
+    def _review(self, query: SpaceQuery) -> None:
+        """Let the next `refill_all` look at the pool slice of a query that has no search."""
+        self._local.pools.to_review[query.pool_slice] = None
+
     def _add(self, query: SpaceQuery, need: Need) -> Search:
         self._requests.cancel(self, query)  # a refill may have asked for the same
+        self._paused.remove(query)
         search = self._searches[query] = Search(query, need)
         return search
 
@@ -282,16 +295,18 @@ class Searches:
             self._to_retry[query] = None
             search = Search(query, Need.REFILL, found_none=True)
         if query in self._refiller.queries(query.pool_slice):
-            self._searches[query] = search
             doublings = min(search.attempts, REFILL_DOUBLINGS_MAX if query.is_refill else HOME_DOUBLINGS_MAX)
             search.attempts += 1
             # Spread the refills of daemons that started at the same time.
             pause_s = self._local.settings.refill_pause_s * 2**doublings * (0.5 + self._rng.random() / 2)
             search.again(now + pause_s)
+            self._paused.add(search)
 
     def cancel(self, query: SpaceQuery) -> None:
         """End the search for a query, with its block assembly and its unanswered requests."""
         self._searches.pop(query, None)
+        self._paused.remove(query)
+        self._review(query)
         self._sequential.end(query)
         if query in self._assemblies:
             self._assemblies.pop(query).end()

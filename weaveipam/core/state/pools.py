@@ -396,7 +396,7 @@ class Pools:
         """
         names = {pool.name for pool in self.overlapping(region)}.union(change.name for change in changes)
         within = {span.ring: span.ranges for span in region}
-        for name in names.intersection(self._pools):
+        for name in filter(self._pools.__contains__, names):
             for place in _preallocations(self._pools[name], within):
                 self._preallocated.pop(place, None)
         for span in region:

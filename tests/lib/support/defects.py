@@ -267,7 +267,11 @@ DEFECTS = (
     defect(
         "ownership-not-stored",
         "A change of ownership is told to others, and not stored.",
-        Mutation(Rings.merge, "tuple(Owned(ring, run) for run in merged.added)", "()"),
+        Mutation(
+            Rings.merge,
+            "_write(ring, merged.removed, merged.added, ...)",
+            "Persist((), _write(ring, merged.removed, merged.added, None).delete, Durability.HOST)",
+        ),
         caught_by="ownership convergence durability fenced",
         seed=1,
     ),

@@ -348,7 +348,7 @@ DEFECTS = (
     defect(
         "silent-donor-awaited",
         "A search waits for ever for a donor whose answer was lost.",
-        Mutation(PeerRequests.ask, "now + self._local.settings.donor_timeout_s", "float('inf')"),
+        Mutation(PeerRequests.ask, "now + self._timeout_s(message)", "float('inf')"),
         caught_by="liveness bounded convergence",
         seed=3,
     ),

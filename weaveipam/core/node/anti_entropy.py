@@ -71,6 +71,8 @@ class AntiEntropy:
 
     def ask(self, *partners: Endpoint) -> list[Tell]:
         """Ask each of these members for everything that this node lacks."""
+        if not partners:
+            return []
         duplicates = self._gossip.duplicates
         outlines = reconcile.sync(self._tables())  # once for all, as it takes milliseconds for large tables
         sync = Sync(duplicates.process, outlines, self._decisions.number, duplicates.serving)

@@ -1,0 +1,345 @@
+"""What pools cost real daemons: the last beside the first, `fill`, and the pause of a large change."""
+
+from __future__ import annotations
+
+import math
+import re
+import resource
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from statistics import median
+from typing import Any, NamedTuple
+
+from ring.address import Family, Range, format_range
+from ring.changes import divide
+from simulations.bench.bench import Bench
+from simulations.bench.daemons import RANGE, alone, start, start_all, together
+from simulations.bench.results import Row, Table
+from simulations.bench.timing import seconds_of
+from simulations.testbeds.hosts.processes import Daemon, http_request
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.decisions.pool_change import NETWORKS_MAX, POOLS_MAX
+from weaveipam.core.protocol.decisions import with_changes
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import ConfigRecord, Identity, Owned, Record
+from weaveipam.core.state.extent import added_ranges
+from weaveipam.daemon.main import STORE_NAME
+from weaveipam.daemon.store import Store
+
+MEMBERS = (1, 3)
+BATCH = 20
+"""Requests of one kind that are measured together."""
+ROUNDS = 3
+IDLE_S = 10
+CALM_S = 12
+"""Seconds until the daemons have joined their ranges, and have looked for islands."""
+GROWTH_MAX = 2.0
+PREFIXES = (30, 300, 1_500)
+RANGES = (100, 300, 1_000, 10_000)
+PAUSE_S_MAX = 0.1
+AFTER_S = 1.5
+"""Seconds after a change in which a daemon joins its new ranges."""
+_PLAIN, _NESTED = 0x2000_0000, 0x4000_0000
+"""The first addresses of plain pools, and of the aggregate."""
+_SENT = re.compile(r'^weaveipam_gossip_bytes_total\{(?=[^}]*dir="out")[^}]*\} (\S+)$', re.MULTILINE)
+
+
+class Cost(NamedTuple):
+    """What all daemons of a cluster have used."""
+
+    cpu_s: float
+    written_bytes: float
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Measure clusters of each size, then `fill`, then large changes."""
+    return [*(growth(bench, members) for members in MEMBERS), filling(bench), pauses(bench)]
+
+
+# The last pool beside the first
+
+
+def _block(first: int, number: int) -> str:
+    return format_range(Family.V4, Range(first + (number << 8), first + (number + 1 << 8)))
+
+
+def _plain(number: int) -> dict[str, Any]:
+    return {"name": f"p{number}", "ranges": _block(_PLAIN, 2 * number)}
+
+
+def _nested(number: int) -> dict[str, Any]:
+    table = {"name": f"n{number}", "ranges": _block(_NESTED, 2 * number), "kind": "network"}
+    return table | {"manual": True, "order": "sequential"}
+
+
+def _of_instance(number: int) -> Iterator[dict[str, Any]]:
+    """The three pools of a network instance with one aggregate."""
+    for index, ranges in enumerate(("100::/64", "100:0:0:1::/64", "10.0.0.0/8")):
+        table = {"name": f"i{number}-{index}", "network": f"i{number}", "ranges": ranges, "gateway": "none"}
+        yield (
+            table | {"manual": True} | ({"kind": "aggregate", "order": "sequential"} if "." in ranges else {})
+        )
+
+
+def _create(daemon: Daemon, number: int) -> None:
+    daemon.ask("POST", "/v1/pools", _plain(number))
+
+
+def _change(daemon: Daemon, number: int) -> None:
+    daemon.ask("PATCH", f"/v1/pools/p{number}", {"exclude": [_block(_PLAIN, 2 * number)[:-4] + "9"]})
+
+
+def _allocate(daemon: Daemon, number: int) -> None:
+    daemon.ask("POST", "/v1/allocations", {"key": "k", "pool": f"p{number}"})
+    daemon.ask("DELETE", "/v1/allocations/k")
+
+
+def _delete(daemon: Daemon, number: int) -> None:
+    daemon.ask("DELETE", f"/v1/pools/p{number}")
+
+
+def _nest(daemon: Daemon, number: int) -> None:
+    daemon.ask("POST", "/v1/pools", _nested(number))
+
+
+def _open(daemon: Daemon, number: int) -> None:
+    daemon.ask("POST", "/v1/networks", {"name": f"i{number}"})
+    for table in _of_instance(number):
+        daemon.ask("POST", "/v1/pools", table)
+
+
+WORK: Mapping[str, Callable[[Daemon, int], None]] = {
+    "create a pool": _create,
+    "change it": _change,
+    "allocate and release": _allocate,
+    "delete it": _delete,
+    "create a prefix in an aggregate": _nest,
+    "create a network with three pools": _open,
+}
+
+
+@contextmanager
+def _cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
+    with ExitStack() as stack:
+        daemons = [stack.enter_context(daemon) for daemon in together(directory, members, RANGE)]
+        start_all(daemons)
+        daemons[0].ask(
+            "POST",
+            "/v1/pools",
+            {"name": "top", "ranges": "64.0.0.0/8", "kind": "aggregate", "order": "sequential"},
+        )
+        yield daemons
+
+
+def _crowd(daemons: Sequence[Daemon], share: float) -> float:
+    """
+    Restart a cluster with a share of the most pools and networks, less those of a round. Returns its seconds.
+
+    The pools are written into the stores, as 11,000 decisions take minutes. Each member owns a share of each.
+    """
+    networks = range(BATCH, BATCH + round((NETWORKS_MAX - BATCH) * share))
+    others = range(BATCH, BATCH + round((POOLS_MAX - 3 * NETWORKS_MAX - 2 * BATCH - 2) * share) // 2)
+    apart = [*map(parse_pool, map(_plain, others))]
+    apart += [parse_pool(table) for number in networks for table in _of_instance(number)]
+    pools = (*apart, *map(parse_pool, map(_nested, others)))
+    for daemon in daemons:
+        daemon.terminate()
+    opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]
+    records = [record for each in opened for record in each.records]
+    members = [record.peer for record in records if isinstance(record, Identity)]
+    config = max((it.config for it in records if isinstance(it, ConfigRecord)), key=lambda it: it.number)
+    config = replace(config, pools=with_changes(config.pools, pools, ()))
+    put: list[Record] = [ConfigRecord(replace(config, networks=tuple(sorted(f"i{n}" for n in networks))))]
+    for span in added_ranges((), apart):
+        put += [Owned(span.ring, run) for addresses in span.ranges for run in divide(addresses, members)]
+    for each in opened:
+        each.store.write([Persist(tuple(put), (), Durability.HOST)])
+        each.store.close()
+    return start_all(daemons)
+
+
+def _cpu_s(daemon: Daemon) -> float:
+    """As `Daemon.cpu_s`, but exact. Source: MAKE_PROCESS_CPUCLOCK in Linux, as in clock_getcpuclockid(3)."""
+    assert daemon.pid is not None
+    return time.clock_gettime(~daemon.pid << 3 | 2)
+
+
+def _written_bytes(daemon: Daemon) -> int:
+    fields = Path(f"/proc/{daemon.pid}/io").read_text().split()
+    return int(fields[fields.index("wchar:") + 1])
+
+
+def _sent_bytes(daemons: Sequence[Daemon]) -> float:
+    texts = (daemon.ask("GET", "/metrics") for daemon in daemons if len(daemons) > 1)
+    return sum(float(value) for text in texts for value in _SENT.findall(text))
+
+
+def _cost(daemons: Sequence[Daemon], work: Callable[[], object], count: float) -> Cost:
+    """The cost of a function, divided by a count."""
+    cpu_s, written = sum(map(_cpu_s, daemons)), sum(map(_written_bytes, daemons))
+    work()
+    cpu_s, written = sum(map(_cpu_s, daemons)) - cpu_s, sum(map(_written_bytes, daemons)) - written
+    return Cost(cpu_s / count, written / count)
+
+
+def _batch(daemon: Daemon, work: Callable[[Daemon, int], None], first: int) -> None:
+    for number in range(first, first + BATCH):
+        work(daemon, number)
+
+
+def _undo(daemon: Daemon, first: int) -> None:
+    """Delete what a round has left, so that the next one has as many pools."""
+    for number in range(first, first + BATCH):
+        for name in (f"n{number}", *(f"i{number}-{index}" for index in range(3))):
+            daemon.ask("DELETE", f"/v1/pools/{name}")
+        daemon.ask("DELETE", f"/v1/networks/i{number}")
+
+
+def growth(bench: Bench, members: int) -> Table:
+    """Measure the same requests in a new cluster and in a full one, in turn."""
+    rounds = bench.rounds(ROUNDS)
+    with (
+        _cluster(bench.directory / f"new{members}", members) as new,
+        _cluster(bench.directory / f"full{members}", members) as full,
+    ):
+        restart_s = _crowd(full, min(1.0, bench.share))
+        time.sleep(bench.rounds(CALM_S))
+        idle = [
+            _cost(each, partial(time.sleep, bench.rounds(IDLE_S)), bench.rounds(IDLE_S))
+            for each in (new, full)
+        ]
+        sent = [_sent_bytes(each) for each in (new, full)]
+        costs: dict[str, tuple[list[Cost], list[Cost]]] = {text: ([], []) for text in WORK}
+        for _ in range(rounds):
+            for text, work in WORK.items():
+                for daemons, taken in zip((new, full), costs[text], strict=True):
+                    taken.append(_cost(daemons, partial(_batch, daemons[0], work, 0), BATCH))
+            for daemons in (new, full):
+                _undo(daemons[0], 0)
+        sent = [(_sent_bytes(each) - before) / rounds for each, before in zip((new, full), sent, strict=True)]
+    rows = [row for text in WORK for row in _rows(text, *costs[text])]
+    rows += _rows("an idle second", idle[:1], idle[1:])[:2]
+    rows += _beside("all changes of a round", "bytes gossiped", "B", *sent) if members > 1 else ()
+    rows.append(
+        Row(text="a start of all daemons, until they can allocate", unit="s", values=[None, restart_s])
+    )
+    text = (
+        f"A new cluster beside one with nearly {POOLS_MAX:,} pools and {NETWORKS_MAX:,} networks. A third of"
+        " these pools is in one aggregate. One client sends requests over HTTP. The figures are sums over all"
+        " daemons, and medians of the rounds. Written bytes include the log and the answers."
+        f" The idle time begins {CALM_S} s after a restart of the full cluster."
+    )
+    title = "One daemon" if members == 1 else f"{members} daemons"
+    return Table(title=title, text=text, columns=["new", "full"], rows=rows)
+
+
+def _rows(text: str, new: Sequence[Cost], full: Sequence[Cost]) -> list[Row]:
+    cpu_s = (median(cost.cpu_s for cost in costs) for costs in (new, full))
+    written = (median(cost.written_bytes for cost in costs) for costs in (new, full))
+    return [*_beside(text, "processor time", "s", *cpu_s), *_beside(text, "bytes written", "B", *written)[1:]]
+
+
+def _beside(text: str, reading: str, unit: str, new: float, full: float) -> list[Row]:
+    ratio = [1.0, full / new] if new else [None, None]
+    return [
+        Row(text=f"{text}: {reading}", unit=unit, values=[new, full]),
+        Row(text=f"{text}: {reading}, beside new", unit="x", values=ratio, bar=GROWTH_MAX),
+    ]
+
+
+# fill
+
+
+def _package(count: int) -> str:
+    """A network instance with some prefixes: every second one is static, and the others are claimed."""
+    head = "apiVersion: ipam.resource.nephio.org/v1alpha1\nkind: {}\nmetadata: {{name: {}}}\nspec: {}\n"
+    documents = [head.format("NetworkInstance", "vpc", "{prefixes: [{prefix: 64.0.0.0/8}]}")]
+    for number in range(count):
+        kind, spec = "IPPrefix", f"kind: network, prefix: {_block(_NESTED, number // 2)}"
+        if number % 2:
+            kind, spec = "IPClaim", "kind: network, createPrefix: true, prefixLength: 26"
+        documents.append(head.format(kind, f"p{number}", f"{{networkInstance: {{name: vpc}}, {spec}}}"))
+    return "---\n".join(documents)
+
+
+def _children_cpu_s() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+def filling(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
+    """Measure `weaveipam fill` with few and many prefixes, each time with a new daemon."""
+    daemon_s, own_s = [], []
+    for count in (0, *counts):
+        file = bench.directory / f"plan{count}.yaml"
+        file.write_text(_package(count and bench.rounds(count)))
+        with alone(bench.directory, f"fill{count}") as daemon:
+            start(daemon)
+            command = [sys.executable, "-m", "weaveipam", "fill", "--socket", str(daemon.socket), str(file)]
+            before = _children_cpu_s()
+            run = partial(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+            daemon_s.append(_cost([daemon], run, 1).cpu_s)
+            own_s.append(_children_cpu_s() - before)
+    rows: list[Row] = []
+    for who, (empty_s, *taken) in (("the daemon", daemon_s), ("`fill`", own_s)):
+        each = [whole / bench.rounds(count) for whole, count in zip(taken, counts, strict=True)]
+        net = [
+            max(whole - empty_s, 0) / bench.rounds(count) for whole, count in zip(taken, counts, strict=True)
+        ]
+        rows.append(Row(text=f"{who}, for each prefix", unit="s", values=each))
+        rows.append(Row(text=f"{who}, without the cost of an empty instance", unit="s", values=net))
+        ratios = [value / each[0] for value in each]
+        rows.append(Row(text=f"{who}, beside {counts[0]}", unit="x", values=ratios, bar=GROWTH_MAX))
+    text = "Processor time. Half of the prefixes are static, and the others are claimed by their length."
+    return Table(title="fill", text=text, columns=counts, across="prefixes", rows=rows)
+
+
+# Large changes
+
+
+def _pause_s(daemon: Daemon, method: str, target: str, body: Mapping[str, Any] | None = None) -> float:
+    """The longest time that an allocation takes during a request, and for some time after it."""
+    allocate = partial(daemon.ask, "POST", "/v1/allocations", {"key": "waiting", "pool": daemon.name})
+    longest_s, until = 0.0, math.inf
+    with ThreadPoolExecutor(1) as executor:
+        change = executor.submit(http_request, daemon.socket, method, f"{target}?wait=100", body, 120.0)
+        while time.monotonic() < until:
+            longest_s = max(longest_s, seconds_of(allocate))
+            time.sleep(0.002)
+            until = min(until, time.monotonic() + AFTER_S) if change.done() else until
+        change.result()
+    return longest_s
+
+
+def pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
+    """Measure how long allocations of another pool wait while a large pool changes."""
+    taken: dict[str, list[float]] = {}
+    with alone(bench.directory, "pauses") as daemon:
+        start(daemon)
+        for count in map(bench.rounds, counts):
+            blocks = [_block(_PLAIN, 2 * number) for number in range(count + 1)]
+            holes = [block.partition("/")[0] for block in blocks[1:]]
+            steps: Mapping[str, tuple[Any, ...]] = {
+                "create a pool of so many ranges": ("POST", "/v1/pools", {"name": "r", "ranges": blocks[1:]}),
+                "add a range to it": ("PATCH", "/v1/pools/r", {"ranges": blocks}),
+                "disable it": ("POST", "/v1/pools/r/disable"),
+                "delete it": ("DELETE", "/v1/pools/r"),
+                "create a /3 with so many exclusions": (
+                    "POST",
+                    "/v1/pools",
+                    {"name": "x", "ranges": "32.0.0.0/3", "exclude": holes},
+                ),
+                "delete that": ("DELETE", "/v1/pools/x"),
+            }
+            for text, request in steps.items():
+                taken.setdefault(text, []).append(_pause_s(daemon, *request))
+    rows = [Row(text=text, unit="s", values=values, bar=PAUSE_S_MAX) for text, values in taken.items()]
+    text = "The longest time that a client waits for an address of another pool meanwhile. One daemon."
+    return Table(title="A large change", text=text, columns=counts, across="ranges", rows=rows)

@@ -12,8 +12,8 @@ SLOWNESS = 50.0
 POOLS = 3
 PODS_PER_NODE = 30
 """On average: three quarters of the pool. They start on half of the nodes, which must ask for addresses."""
-CALM_TIMES_IDLE = 2.5
-"""A calm cluster uses at most this many times the processor time of an idle one."""
+CALM_TIMES_IDLE = 4.5
+"""Times the work of an idle cluster: half of what the daemons can do. They still take turns for the pools."""
 
 
 def play(stage: Stage) -> None:

@@ -51,10 +51,12 @@ _UNFIT = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _ALLOCATE = (
     *("network", "pool", "pools", "selector", "fallback", "kind", "family", "address", "addresses"),
     *("index", "prefix_length", "name", "sticky", "cluster_key", "subject", "durable", "labels", "ttl"),
+    "within",
 )
 _EXCLUDED: Mapping[str, tuple[str, ...]] = {
     "index": ("address", "prefix_length"),
     "addresses": ("address", "family", "prefix_length", "index"),
+    "within": ("address", "addresses", "family", "index"),
     "pools": ("pool",),
     "selector": ("pool", "pools"),
 }
@@ -327,6 +329,9 @@ def _wants(fields: Fields) -> tuple[Want, ...]:
     )
     if fields.get("addresses") is not None:
         return _listed(fields, want)
+    if fields.get("within") is not None:
+        version, addresses = fields.parse("within", fields.text("within"), parse_range)
+        return (replace(want, family=version, within=(addresses,), ranged=True),)
     if family == "dual":
         if address is not None or want.prefix_length is not None:
             fields.wrong("family", "with dual, leave out address and prefix_length")

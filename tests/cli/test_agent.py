@@ -27,7 +27,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Process
 from simulations.testbeds.ports import free_port
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client
+from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import DaemonError, RefusedError
 
 HOME = Path(__file__).parents[2]
@@ -84,7 +84,7 @@ class Agent:
 
     def api(self, method: str, path: str, body: object = None) -> Any:
         """The answer of the daemon to an HTTP request."""
-        return Client(str(self.socket)).ask(method, path, body)
+        return Transport(str(self.socket)).ask(method, path, body)
 
     def kill(self) -> None:
         """Kills the daemon if it runs."""

@@ -19,7 +19,7 @@ from click.testing import CliRunner, Result
 
 from support.nesting_cases import document
 from weaveipam.cli.program import program
-from weaveipam.client.blocking import Client
+from weaveipam.client.blocking import Transport
 
 pytestmark = pytest.mark.slow
 
@@ -61,7 +61,7 @@ class Site:
 
     def state(self) -> tuple[Any, ...]:
         """The networks, pools and allocations of the daemon."""
-        client = Client(str(self._socket))
+        client = Transport(str(self._socket))
         pools = [pool["name"] for pool in client.ask("GET", "/v1/pools")]
         keys = [entry["key"] for entry in client.ask("GET", "/v1/allocations")]
         return client.ask("GET", "/v1/networks"), pools, keys

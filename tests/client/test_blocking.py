@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from weaveipam.client.blocking import Client, ListParser, path_of
+from weaveipam.client.blocking import ListParser, Transport, path_of
+from weaveipam.client.endpoint import Endpoint
 from weaveipam.client.errors import UnreachableError
 
 
@@ -50,7 +51,7 @@ def answering(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
 def test_other_programs_are_no_daemon(answering: Path) -> None:
     """An answer that is no JSON document is an error that names the socket."""
     with pytest.raises(UnreachableError, match=str(answering)):
-        Client(str(answering)).ask("GET", "/v1/status")
+        Transport(str(answering)).ask("GET", "/v1/status")
 
 
 def test_the_flag_overrides_the_environment(tmp_path: Path) -> None:
@@ -58,7 +59,7 @@ def test_the_flag_overrides_the_environment(tmp_path: Path) -> None:
     environ = {"WEAVEIPAM_SOCKET": str(tmp_path / "environment")}
     for given, expected in ((str(tmp_path / "flag"), "flag"), (None, "environment")):
         with pytest.raises(UnreachableError, match=f"{tmp_path}/{expected}: "):
-            Client.of(given, environ).ask("GET", "/")
+            Transport(Endpoint.of(given, environ)).ask("GET", "/")
 
 
 @pytest.mark.parametrize(
@@ -107,13 +108,13 @@ def test_a_long_answer_that_ends_early_is_an_error(document: bytes) -> None:
 def test_a_host_needs_a_port(endpoint: str) -> None:
     """IPv6 addresses are in brackets."""
     with pytest.raises(ValueError, match="HOST:PORT"):
-        Client.at(endpoint, "token")
+        Endpoint.at(endpoint, "token")
 
 
 def test_a_token_has_no_second_line() -> None:
     """It could add headers to the request."""
     with pytest.raises(ValueError, match="token is damaged"):
-        Client.at("127.0.0.1:80", "token\r\nHost: other")
+        Endpoint.at("127.0.0.1:80", "token\r\nHost: other")
 
 
 def test_another_program_listens_at_the_host() -> None:
@@ -122,7 +123,7 @@ def test_another_program_listens_at_the_host() -> None:
         hanging_up = threading.Thread(target=lambda: server.accept()[0].close())  # noqa: PLW0108 - waits
         hanging_up.start()
         with pytest.raises(UnreachableError, match="Use the port of the daemon's option --http"):
-            Client.at(f"127.0.0.1:{server.getsockname()[1]}", "token").ask("GET", "/v1/status")
+            Transport(Endpoint.at(f"127.0.0.1:{server.getsockname()[1]}", "token")).ask("GET", "/v1/status")
         hanging_up.join()
 
 
@@ -132,4 +133,4 @@ def test_nothing_listens_at_the_host() -> None:
         bound.bind(("127.0.0.1", 0))
         endpoint = f"127.0.0.1:{bound.getsockname()[1]}"
         with pytest.raises(UnreachableError, match=f"{endpoint}: connection refused.*--http"):
-            Client.at(endpoint, "token").ask("GET", "/v1/status")
+            Transport(Endpoint.at(endpoint, "token")).ask("GET", "/v1/status")

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from ring.ring import Peer
-from weaveipam.client.blocking import Client
+from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import DaemonError
 from weaveipam.config.config import Config, load
 from weaveipam.core.protocol.records import Identity
@@ -81,7 +81,7 @@ def start(tmp_path: Path) -> Any:
     """Starts a daemon on a host with this name, and waits until it answers."""
     processes: list[subprocess.Popen[bytes]] = []
 
-    def run(host_name: str) -> Client:
+    def run(host_name: str) -> Transport:
         for process in processes:
             process.terminate()
             process.wait()
@@ -92,7 +92,7 @@ def start(tmp_path: Path) -> Any:
         with (tmp_path / "log").open("ab") as log:
             command = [*renamed, *agent, *places, "--pool", "p=10.60.0.0/24", "--log-format", "json"]
             processes.append(subprocess.Popen(command, cwd=HOME, stderr=log))
-        client = Client(str(tmp_path / "api.sock"))
+        client = Transport(str(tmp_path / "api.sock"))
         deadline = time.monotonic() + START_S
         while not _answers(lambda: client.ask("GET", "/readyz")):
             assert time.monotonic() < deadline, (tmp_path / "log").read_text()
@@ -116,7 +116,7 @@ def _answers(ask: Callable[[], object]) -> bool:
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can rename a host")
-def test_a_host_gets_its_full_name(start: Callable[[str], Client], tmp_path: Path) -> None:
+def test_a_host_gets_its_full_name(start: Callable[[str], Transport], tmp_path: Path) -> None:
     """The daemon keeps its allocations, and its name in labels, seeds and log, and warns."""
     given = start("node-1").ask("POST", "/v1/allocations", {"key": "k", "durable": True})
 
@@ -134,7 +134,7 @@ def test_a_host_gets_its_full_name(start: Callable[[str], Client], tmp_path: Pat
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can rename a host")
-def test_a_host_is_renamed_while_the_daemon_runs(start: Callable[[str], Client], tmp_path: Path) -> None:
+def test_a_host_is_renamed_while_the_daemon_runs(start: Callable[[str], Transport], tmp_path: Path) -> None:
     """A reload finds no other name, and so no option that needs a restart."""
     api = start("node-1")
     pid = (tmp_path / "data" / "lock").read_text().strip()

@@ -15,7 +15,7 @@ import pytest
 
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client
+from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import DaemonError
 
 UNAVAILABLE = why_unavailable()
@@ -40,7 +40,7 @@ class Host:
         self.space = f"weaveipam-{os.getpid()}-{name}"
         self.directory = directory / name
         self.process: subprocess.Popen[bytes] | None = None
-        self.api = Client(str(self.directory / "api.sock"))
+        self.api = Transport(str(self.directory / "api.sock"))
 
     def start(self, *more: str) -> None:
         """Starts the daemon and waits until it serves."""

@@ -26,7 +26,7 @@ from cni.install import program_path
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
-from weaveipam.client.blocking import Client as ApiClient
+from weaveipam.client.blocking import Transport
 from weaveipam.controller.nodes.bindings import NAME as BINDINGS
 from weaveipam.core.protocol.keyring import parse_keyring
 from weaveipam.daemon.kubernetes.node_watch import UID_NAME
@@ -138,7 +138,7 @@ class Stage:
 
     def wait_electors(self, name: str) -> None:
         """Wait until a daemon sees all running daemons as electors, with their current incarnations."""
-        client, until = ApiClient(str(self._folder / name / "api.sock")), time.monotonic() + READY_S
+        client, until = Transport(str(self._folder / name / "api.sock")), time.monotonic() + READY_S
         running = {self.status(each)["incarnation"] for each in NODES}
         while True:
             electors = client.ask("GET", "/v1/decisions")["electors"]
@@ -185,7 +185,7 @@ class Stage:
 
     def sealing(self) -> set[str]:
         """The ids of all keys that any daemon accepts."""
-        clients = (ApiClient(str(self._folder / name / "api.sock")) for name in NODES)
+        clients = (Transport(str(self._folder / name / "api.sock")) for name in NODES)
         return {key["id"] for client in clients for key in client.ask("GET", "/v1/keyring")}
 
     def wait_outside(self, name: str) -> None:

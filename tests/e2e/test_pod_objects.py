@@ -31,7 +31,7 @@ from simulations.testbeds.installation import (
     install,
     install_controller,
 )
-from weaveipam.client.blocking import Client as ApiClient
+from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import UnreachableError
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
@@ -108,7 +108,7 @@ class Host:
 
     def _is_ready(self) -> bool:
         try:
-            return bool(ApiClient(str(self.socket)).ask("GET", "/v1/status")["ready"])
+            return bool(Transport(str(self.socket)).ask("GET", "/v1/status")["ready"])
         except UnreachableError:
             return False
 
@@ -193,7 +193,7 @@ class Host:
 
     def allocated(self) -> set[str]:
         """The containers with addresses."""
-        allocations = ApiClient(str(self.socket)).ask("GET", "/v1/allocations")
+        allocations = Transport(str(self.socket)).ask("GET", "/v1/allocations")
         return {allocation["key"].split("/")[2] for allocation in allocations}
 
     def problems(self, *options: str) -> dict[str, str]:
@@ -273,7 +273,7 @@ class Claims:
 
     def names(self) -> set[str]:
         """The sticky names in the cluster."""
-        found = ApiClient(str(self.source.socket)).ask("GET", "/v1/cluster/allocations?range=100::/64")
+        found = Transport(str(self.source.socket)).ask("GET", "/v1/cluster/allocations?range=100::/64")
         return {allocation["name"] for allocation in found["allocations"]}
 
 

@@ -16,7 +16,8 @@ import pytest
 
 from simulations.testbeds.hosts import forks
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Client
+from weaveipam.client.blocking import Transport
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.main import RoutesLoop
@@ -56,7 +57,7 @@ def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> No
     """Each new answer wakes the main loop. While the daemon is down, the last answer stays."""
     socket, end = daemon
     out, woken = io.StringIO(), threading.Event()
-    answers = OwnersWatch(Client(socket), ["p"], PlainLog("json", Level.INFO, out), woken.set)
+    answers = OwnersWatch(RoutesClient(socket), ["p"], PlainLog("json", Level.INFO, out), woken.set)
     answers.start()
     wait(lambda: answers.view is not None and answers.view.known and answers.view.ready)
     assert woken.is_set()
@@ -73,7 +74,7 @@ def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> N
     """A pool that is created later is in the next answer, if it has a gateway for pods."""
     socket, _ = daemon
     answers = OwnersWatch(
-        Client(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
+        RoutesClient(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
     )
     answers.start()
     wait(lambda: answers.view is not None and answers.view.ready)
@@ -111,13 +112,13 @@ def test_a_slow_name_server_holds_up_nothing() -> None:
 
 def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callable[[], None]]) -> None:
     """The address has a key of the node. It is the same after a restart, and is released at the end."""
-    client = Client(daemon[0])
+    client = RoutesClient(daemon[0])
     wait(lambda: Path(daemon[0]).exists())
     sources = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)
     sources.start({})
     sources.want("n1", {4: "p"})
     wait(lambda: sources.addresses)
-    held = client.ask("GET", "/v1/allocations")
+    held = Transport(daemon[0]).ask("GET", "/v1/allocations")
     assert [(allocation["key"], allocation["durable"]) for allocation in held] == [(key_of("n1", 4), True)]
 
     forks.run("--socket", daemon[0], "pool", "create", "q", "--range", "10.40.0.0/24").check_returncode()
@@ -131,7 +132,7 @@ def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callab
     again.want("n1", {4: "p"})
     again.want("n1", {})
     wait(lambda: not again.addresses)
-    assert client.ask("GET", "/v1/allocations") == []
+    assert Transport(daemon[0]).ask("GET", "/v1/allocations") == []
 
 
 def test_no_thread_ends_alone() -> None:

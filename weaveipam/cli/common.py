@@ -27,7 +27,7 @@ from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
 from weaveipam.errors import WeaveipamError
 
 if TYPE_CHECKING:
-    from weaveipam.client.blocking import Client
+    from weaveipam.client.blocking import Transport
 
 C = TypeVar("C", bound=click.Command)
 T = TypeVar("T")
@@ -159,7 +159,7 @@ def format_flag() -> str | None:
     return _flag(FORMAT)
 
 
-def client() -> Client:
+def client() -> Transport:
     """
     The client for the daemon that the options name.
 
@@ -167,18 +167,19 @@ def client() -> Client:
         Failure: the file with the token cannot be read.
     """
     # Imported here because it is slow, and help must be quick.
-    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
+    from weaveipam.client.blocking import Transport  # noqa: PLC0415 - see above
+    from weaveipam.client.endpoint import Endpoint  # noqa: PLC0415 - see above
 
     host, file = _flag(HOST), _flag(TOKEN_FILE)
     if host is None:
-        return Client.of(socket_flag(), os.environ)
+        return Transport(Endpoint.of(socket_flag(), os.environ))
     try:
         token = os.environ.get("WEAVEIPAM_TOKEN", "") if file is None else Path(file).read_text("ascii")
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else "this is no token"
         raise Failure(f"{file}: {why}") from None
     with failing_on(ValueError):
-        return Client.at(host, token.strip())
+        return Transport(Endpoint.at(host, token.strip()))
 
 
 def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
@@ -254,7 +255,7 @@ def ask_members(
         answered.set()
 
 
-def _report_stalls(daemon: Client, timeout_s: float, answered: threading.Event) -> None:
+def _report_stalls(daemon: Transport, timeout_s: float, answered: threading.Event) -> None:
     """Prints each new reason for which changes wait, until the request is answered."""
     goes_on = f"the command goes on by itself if the answer comes within {timeout_s:g} s"
     told: set[str] = set()

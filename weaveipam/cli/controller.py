@@ -88,7 +88,7 @@ def controller(  # noqa: PLR0913 - one for each option
     daemon was silent for --grace. So delete only nodes whose hosts are off.
     """
     # Imported here because they are slow, and help must be quick.
-    from weaveipam.client.blocking import Client  # noqa: PLC0415 - see above
+    from weaveipam.client.endpoint import Endpoint  # noqa: PLC0415 - see above
     from weaveipam.controller.main import Settings, run  # noqa: PLC0415 - see above
     from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
     from weaveipam.daemon.log import Reporter  # noqa: PLC0415 - see above
@@ -100,7 +100,7 @@ def controller(  # noqa: PLR0913 - one for each option
         access = from_environment(os.environ)
         settings = Settings(
             access=access,
-            socket=Client.of(socket_flag(), os.environ).path,
+            socket=Endpoint.of(socket_flag(), os.environ).path,
             namespace=namespace or access.namespace,
             grace_s=grace,
             outside=outside,

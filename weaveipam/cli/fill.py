@@ -79,7 +79,7 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
         read_config_maps(checkout)
     if checkout.resources:
         ask("GET", "/v1/status")  # ends with the usual status if there is no daemon
-        asyncio.run(run(checkout, client().path, settings))
+        asyncio.run(run(checkout, client().endpoint.path, settings))
     elif not checkout.problems:
         checkout.notes.append("the files contain no NetworkInstance, IPPrefix or IPClaim")
     _print(checkout, dry_run=settings.dry_run, fills=not settings.from_k8s_ipam)

@@ -129,7 +129,7 @@ def _settings(options: Mapping[str, Any]) -> ServerSettings:
             "--nephio-namespace is for the port without TLS. Set --insecure-nephio HOST:PORT"
         )
     return ServerSettings(
-        daemon=client().path,
+        daemon=client().endpoint.path,
         listen=listen,
         group=options["group"],
         tcp=tcp,

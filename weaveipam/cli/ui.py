@@ -43,7 +43,7 @@ async def _serve(listening: socket.socket) -> None:
 
     token = secrets.token_urlsafe(24)
     ended = stop_event()
-    serving = await serve(application(client().path, Login(token, HINT, once=True)), [listening])
+    serving = await serve(application(client().endpoint.path, Login(token, HINT, once=True)), [listening])
     try:
         # Browsers do not send what follows the sign #, so the token is in no log.
         print(f"http://{HOST}:{listening.getsockname()[1]}/#token={token}", flush=True)

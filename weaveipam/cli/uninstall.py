@@ -13,7 +13,7 @@ from cni import install
 from cni.attached import attached_pods
 from weaveipam.cli.common import Failure, common, failing_on
 from weaveipam.cli.output import print_progress
-from weaveipam.client.blocking import Client
+from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
 from weaveipam.config.routes import RoutesConfig
@@ -100,7 +100,7 @@ def _keep_node_ready(root: Path) -> None:
 
 def _answers(socket: Path) -> bool:
     try:
-        Client(str(socket)).ask("GET", "/v1/status")
+        Transport(str(socket)).ask("GET", "/v1/status")
     except UnreachableError:
         return False
     except RefusedError:

@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import contextmanager
-from http import HTTPStatus
+from collections.abc import AsyncIterator, Sequence
 from typing import Any, cast
 
-import aiohttp
-from yarl import URL
-
-from weaveipam.client.blocking import CHUNK_BYTES, NO_PERMISSION, TIMEOUT_S, ListParser, target_of
+from weaveipam.client.async_transport import AsyncTransport
+from weaveipam.client.blocking import target_of
 from weaveipam.client.documents import Allocation, Document, Listing, Pool, PoolChanges, Run, Status
-from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.errors import RefusedError
 from weaveipam.client.previous_release import with_new_fields
 from weaveipam.core.protocol.refusals import Reason
-
-CONNECTIONS_MAX = 32
-"""Further requests wait for a connection."""
 
 
 class Daemon:
@@ -29,12 +23,11 @@ class Daemon:
     """
 
     def __init__(self, socket: str) -> None:
-        self._socket = socket
-        self._session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(socket, limit=CONNECTIONS_MAX))
+        self._transport = AsyncTransport(Endpoint(socket))
 
     async def aclose(self) -> None:
         """Closes all connections."""
-        await self._session.close()
+        await self._transport.aclose()
 
     # State
 
@@ -112,13 +105,8 @@ class Daemon:
 
         They are yielded while the answer arrives, so it can be larger than the memory.
         """
-        url, parser = _url(target_of("cluster", "allocations", pool=pool)), ListParser()
-        with self._converting_errors(TIMEOUT_S):
-            async with self._session.get(url, timeout=aiohttp.ClientTimeout(sock_read=TIMEOUT_S)) as response:
-                await _raise_refusal(response)
-                while not parser.is_done:
-                    for entry in parser.feed(await response.content.read(CHUNK_BYTES)):
-                        yield entry
+        async for entry in self._transport.entries(target_of("cluster", "allocations", pool=pool)):
+            yield entry
 
     async def lookup(
         self, subject: str, network: str | None = None, wait_s: float | None = None, *, cluster: bool = False
@@ -195,39 +183,4 @@ class Daemon:
             body: Sent as JSON, unless it is None.
             waits_s: How long the daemon may wait before it answers, in addition to `TIMEOUT_S`.
         """
-        with self._converting_errors(TIMEOUT_S + waits_s):
-            try:
-                return await self._send(method, target, body, waits_s)
-            except aiohttp.ClientConnectionError:  # the daemon may have closed an idle connection just now
-                return await self._send(method, target, body, waits_s)
-
-    async def _send(self, method: str, target: str, body: object, waits_s: float) -> Any:
-        timeout = aiohttp.ClientTimeout(total=TIMEOUT_S + waits_s)
-        async with self._session.request(method, _url(target), json=body, timeout=timeout) as response:
-            await _raise_refusal(response)
-            return await response.json(content_type=None)
-
-    @contextmanager
-    def _converting_errors(self, timeout_s: float) -> Iterator[None]:
-        try:
-            yield
-        except aiohttp.ClientConnectorError as error:
-            why = f"{error.os_error.strerror}. Start `weaveipam agent`, or name its socket with --socket"
-            if isinstance(error.os_error, PermissionError):
-                why = NO_PERMISSION
-        except TimeoutError:
-            why = f"no answer within {timeout_s:g} s. See the daemon's log"
-        except (aiohttp.ClientError, ValueError) as error:
-            why = f"{type(error).__name__}: {error}"
-        else:
-            return
-        raise UnreachableError(self._socket, why)
-
-
-def _url(target: str) -> URL:
-    return URL(f"http://localhost{target}", encoded=True)
-
-
-async def _raise_refusal(response: aiohttp.ClientResponse) -> None:
-    if response.status != HTTPStatus.OK:
-        raise RefusedError.of(await response.json(content_type=None))
+        return await self._transport.ask(method, target, body, waits_s)

@@ -1,4 +1,8 @@
-"""The client of a daemon for commands and `weaveipam routes`. It needs only the standard library."""
+"""
+The blocking transport: below `Client`, and for commands, which print whole answers.
+
+It needs only the standard library, and loads no types of results, so that commands start quickly.
+"""
 
 from __future__ import annotations
 
@@ -7,23 +11,19 @@ import json
 import os
 import re
 import socket
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import dataclass
-from typing import Any, Self, cast
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
 from urllib.parse import quote, urlencode
 
-from weaveipam.client.documents import Allocation, Document, Status
-from weaveipam.client.errors import RefusedError, UnreachableError
-from weaveipam.client.previous_release import with_new_fields
-from weaveipam.config.options import DEFAULT_SOCKET
+from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.errors import RefusedError
 
 TIMEOUT_S = 20.0
 """Seconds for an answer. An allocation waits up to 8 s for addresses, and a host may be busy."""
-PORT_MAX = 65535
 CHUNK_BYTES = 1 << 16
 """Bytes that are read at a time of a long answer."""
-NO_PERMISSION = "permission denied. Run the command as root, or as the user that runs the daemon"
+CLOSED = "the client is closed. Create a new one"
 
 _DECODER = json.JSONDecoder()
 _OUTSIDE = re.compile(r"[\s{,]*")
@@ -31,65 +31,21 @@ _IN_LIST = re.compile(r"[\s:\[,]*")
 """Characters before the name of a list, and before its next entry."""
 
 
-@dataclass(frozen=True, slots=True)
-class Client:
-    """Sends requests to one daemon."""
+class Transport:
+    """Sends requests to an endpoint or unix socket, each once and on its own connection, from any thread."""
 
-    path: str
-    """The path of the unix socket. With a token, HOST:PORT."""
-    token: str | None = None
+    def __init__(self, endpoint: Endpoint | str, timeout_s: float = TIMEOUT_S) -> None:
+        self.endpoint = Endpoint(endpoint) if isinstance(endpoint, str) else endpoint
+        self.is_closed = False
+        self._timeout_s = timeout_s
+        self._sockets: set[socket.socket] = set()
 
-    @classmethod
-    def of(cls, path: str | None, environ: Mapping[str, str]) -> Self:
-        """A client for a socket. None: the socket in the environment, or else the default."""
-        return cls(path or environ.get("WEAVEIPAM_SOCKET") or DEFAULT_SOCKET)
-
-    @classmethod
-    def at(cls, endpoint: str, token: str) -> Self:
-        """
-        A client for `HOST:PORT`, where a daemon has its option `--http`.
-
-        Raises:
-            ValueError: this is no endpoint, or a token cannot have these characters.
-        """
-        found = re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/@\[\]]+):([0-9]{1,5})", endpoint)
-        # The system would take a higher port modulo 2^16.
-        if found is None or not 0 < int(found[1]) <= PORT_MAX:
-            raise ValueError(f"--host takes HOST:PORT, such as node-2:8080 or [fd00::2]:8080, not {endpoint}")
-        if not token.isascii() or not token.isprintable():
-            raise ValueError("the token is damaged: it has other characters than letters, digits and signs")
-        return cls(endpoint, token)
-
-    def status(self) -> Status:
-        """The state of the daemon. This and the following methods raise as `ask` does."""
-        return cast("Status", self.ask("GET", target_of("status")))
-
-    def config(self) -> Any:
-        """The daemon's configuration."""
-        return self.ask("GET", target_of("config"))
-
-    def routes(self, pools: str, after: str | None, wait_s: float) -> Any:
-        """The routing view of some pools. With `after`, it first waits for another version."""
-        target = target_of("routes", pools=pools, after=after, wait_s=wait_s if after else None)
-        return with_new_fields(self.ask("GET", target, waits_s=wait_s))
-
-    def announcements(self, after: str | None, wait_s: float) -> Any:
-        """The nodes that announce the addresses of Services. `after` is as in `routes`."""
-        return self.ask("GET", target_of("announcements", after=after, wait_s=wait_s), waits_s=wait_s)
-
-    def report_abilities(self, report: Document) -> Any:
-        """Tells the daemon which addresses this host can announce, and returns `announcements`."""
-        return self.ask("POST", target_of("announcements"), report)
-
-    def allocate(self, request: Document, wait_s: float | None = None) -> str:
-        """Allocates for the key of a request, unless it has addresses already. Returns the first one."""
-        return str(
-            self.ask("POST", target_of("allocations", wait_s=wait_s), request)["addresses"][0]["address"]
-        )
-
-    def release(self, key: str) -> list[Allocation]:
-        """Releases a key at this daemon, and returns what it had."""
-        return list(self.ask("DELETE", target_of("allocations", key))["released"])
+    def close(self) -> None:
+        """Ends the requests of all threads. They and later ones raise RuntimeError."""
+        self.is_closed = True
+        for connected in self._sockets.copy():
+            with suppress(OSError):  # its request has just ended
+                connected.shutdown(socket.SHUT_RDWR)
 
     def ask(self, method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
         """
@@ -99,72 +55,69 @@ class Client:
             method: Such as `GET`.
             target: Path and query, quoted.
             body: Sent as JSON, unless it is None.
-            waits_s: How long the daemon may wait before it answers, in addition to `TIMEOUT_S`.
+            waits_s: How long the daemon may wait before it answers, in addition to the timeout.
 
         Raises:
             RefusedError: the daemon refused the request.
             UnreachableError: nothing answers, or another program does.
         """
-        with self._response(method, target, body, TIMEOUT_S + waits_s) as response:
+        with self._response(method, target, body, waits_s) as response:
             return json.loads(response.read())
 
-    def entries(self, target: str) -> Iterator[tuple[str, Any]]:
+    def entries(self, target: str, waits_s: float = 0.0) -> Generator[tuple[str, Any], None, None]:
         """
         The entries of an answer that consists of lists, each with the name of its list.
 
         They are returned while the answer arrives, so it can be larger than the memory. Raises as `ask` does.
         """
-        with self._response("GET", target, None, TIMEOUT_S) as response:
+        with self._response("GET", target, None, waits_s) as response:
             parser = ListParser()
             while not parser.is_done:
                 yield from parser.feed(response.read(CHUNK_BYTES))
 
     def fetch(self, target: str) -> bytes:
         """Returns the answer to a GET request as it was sent. Raises as `ask` does."""
-        with self._response("GET", target, None, TIMEOUT_S) as response:
+        with self._response("GET", target, None, 0.0) as response:
             return response.read()
 
     @contextmanager
     def _response(
-        self, method: str, target: str, body: object, timeout_s: float
+        self, method: str, target: str, body: object, waits_s: float
     ) -> Iterator[http.client.HTTPResponse]:
         """Sends a request. Errors while the answer is being read are converted as well."""
-        connection = self._connection(timeout_s)
+        payload = None if body is None else json.dumps(body).encode()
+        headers = self.endpoint.headers | ({} if body is None else {"Content-Type": "application/json"})
+        timeout_s = self._timeout_s + waits_s
         try:
-            payload = None if body is None else json.dumps(body).encode()
-            headers = {} if body is None else {"Content-Type": "application/json"}
-            if self.token:
-                headers["Authorization"] = f"Bearer {self.token}"
-            connection.request(method, target, payload, headers)
-            response = connection.getresponse()
-            if response.status != http.client.OK:
-                raise RefusedError.of(_problem(response))
-            yield response
+            with self._connection(timeout_s) as connection:
+                connection.request(method, target, payload, headers)
+                with connection.getresponse() as response:
+                    if response.status != http.client.OK:
+                        raise refusal_of(response.status, response.read())
+                    yield response
         except (OSError, http.client.HTTPException, ValueError) as error:
-            raise UnreachableError(self.path, self._advice(error, timeout_s)) from None
+            self._require_open()
+            is_no_http = isinstance(error, http.client.BadStatusLine) and self.endpoint.token is not None
+            raise self.endpoint.failure(ConnectionResetError() if is_no_http else error, timeout_s) from None
+
+    @contextmanager
+    def _connection(self, timeout_s: float) -> Iterator[http.client.HTTPConnection]:
+        path, token, _ = self.endpoint
+        is_unix = token is None
+        connection = (_UnixConnection if is_unix else http.client.HTTPConnection)(path, timeout=timeout_s)
+        connected = None
+        try:
+            connection.connect()
+            self._sockets.add(connected := connection.sock)
+            self._require_open()  # only now, so that `close` misses no socket
+            yield connection
         finally:
+            self._sockets.discard(connected)
             connection.close()
 
-    def _connection(self, timeout_s: float) -> http.client.HTTPConnection:
-        if self.token is None:
-            return _UnixConnection(self.path, timeout_s)
-        return http.client.HTTPConnection(self.path, timeout=timeout_s)
-
-    def _advice(self, error: Exception, timeout_s: float) -> str:
-        match error:
-            case ConnectionRefusedError() if self.token is not None:
-                why = "connection refused. Start the daemon there with --http, or correct --host"
-            case ConnectionResetError() | http.client.BadStatusLine() if self.token is not None:
-                why = "the connection was closed. Use the port of the daemon's option --http"
-            case FileNotFoundError() | ConnectionRefusedError():
-                why = "start `weaveipam agent`, or name its socket with --socket"
-            case PermissionError():
-                why = NO_PERMISSION
-            case TimeoutError():
-                why = f"no answer within {timeout_s:g} s. See the daemon's log"
-            case _:
-                why = f"{type(error).__name__}: {error}"
-        return why
+    def _require_open(self) -> None:
+        if self.is_closed:
+            raise RuntimeError(CLOSED) from None
 
 
 class ListParser:
@@ -221,17 +174,17 @@ def target_of(*path: str, wait_s: float | None = None, **query: object) -> str:
     return path_of("v1", *path) + query_of(**texts)
 
 
-def _problem(response: http.client.HTTPResponse) -> dict[str, Any]:
-    """The problem document of a refusal."""
-    problem = json.loads(response.read())
+def refusal_of(status: int, body: bytes) -> RefusedError:
+    """The error for an answer that is no success. Raises ValueError if it has no problem document."""
+    problem = json.loads(body)
     if not isinstance(problem, dict):
-        raise ValueError(f"HTTP status {response.status} without a problem document")  # noqa: TRY004 - not the type but the answer is wrong
-    return problem
+        raise ValueError(f"HTTP status {status} without a problem document")  # noqa: TRY004 - not the type but the answer is wrong
+    return RefusedError.of(problem)
 
 
 class _UnixConnection(http.client.HTTPConnection):
-    def __init__(self, path: str, timeout_s: float) -> None:
-        super().__init__("localhost", timeout=timeout_s)
+    def __init__(self, path: str, timeout: float) -> None:
+        super().__init__("localhost", timeout=timeout)
         self._path = path
 
     def connect(self) -> None:

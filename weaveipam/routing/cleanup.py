@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.firewall import remove_rules
 from weaveipam.routing.iptables import IptablesError
@@ -24,7 +24,7 @@ def undo(config: RoutesConfig) -> Iterator[str]:
         OSError: the kernel refuses. Parts that were yielded before are removed.
     """
     yield from undo_kernel(config)
-    yield from _release(Client(config.socket))
+    yield from _release(RoutesClient(config.socket))
 
 
 def undo_kernel(config: RoutesConfig) -> Iterator[str]:
@@ -51,12 +51,12 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
         yield f"cannot look for rules of iptables: {error}"
 
 
-def _release(client: Client) -> Iterator[str]:
+def _release(client: RoutesClient) -> Iterator[str]:
     """Releases the node's addresses in the tunnel, if the daemon answers."""
     try:
         name = client.status()["name"]
         for version in (4, 6):
             if released := client.release(key_of(name, version)):
-                yield f"released {released[0]['addresses'][0]['address']}"
+                yield f"released {released.addresses[0].address}"
     except DaemonError as error:
         yield f"this node's address in the tunnel was not released: {error}"

@@ -17,8 +17,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
-from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import Port
@@ -82,7 +82,7 @@ class RoutesLoop:
         self._bell, self._wires = socket.socketpair()
         self._bell.setblocking(False)
         self._wires.setblocking(False)
-        self._client = Client(config.socket)
+        self._client = RoutesClient(config.socket)
         self._answers = OwnersWatch(self._client, config.pools, log, self.wake)
         self._sources = TunnelAddresses(self._client, log, self.wake)
         self._rules_due = threading.Event()

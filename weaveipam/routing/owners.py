@@ -16,8 +16,8 @@ from types import MappingProxyType
 from typing import Any
 
 from ring.address import Family, Range, blocks
-from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, Piece, RoutedPool, View
 from weaveipam.routing.prefixes import prefix_of
@@ -47,7 +47,9 @@ class OwnersWatch:
         wake: Called in another thread when `view` has changed.
     """
 
-    def __init__(self, client: Client, pools: Sequence[str], log: PlainLog, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, client: RoutesClient, pools: Sequence[str], log: PlainLog, wake: Callable[[], None]
+    ) -> None:
         self._client = client
         self._pools = ",".join(pools)
         self._log = log

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping
-from ipaddress import ip_address
+from functools import partial
 
-from weaveipam.client.blocking import Client
-from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.errors import ConflictError, DaemonError
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.keys import node_key
-from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.model import Address
@@ -42,7 +41,7 @@ class TunnelAddresses:
         wake: Called in another thread when `addresses` has changed.
     """
 
-    def __init__(self, client: Client, log: PlainLog, wake: Callable[[], None]) -> None:
+    def __init__(self, client: RoutesClient, log: PlainLog, wake: Callable[[], None]) -> None:
         self._client = client
         self._log = log
         self._wake = wake
@@ -108,12 +107,9 @@ class TunnelAddresses:
         return not troubles
 
     def _allocate(self, key: str, version: int, pool: str) -> Address:
-        body = {"key": key, "family": version, "pool": pool, "durable": True, "ttl": TTL_S}
+        allocate = partial(self._client.allocate, key, family=version, pool=pool, durable=True, ttl=TTL_S)
         try:
-            return ip_address(self._client.allocate(body))
-        except RefusedError as error:
-            if error.reason != Reason.CONFLICT:
-                raise
-            # The key has an address of a pool that is not routed any more.
+            return allocate().addresses[0].address
+        except ConflictError:  # the key has an address of a pool that is not routed any more
             self._client.release(key)
-            return ip_address(self._client.allocate(body))
+            return allocate().addresses[0].address

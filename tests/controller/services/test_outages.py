@@ -12,7 +12,7 @@ from simulations.testbeds.hosts.announcing import AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from support.balancing import serving_services
 from support.machine_claims import DEPLOY
-from weaveipam.client.blocking import Client as HttpClient
+from weaveipam.client.blocking import Transport
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.controller import ANNOUNCEMENTS_S
@@ -108,7 +108,7 @@ async def test_a_pool_without_announcers(own_api_server: ApiServer, nodes: Annou
     daemon = nodes.daemons["node-1"]
 
     def counted() -> list[str]:
-        lines = HttpClient(str(daemon.socket)).fetch("/metrics").decode().splitlines()
+        lines = Transport(str(daemon.socket)).fetch("/metrics").decode().splitlines()
         return [line.split()[1] for line in lines if line.startswith("weaveipam_unannounced_addresses ")]
 
     pool = {"name": "lan", "ranges": [ADDRESS], "services": "local", "announcer_interfaces": ["eth9"]}

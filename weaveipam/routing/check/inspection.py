@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from weaveipam.client.blocking import Client
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.diagnosis import diagnose, packets
@@ -59,7 +59,7 @@ class HostInspector:
         self._repair = repair
         self._others = others
         self._nftables = Nftables()
-        self._prober = Prober(Client(config.socket))
+        self._prober = Prober(RoutesClient(config.socket))
         self._looking = threading.Lock()
         self._telling = threading.Lock()
         self._look_at = -math.inf

@@ -16,8 +16,8 @@ from typing import Any
 
 from pyroute2.netlink.rtnl import RTM_NEWADDR
 
-from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.facts import look_up
@@ -40,7 +40,7 @@ _HOST_SCOPE = 254
 class Prober:
     """This node's end of the probes."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: RoutesClient) -> None:
         self._client = client
         self._short: dict[int, tuple[Address, float]] = {}
         """The addresses on `lo` by family, each with the time until which probes may begin."""
@@ -72,8 +72,8 @@ class Prober:
 
     def _allocate(self, node: str, version: int, pool: str) -> Address:
         key = node_key(node, f"probe-ipv{version}")
-        body = {"key": key, "family": version, "pool": pool, "ttl": 2 * LIFETIME_S}
-        return ip_address(self._client.allocate(body, _ALLOCATE_S))
+        given = self._client.allocate(key, family=version, pool=pool, ttl=2 * LIFETIME_S, wait=_ALLOCATE_S)
+        return given.addresses[0].address
 
     def probe(
         self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]

@@ -17,8 +17,8 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any
 
-from weaveipam.client.blocking import Client
 from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
+from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.abilities import Abilities, document_of
 from weaveipam.core.protocol.reports import Report
@@ -47,7 +47,7 @@ class Announcer:
     def __init__(
         self,
         config: RoutesConfig,
-        client: Client,
+        client: RoutesClient,
         log: PlainLog,
         wake: Callable[[], None],
         rule: Callable[[], None],

@@ -25,7 +25,7 @@ from support.situations.base import (
     sysctl,
 )
 from support.situations.firewalls import FIREWALLD, KUBE_PROXY_AND_DOCKER, UFW
-from weaveipam.client.blocking import Client
+from weaveipam.client.blocking import Transport
 
 Change = Callable[[RoutedCluster], AbstractContextManager[None]]
 
@@ -177,7 +177,7 @@ def finding_outlasts_the_daemon(cluster: RoutedCluster) -> None:
     daemon.start()
     daemon.wait_ready()
     sample = b'weaveipam_network_findings{kind="packets-lost"} 1.0'
-    eventually(cluster, lambda: sample not in Client(str(daemon.socket)).fetch("/metrics"))
+    eventually(cluster, lambda: sample not in Transport(str(daemon.socket)).fetch("/metrics"))
 
 
 def advice_helps(cluster: RoutedCluster) -> None:

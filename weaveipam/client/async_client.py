@@ -1,0 +1,136 @@
+"""`AsyncClient`, which runs the operations on the transport for asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import aclosing
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+
+from weaveipam.client import operations
+from weaveipam.client.async_transport import AsyncTransport
+from weaveipam.client.blocking import TIMEOUT_S
+from weaveipam.client.errors import DaemonError, NotFoundError
+from weaveipam.client.operations import Call, Listing
+from weaveipam.client.results import Allocation, Change
+from weaveipam.client.runner import RETRY_S, Retries, check_times, described, endpoint_of
+from weaveipam.client.watch import Watch, watch
+
+P = ParamSpec("P")
+S = TypeVar("S")
+T = TypeVar("T")
+
+
+def _method(
+    operation: Callable[P, S], run: Callable[[AsyncClient, S], T], result: str
+) -> Callable[Concatenate[AsyncClient, P], T]:
+    def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        return run(self, operation(*arguments, **keywords))
+
+    return described(method, operation, "AsyncClient", result)
+
+
+def _request(
+    operation: Callable[P, Call[T]],
+) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
+    async def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        return await self._run(operation(*arguments, **keywords))
+
+    return described(method, operation, "AsyncClient")
+
+
+class AsyncClient:
+    """
+    `Client` for asyncio, with the same arguments and methods. Use it in one event loop, from many tasks.
+
+    It keeps its connections, so close it with `aclose` or `async with`. If you cancel a request, the daemon
+    stops waiting too.
+    """
+
+    def __init__(
+        self,
+        socket: str | os.PathLike[str] | None = None,
+        *,
+        host: str | None = None,
+        token: str | None = None,
+        timeout: float = TIMEOUT_S,
+        retry_for: float = RETRY_S,
+    ) -> None:
+        check_times(timeout, retry_for)
+        self._transport = AsyncTransport(endpoint_of(socket, host, token), timeout)
+        self._retry_s = retry_for
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._transport.endpoint!r})"
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.aclose()
+
+    async def aclose(self) -> None:
+        """Ends all watches. Running and later requests raise RuntimeError. Allocations stay."""
+        await self._transport.aclose()
+
+    async def _run(self, call: Call[T]) -> T:
+        try:
+            return call.read(await self._answer(call))
+        except NotFoundError:
+            if call.not_found is None:
+                raise
+            return call.not_found
+
+    async def _answer(self, call: Call[T]) -> Any:
+        retries = Retries(self._retry_s, call.wait_s)
+        while True:
+            try:
+                return await self._transport.ask(call.method, call.target, call.body, call.waits_s)
+            except DaemonError as error:
+                await asyncio.sleep(retries.pause_s(error))
+
+    async def _list(self, listing: Listing) -> AsyncGenerator[Allocation, None]:
+        call = listing.request(await self._run(operations.OWN_NAME) if listing.is_local else "")
+        retries = Retries(self._retry_s, call.wait_s)
+        while True:
+            try:
+                async with aclosing(self._transport.entries(call.target, call.waits_s)) as entries:
+                    async for name, entry in entries:
+                        for allocation in listing.read(name, entry):
+                            yield allocation
+                break
+            except DaemonError as error:
+                if listing.has_begun:
+                    raise
+                await asyncio.sleep(retries.pause_s(error))
+        listing.end()
+
+    async def _follow(self, following: Watch) -> AsyncGenerator[Change, None]:
+        while not self._transport.is_closed:
+            try:
+                changes = await self._run(following.next)
+            except DaemonError as error:
+                await asyncio.sleep(following.pause_s(error))
+            except RuntimeError:
+                if not self._transport.is_closed:
+                    raise
+            else:
+                for change in changes:
+                    yield change
+
+    allocate = _request(operations.allocate)
+    claim = _request(operations.claim)
+    release = _request(operations.release)
+    lookup = _request(operations.lookup)
+    allocations = _method(operations.allocations, _list, "AsyncGenerator[Allocation]")
+    watch = _method(watch, _follow, "AsyncGenerator[Change]")
+    pools = _request(operations.pools)
+    pool = _request(operations.pool)
+    usage = _request(operations.usage)
+    create_pool = _request(operations.create_pool)
+    update_pool = _request(operations.update_pool)
+    replace_pool = _request(operations.replace_pool)
+    delete_pool = _request(operations.delete_pool)
+    create_network = _request(operations.create_network)
+    delete_network = _request(operations.delete_network)

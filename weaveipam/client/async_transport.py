@@ -1,0 +1,97 @@
+"""The transport below `AsyncClient`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import contextmanager
+from http import HTTPStatus
+from typing import Any
+
+import aiohttp
+from yarl import URL
+
+from weaveipam.client.blocking import CHUNK_BYTES, CLOSED, TIMEOUT_S, ListParser, refusal_of
+from weaveipam.client.endpoint import Endpoint
+
+CONNECTIONS_MAX = 32
+"""Further requests wait for a connection."""
+
+
+class AsyncTransport:
+    """Keeps connections to a daemon, and opens new ones after its restart. Methods are as in `Transport`."""
+
+    def __init__(self, endpoint: Endpoint, timeout_s: float = TIMEOUT_S) -> None:
+        self.endpoint = endpoint
+        self.is_closed = False
+        self._timeout_s = timeout_s
+        self._session: aiohttp.ClientSession | None = None
+
+    async def aclose(self) -> None:
+        """Closes all connections."""
+        self.is_closed = True
+        if self._session is not None:
+            await self._session.close()
+
+    async def ask(self, method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
+        """Sends a request that can be repeated, and returns the decoded answer."""
+        timeout_s = self._timeout_s + waits_s
+        timeout = aiohttp.ClientTimeout(total=timeout_s)
+        with self._converting_errors(timeout_s):
+            async with await self._response(method, target, body, timeout) as response:
+                return json.loads(await response.read())
+
+    async def entries(self, target: str, waits_s: float = 0.0) -> AsyncGenerator[tuple[str, Any], None]:
+        """Yields the entries of an answer that consists of lists, while it arrives."""
+        timeout_s, parser = self._timeout_s + waits_s, ListParser()
+        timeout = aiohttp.ClientTimeout(connect=timeout_s, sock_read=timeout_s)
+        with self._converting_errors(timeout_s):
+            async with await self._response("GET", target, None, timeout) as response:
+                while not parser.is_done:
+                    for entry in parser.feed(await response.content.read(CHUNK_BYTES)):
+                        yield entry
+
+    async def _response(
+        self, method: str, target: str, body: object, limits: aiohttp.ClientTimeout
+    ) -> aiohttp.ClientResponse:
+        host = "localhost" if self.endpoint.token is None else self.endpoint.path
+        url = URL(f"http://{host}{target}", encoded=True)
+        options: dict[str, Any] = {"json": body, "timeout": limits, "allow_redirects": False}
+        try:
+            response = await self._open().request(method, url, **options)
+        except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError, aiohttp.ClientConnectionResetError):
+            # The daemon may have closed an idle connection just now.
+            response = await self._open().request(method, url, **options)
+        if response.status != HTTPStatus.OK:
+            async with response:
+                raise refusal_of(response.status, await response.read())
+        return response
+
+    def _open(self) -> aiohttp.ClientSession:
+        """The session. It is created with the first request, because it needs a running event loop."""
+        self._require_open()
+        if self._session is None:
+            connector = (
+                aiohttp.UnixConnector(self.endpoint.path, limit=CONNECTIONS_MAX)
+                if self.endpoint.token is None
+                else aiohttp.TCPConnector(limit=CONNECTIONS_MAX)
+            )
+            self._session = aiohttp.ClientSession(connector=connector, headers=self.endpoint.headers)
+        return self._session
+
+    def _require_open(self) -> None:
+        if self.is_closed:
+            raise RuntimeError(CLOSED) from None
+
+    @contextmanager
+    def _converting_errors(self, timeout_s: float) -> Iterator[None]:
+        try:
+            yield
+        except (aiohttp.ClientError, TimeoutError, ValueError) as error:
+            self._require_open()
+            cause: Exception = error
+            if isinstance(error, aiohttp.ClientConnectorError):
+                cause = error.os_error
+            elif isinstance(error, aiohttp.ServerDisconnectedError | aiohttp.ClientOSError):
+                cause = ConnectionResetError(str(error))
+            raise self.endpoint.failure(cause, timeout_s) from None

@@ -1,0 +1,72 @@
+"""Where a daemon listens, and what to do if it does not answer there."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from weaveipam.client.errors import NoAnswerError, UnreachableError
+from weaveipam.config.options import DEFAULT_SOCKET
+
+PORT_MAX = 65535
+FLAG, ARGUMENT = "--{}", "the argument `{}`"
+"""How messages name a setting for users of commands, and for Python programs."""
+
+
+class Endpoint(NamedTuple):
+    """The unix socket or the port of a daemon."""
+
+    path: str
+    """The path of the unix socket. With a token, HOST:PORT."""
+    token: str | None = None
+    setting: str = FLAG
+
+    @classmethod
+    def of(cls, path: str | None, environ: Mapping[str, str], setting: str = FLAG) -> Endpoint:
+        """A unix socket. None: the socket in the environment, or else the default."""
+        return cls(path or environ.get("WEAVEIPAM_SOCKET") or DEFAULT_SOCKET, None, setting)
+
+    @classmethod
+    def at(cls, host: str, token: str, setting: str = FLAG) -> Endpoint:
+        """
+        `HOST:PORT`, where a daemon has its option `--http`.
+
+        Raises:
+            ValueError: this is no endpoint, or a token cannot have these characters.
+        """
+        found = re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/@\[\]]+):([0-9]{1,5})", host)
+        # The system would take a higher port modulo 2^16.
+        if found is None or not 0 < int(found[1]) <= PORT_MAX:
+            name = setting.format("host")
+            raise ValueError(f"{name} takes HOST:PORT, such as node-2:8080 or [fd00::2]:8080, not {host}")
+        if not token.isascii() or not token.isprintable():
+            raise ValueError("the token is damaged: it has other characters than letters, digits and signs")
+        return cls(host, token, setting)
+
+    def __repr__(self) -> str:
+        return f"socket={self.path!r}" if self.token is None else f"host={self.path!r}"
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers of each request."""
+        return {"Authorization": f"Bearer {self.token}"} if self.token else {}
+
+    def failure(self, error: BaseException, timeout_s: float) -> UnreachableError:
+        """Converts an error of the connection, or of the answer's form."""
+        match error:
+            case TimeoutError():
+                return NoAnswerError(self.path, f"no answer within {timeout_s:g} s. See the daemon's log")
+            case ConnectionRefusedError() if self.token is not None:
+                host = self.setting.format("host")
+                why = f"connection refused. Start the daemon there with --http, or correct {host}"
+            case ConnectionResetError() if self.token is not None:
+                why = "the connection was closed. Use the port of the daemon's option --http"
+            case FileNotFoundError() | ConnectionRefusedError():
+                socket = self.setting.format("socket")
+                why = f"{error.strerror}. Start `weaveipam agent`, or name its socket with {socket}"
+            case PermissionError():
+                why = "permission denied. Run the command as root, or as the user that runs the daemon"
+            case _:
+                why = f"{type(error).__name__}: {error}"
+        return UnreachableError(self.path, why)

@@ -1,0 +1,40 @@
+"""The client of `weaveipam routes`: `Client`, with the requests that are not public."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from weaveipam.client.blocking import Transport, target_of
+from weaveipam.client.documents import Document, Status
+from weaveipam.client.previous_release import with_new_fields
+from weaveipam.client.sync_client import Client
+
+
+class RoutesClient(Client):
+    """It repeats no request, because the loops of the process do."""
+
+    def __init__(self, socket: str) -> None:
+        super().__init__(socket, retry_for=0)
+        self._transport = Transport(socket)  # its messages name flags
+
+    def status(self) -> Status:
+        """The state of the daemon."""
+        return cast("Status", self._transport.ask("GET", target_of("status")))
+
+    def config(self) -> Any:
+        """The daemon's configuration."""
+        return self._transport.ask("GET", target_of("config"))
+
+    def routes(self, pools: str, after: str | None, wait_s: float) -> Any:
+        """The routing view of some pools. With `after`, it first waits for another version."""
+        target = target_of("routes", pools=pools, after=after, wait_s=wait_s if after else None)
+        return with_new_fields(self._transport.ask("GET", target, waits_s=wait_s))
+
+    def announcements(self, after: str | None, wait_s: float) -> Any:
+        """The nodes that announce the addresses of Services. `after` is as in `routes`."""
+        target = target_of("announcements", after=after, wait_s=wait_s)
+        return self._transport.ask("GET", target, waits_s=wait_s)
+
+    def report_abilities(self, report: Document) -> Any:
+        """Tells the daemon which addresses this host can announce, and returns `announcements`."""
+        return self._transport.ask("POST", target_of("announcements"), report)

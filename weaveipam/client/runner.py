@@ -1,0 +1,81 @@
+"""What `Client` and `AsyncClient` have in common: their arguments, their retries, and their methods."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from weaveipam.client.endpoint import ARGUMENT, Endpoint
+from weaveipam.client.errors import (
+    DaemonError,
+    NoAnswerError,
+    NotReadyError,
+    OverloadedError,
+    UnreachableError,
+)
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+RETRY_S = 5.0
+"""Enough for the restart of a daemon."""
+PAUSE_FIRST_S, PAUSE_MAX_S = 0.05, 1.0
+
+
+def endpoint_of(socket: str | os.PathLike[str] | None, host: str | None, token: str | None) -> Endpoint:
+    """The endpoint for the arguments of a client. Raises ValueError if they do not fit together."""
+    if host is None:
+        if token is not None:
+            raise ValueError("a token is for a port. Also pass host='HOST:PORT', or leave the token out")
+        return Endpoint.of(None if socket is None else os.fspath(socket), os.environ, ARGUMENT)
+    if socket is not None:
+        raise ValueError("pass either a socket or a host")
+    token = (os.environ.get("WEAVEIPAM_TOKEN", "") if token is None else token).strip()
+    return Endpoint.at(host, token, ARGUMENT)
+
+
+def check_times(timeout: float, retry_for: float) -> None:
+    """Raises ValueError if a client cannot work with these times."""
+    if not 0 < timeout < float("inf"):
+        raise ValueError(f"timeout must be a number of seconds above 0, not {timeout}")
+    if not retry_for >= 0:
+        raise ValueError(f"retry_for must be 0 or more seconds, not {retry_for}")
+
+
+class Retries:
+    """Decides whether one request is sent again. Create it before the first attempt."""
+
+    def __init__(self, retry_s: float, wait_s: float | None) -> None:
+        self._retry_s = retry_s
+        # The daemon has waited itself before it says that it is not ready, so this time begins now.
+        self._busy_until = time.monotonic() + (retry_s if wait_s is None else min(retry_s, wait_s))
+        self._away_until: float | None = None
+        self._pause_s = PAUSE_FIRST_S / 2
+
+    def pause_s(self, error: DaemonError) -> float:
+        """How long to wait before the next attempt. Raises the error if there is none."""
+        now = time.monotonic()
+        if isinstance(error, UnreachableError) and not isinstance(error, NoAnswerError):
+            until = self._away_until = self._away_until or now + self._retry_s
+        elif isinstance(error, NotReadyError | OverloadedError):
+            until = self._busy_until
+        else:
+            raise error
+        if now >= until:
+            raise error
+        self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+        return min(self._pause_s, until - now)
+
+
+def described(method: F, operation: Callable[..., object], owner: str, result: str = "") -> F:
+    """Gives a method the name, docstring and signature of its operation, for `help` and editors."""
+    signature = inspect.signature(operation)
+    own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    result = result or signature.return_annotation.removeprefix("Call[").removesuffix("]")
+    method.__name__, method.__qualname__ = operation.__name__, f"{owner}.{operation.__name__}"
+    method.__doc__ = operation.__doc__
+    parameters = [own, *signature.parameters.values()]
+    vars(method)["__signature__"] = signature.replace(parameters=parameters, return_annotation=result)
+    return method

@@ -1,0 +1,134 @@
+"""`Client`, which runs the operations on the blocking transport."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Generator
+from contextlib import closing
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+
+from weaveipam.client import operations
+from weaveipam.client.blocking import TIMEOUT_S, Transport
+from weaveipam.client.errors import DaemonError, NotFoundError
+from weaveipam.client.operations import Call, Listing
+from weaveipam.client.results import Allocation, Change
+from weaveipam.client.runner import RETRY_S, Retries, check_times, described, endpoint_of
+from weaveipam.client.watch import Watch, watch
+
+P = ParamSpec("P")
+S = TypeVar("S")
+T = TypeVar("T")
+
+
+def _method(
+    operation: Callable[P, S], run: Callable[[Client, S], T], result: str = ""
+) -> Callable[Concatenate[Client, P], T]:
+    def method(self: Client, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        return run(self, operation(*arguments, **keywords))
+
+    return described(method, operation, "Client", result)
+
+
+def _request(operation: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
+    return _method(operation, lambda client, call: client._run(call))  # noqa: SLF001 - it becomes a method
+
+
+class Client:
+    """
+    A client of one daemon. Threads can share it. It connects for each request.
+
+    Each method can raise a `RefusedError` or an `UnreachableError`, and can be repeated safely.
+
+    Args:
+        socket: The path of the unix socket. Default: `$WEAVEIPAM_SOCKET`, or `/run/weaveipam/api.sock`.
+        host: `HOST:PORT` of a daemon's option `--http`, in place of a socket.
+        token: For `host`: the content of `http.token` in its data directory. Default: `$WEAVEIPAM_TOKEN`.
+        timeout: Seconds for an answer. The `wait` of a request is added.
+        retry_for: For how many seconds a request is repeated while the daemon is away or not ready.
+    """
+
+    def __init__(
+        self,
+        socket: str | os.PathLike[str] | None = None,
+        *,
+        host: str | None = None,
+        token: str | None = None,
+        timeout: float = TIMEOUT_S,
+        retry_for: float = RETRY_S,
+    ) -> None:
+        check_times(timeout, retry_for)
+        self._transport = Transport(endpoint_of(socket, host, token), timeout)
+        self._retry_s = retry_for
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._transport.endpoint!r})"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Ends all watches. Running and later requests raise RuntimeError. Allocations stay."""
+        self._transport.close()
+
+    def _run(self, call: Call[T]) -> T:
+        try:
+            return call.read(self._answer(call))
+        except NotFoundError:
+            if call.not_found is None:
+                raise
+            return call.not_found
+
+    def _answer(self, call: Call[T]) -> Any:
+        retries = Retries(self._retry_s, call.wait_s)
+        while True:
+            try:
+                return self._transport.ask(call.method, call.target, call.body, call.waits_s)
+            except DaemonError as error:
+                time.sleep(retries.pause_s(error))
+
+    def _list(self, listing: Listing) -> Generator[Allocation, None, None]:
+        call = listing.request(self._run(operations.OWN_NAME) if listing.is_local else "")
+        retries = Retries(self._retry_s, call.wait_s)
+        while True:
+            try:
+                with closing(self._transport.entries(call.target, call.waits_s)) as entries:
+                    for name, entry in entries:
+                        yield from listing.read(name, entry)
+                break
+            except DaemonError as error:
+                if listing.has_begun:
+                    raise
+                time.sleep(retries.pause_s(error))
+        listing.end()
+
+    def _follow(self, following: Watch) -> Generator[Change, None, None]:
+        while not self._transport.is_closed:
+            try:
+                changes = self._run(following.next)
+            except DaemonError as error:
+                time.sleep(following.pause_s(error))
+            except RuntimeError:
+                if not self._transport.is_closed:
+                    raise
+            else:
+                yield from changes
+
+    allocate = _request(operations.allocate)
+    claim = _request(operations.claim)
+    release = _request(operations.release)
+    lookup = _request(operations.lookup)
+    allocations = _method(operations.allocations, _list, "Generator[Allocation]")
+    watch = _method(watch, _follow, "Generator[Change]")
+    pools = _request(operations.pools)
+    pool = _request(operations.pool)
+    usage = _request(operations.usage)
+    create_pool = _request(operations.create_pool)
+    update_pool = _request(operations.update_pool)
+    replace_pool = _request(operations.replace_pool)
+    delete_pool = _request(operations.delete_pool)
+    create_network = _request(operations.create_network)
+    delete_network = _request(operations.delete_network)

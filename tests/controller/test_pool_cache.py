@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from contextlib import aclosing
+from functools import partial
+from ipaddress import ip_address, ip_network
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -14,8 +17,9 @@ from support.daemon_clients import Counting, WithoutPoolChanges
 from support.loopback import own_place
 from support.manager import managing, until
 from weaveipam.client import asynchronous
-from weaveipam.client.documents import Document, Pool
+from weaveipam.client.documents import Document
 from weaveipam.client.errors import RefusedError
+from weaveipam.client.results import Address, Allocation
 from weaveipam.controller.log import Log
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pool_cache import RESYNC_S, PoolCache, refusal_of, user_of
@@ -36,14 +40,13 @@ def test_a_refusal_speaks_the_language_of_objects() -> None:
 
 def test_users_have_the_names_that_operators_know() -> None:
     """These are pods, keys of other clients, and names whose pods are gone."""
-    place = {"node": "n1", "addresses": [{"range": "10.0.0.9"}]}
+    given = Address(address=ip_address("10.0.0.9"), block=ip_network("10.0.0.9"), prefix_length=24, pool="p")
+    here = partial(Allocation, node="n1", addresses=(given,))
     labels = {"namespace": "shop", "pod": "db-0"}
 
-    assert "10.0.0.9 by pod shop/db-0 on n1" == user_of({"key": "cni/x/eth0", "labels": labels, **place})
-    assert "10.0.0.9 by printer on n1" == user_of({"key": "printer", "labels": {}, **place})
-    assert "10.0.0.9 kept for shop/db-0 on n1" == user_of(
-        {"key": "name/shop/db-0", "labels": labels, **place}
-    )
+    assert "10.0.0.9 by pod shop/db-0 on n1" == user_of(here(key="cni/x/eth0", labels=labels))
+    assert "10.0.0.9 by printer on n1" == user_of(here(key="printer"))
+    assert "10.0.0.9 kept for shop/db-0 on n1" == user_of(here(key="name/shop/db-0", labels=labels))
 
 
 @pytest.mark.slow
@@ -110,13 +113,14 @@ class LateAnswer(asynchronous.Daemon):
     later: Document | None = None
     """A patch of somebody else, which the reading shows too."""
 
-    async def patch_pool(self, name: str, change: Document, wait_s: float | None = None) -> Pool:
+    async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
         """As in `Daemon`."""
-        pool = await super().patch_pool(name, change, wait_s)
-        if self.later:
-            await super().patch_pool(name, self.later)
-        await self.cache.refresh()
-        return pool
+        answer = await super().ask(method, target, body, waits_s=waits_s)
+        if method == "PATCH":
+            if self.later:
+                await super().ask(method, target, self.later)
+            await self.cache.refresh()
+        return answer
 
 
 @pytest.mark.slow

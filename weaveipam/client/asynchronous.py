@@ -1,33 +1,39 @@
-"""The client of the daemon on this host, for asyncio. `docs/reference/http.md` describes each request."""
+"""The client of our own processes with asyncio. `docs/reference/http.md` describes each request."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Any, cast
+from collections.abc import Sequence
+from typing import Any, NamedTuple, cast
 
+from weaveipam.client import operations, watch
+from weaveipam.client.async_client import AsyncClient
 from weaveipam.client.async_transport import AsyncTransport
-from weaveipam.client.blocking import target_of
-from weaveipam.client.documents import Allocation, Document, Listing, Pool, PoolChanges, Run, Status
+from weaveipam.client.documents import Document, Pool, PoolChanges, Run, Status
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.errors import RefusedError
+from weaveipam.client.errors import NotFoundError
+from weaveipam.client.operations import Call
 from weaveipam.client.previous_release import with_new_fields
-from weaveipam.core.protocol.refusals import Reason
+from weaveipam.client.results import Allocation, SilentMember, allocation_of, silent_member_of
 
 
-class Daemon:
+class Listed(NamedTuple):
+    """The allocations of all members that have answered."""
+
+    allocations: list[Allocation]
+    unanswered: list[SilentMember]
+
+
+class Daemon(AsyncClient):
     """
-    Keeps connections to a daemon, and opens new ones after its restart. Create it in the event loop.
+    `AsyncClient` for the daemon on this host, with the requests that are not public.
 
-    Each request raises `RefusedError` or `UnreachableError`, and a cancelled one ends at the daemon too.
+    It does not wait for a daemon that is away, because the work queues and callers of our processes do.
     `wait_s` is how long the daemon may wait for other members; None leaves this to the daemon.
     """
 
     def __init__(self, socket: str) -> None:
-        self._transport = AsyncTransport(Endpoint(socket))
-
-    async def aclose(self) -> None:
-        """Closes all connections."""
-        await self._transport.aclose()
+        super().__init__(socket, retry_for=0)
+        self._transport = AsyncTransport(Endpoint(socket))  # its messages name flags
 
     # State
 
@@ -49,7 +55,7 @@ class Daemon:
 
     async def changes(self, after: str | None = None, wait_s: float | None = None) -> Document:
         """The changes of this daemon's allocations after a position, and `last`, the next position."""
-        return cast("Document", await self._call("GET", "changes", after=after, wait_s=wait_s))
+        return await self._run(watch.changes(after, wait_s))
 
     async def ring(self, network: str | None = None) -> list[Run]:
         """The owners of addresses, in one network or in all."""
@@ -77,16 +83,11 @@ class Daemon:
 
     # Allocations
 
-    async def allocate(self, request: Document, wait_s: float | None = None) -> Allocation:
-        """Allocates addresses, or returns those that the key of the request has already."""
-        return cast("Allocation", await self._call("POST", "allocations", body=request, wait_s=wait_s))
-
-    async def release(
-        self, key: str, network: str, node: str = "", wait_s: float | None = None
-    ) -> list[Document]:
-        """Releases a key at a member, by default at this daemon. Returns the members that did not answer."""
-        answer = await self.release_by(key, wait_s if node else None, network=network, node=node or None)
-        return list(answer.get("unanswered", ()))
+    async def listing(self, **arguments: Any) -> Listed:
+        """All of `allocations` at once. It is no error if members do not answer."""
+        answer = await self.document(operations.allocations(**arguments).request())
+        found, silent = map(allocation_of, answer["allocations"]), map(silent_member_of, answer["unanswered"])
+        return Listed([*found], [*silent])
 
     async def release_by(self, key: str = "", wait_s: float | None = None, **query: str | None) -> Document:
         """As `release`, with the whole answer. `query` has `network`, `node`, or `address` for no key."""
@@ -95,92 +96,37 @@ class Daemon:
             "Document", await self._call("DELETE", *path, *filter(None, [key]), wait_s=wait_s, **query)
         )
 
-    async def allocations(self, wait_s: float | None = None, **filters: str | None) -> Listing:
-        """The allocations of all members. The filters are `pool`, `network`, `label`, `node` and `range`."""
-        return cast("Listing", await self._call("GET", "cluster", "allocations", wait_s=wait_s, **filters))
+    # Pools
 
-    async def stream_allocations(self, pool: str | None) -> AsyncIterator[tuple[str, Document]]:
-        """
-        Yields the entries of the lists of `allocations`, each with the name of its list.
+    async def pool_documents(self) -> list[Pool]:
+        """As `pools`, with the blocks and counts of this daemon."""
+        return cast("list[Pool]", await self.document(operations.pools()))
 
-        They are yielded while the answer arrives, so it can be larger than the memory.
-        """
-        async for entry in self._transport.entries(target_of("cluster", "allocations", pool=pool)):
-            yield entry
-
-    async def lookup(
-        self, subject: str, network: str | None = None, wait_s: float | None = None, *, cluster: bool = False
-    ) -> Document:
-        """The allocation, owner and pool of an address or key. `cluster` adds `found` and `unanswered`."""
-        path = ("cluster", "lookup") if cluster else ("lookup",)
-        return cast("Document", await self._call("GET", *path, subject, network=network, wait_s=wait_s))
-
-    async def find(self, subject: str, wait_s: float | None = None) -> Listing:
-        """The allocations of an address, a key or `NAMESPACE/POD`, at all members."""
-        answer = await self.lookup(subject, wait_s=wait_s, cluster=True)
-        return {"allocations": answer["found"], "unanswered": answer["unanswered"]}
-
-    async def owner(self, address: str, network: str) -> str | None:
-        """The name of the member that owns an address; None if no member does yet."""
-        return cast("str | None", (await self.lookup(address, network))["owner"])
-
-    # Pools and networks
-
-    async def pools(self) -> list[Pool]:
-        """All pools."""
-        return cast("list[Pool]", await self._call("GET", "pools"))
+    async def usage_document(self, wait_s: float | None = None) -> Document:
+        """As `usage`, with the counts of each member in `pools`, and with `unanswered`."""
+        return cast("Document", await self.document(operations.usage(wait=wait_s)))
 
     async def pool_changes(self, after: str | None = None) -> PoolChanges:
         """The changes after `last` of an earlier answer, or after `ALL_POOLS`. None: only the state."""
         try:
             return cast("PoolChanges", await self._call("GET", "changes", "pools", after=after))
-        except RefusedError as error:
-            if error.reason != Reason.NOT_FOUND:  # an earlier release lacks the route
-                raise
-        return cast("PoolChanges", {**await self.status(), "deleted": [], "complete": True, "last": ""})
+        except NotFoundError:  # an earlier release lacks the route
+            return cast("PoolChanges", {**await self.status(), "deleted": [], "complete": True, "last": ""})
 
-    async def usage(self, wait_s: float | None = None) -> Document:
-        """The counts of addresses in the whole cluster: `pools`, one for each family, and `unanswered`."""
-        return cast("Document", await self._call("GET", "cluster", "pools", wait_s=wait_s))
+    # Any request
 
-    async def create_pool(self, table: Document, wait_s: float | None = None) -> Pool:
-        """Creates a pool from the keys of the configuration."""
-        return cast("Pool", (await self._call("POST", "pools", body=table, wait_s=wait_s))["pool"])
+    async def document(self, call: Call[Any]) -> Any:
+        """The whole answer to an operation, for callers that pass it on, or need more than the result has."""
+        return await self._answer(call)
 
-    async def replace_pool(self, name: str, table: Document, wait_s: float | None = None) -> Pool:
-        """Replaces all settings of a pool."""
-        return cast("Pool", (await self._call("PUT", "pools", name, body=table, wait_s=wait_s))["pool"])
-
-    async def patch_pool(self, name: str, change: Document, wait_s: float | None = None) -> Pool:
-        """Changes some settings of a pool. None returns a setting to its default."""
-        return cast("Pool", (await self._call("PATCH", "pools", name, body=change, wait_s=wait_s))["pool"])
-
-    async def delete_pool(self, name: str, wait_s: float | None = None) -> None:
-        """Deletes a pool that is not in use."""
-        await self._call("DELETE", "pools", name, wait_s=wait_s)
-
-    async def create_network(self, name: str, wait_s: float | None = None) -> None:
-        """Creates a network, unless it exists."""
-        await self._call("POST", "networks", body={"name": name}, wait_s=wait_s)
-
-    async def delete_network(self, name: str) -> None:
-        """Deletes a network that has no pools."""
-        await self._call("DELETE", "networks", name)
+    async def _answer(self, call: Call[Any]) -> Any:
+        return await self.ask(call.method, call.target, call.body, waits_s=call.waits_s)
 
     async def _call(
         self, method: str, *path: str, body: object = None, wait_s: float | None = None, **query: object
     ) -> Any:
-        waits_s = wait_s if wait_s and wait_s > 0 else 0.0  # the daemon refuses other values
-        return await self.ask(method, target_of(*path, wait_s=wait_s, **query), body, waits_s=waits_s)
+        return await self._answer(operations.call(dict, method, *path, body=body, wait=wait_s, **query))
 
     async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
-        """
-        Sends a request that can be repeated, and returns the decoded answer.
-
-        Args:
-            method: Of HTTP.
-            target: Path and query, quoted.
-            body: Sent as JSON, unless it is None.
-            waits_s: How long the daemon may wait before it answers, in addition to `TIMEOUT_S`.
-        """
+        """As `Transport.ask`. All requests pass here, except that of `allocations`."""
         return await self._transport.ask(method, target, body, waits_s)

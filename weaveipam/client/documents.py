@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NotRequired, TypeAlias, TypedDict
+from typing import Any, TypeAlias, TypedDict
 
 Document: TypeAlias = Mapping[str, Any]
 """A JSON object whose fields are not checked."""
@@ -18,25 +18,6 @@ class Identity(TypedDict):
 
     name: str
     incarnation: str
-
-
-class Allocation(TypedDict):
-    """The addresses of a key."""
-
-    key: str
-    network: str
-    name: str | None
-    labels: dict[str, str]
-    addresses: list[Document]
-    node: NotRequired[str]
-    """The daemon that has it. Answers of a daemon about its own allocations lack it."""
-
-
-class Listing(TypedDict):
-    """Allocations of all members that have answered."""
-
-    allocations: list[Allocation]
-    unanswered: list[Document]
 
 
 class Pool(TypedDict):

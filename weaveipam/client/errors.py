@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from weaveipam.client.previous_release import with_new_fields
+from weaveipam.client.unanswered import advice_about
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.errors import WeaveipamError
 
@@ -107,7 +108,7 @@ class IncompleteError(NotReadyError):
 
     def __init__(self, unanswered: Sequence[SilentMember]) -> None:
         names = ", ".join(map(str, unanswered))
-        super().__init__(Reason.NOT_READY.value, f"no answer from {names}; {unanswered[0].advice}")
+        super().__init__(Reason.NOT_READY.value, f"no answer from {names}; {advice_about(unanswered)}")
         self.unanswered = tuple(unanswered)
 
 

@@ -125,7 +125,7 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
     source = {"pool" if isinstance(pool, str) else "pools": pool, "selector": selector, "fallback": fallback}
     what = {"family": family, "prefix_length": prefix_length, "kind": kind, "index": index}
     user = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
-    return _allocation({**user, **source, **what, "durable": durable, "labels": labels, "ttl": ttl}, wait)
+    return allocation({**user, **source, **what, "durable": durable, "labels": labels, "ttl": ttl}, wait)
 
 
 def claim(  # noqa: PLR0913 - one keyword for each field of the request
@@ -156,7 +156,7 @@ def claim(  # noqa: PLR0913 - one keyword for each field of the request
     """
     source = {"pool" if isinstance(pool, str) else "pools": pool, "kind": kind, **_exactly(address)}
     user = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
-    return _allocation({**user, **source, "durable": durable, "labels": labels, "ttl": ttl}, wait)
+    return allocation({**user, **source, "durable": durable, "labels": labels, "ttl": ttl}, wait)
 
 
 def _exactly(address: object) -> Document:
@@ -173,7 +173,8 @@ def _exactly(address: object) -> Document:
     return {"address": block.network_address, "prefix_length": length}
 
 
-def _allocation(fields: Document, wait: float | None) -> Call[Allocation]:
+def allocation(fields: Document, wait: float | None) -> Call[Allocation]:
+    """The request for an allocation, from the fields of the HTTP API."""
     # Defaults are left out, because earlier releases refuse fields that they do not know.
     body = {name: value for name, value in fields.items() if value is not None and value is not False}
     return call(allocation_of, "POST", "allocations", body=body, wait=wait)

@@ -24,7 +24,6 @@ from ipaddress import (
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from weaveipam.client.documents import Document
-from weaveipam.client.unanswered import advice_for
 
 IPAddress: TypeAlias = IPv4Address | IPv6Address
 IPNetwork: TypeAlias = IPv4Network | IPv6Network
@@ -92,6 +91,11 @@ class Address:
     vlan: int | None = None
 
     @property
+    def is_block(self) -> bool:
+        """Whether more than one address was allocated."""
+        return self.block.prefixlen < self.block.max_prefixlen
+
+    @property
     def interface(self) -> IPv4Interface | IPv6Interface:
         """The address with the length of its subnet, as `ip address add` takes it."""
         return ip_interface(f"{self.address}/{self.prefix_length}")
@@ -148,7 +152,7 @@ class SilentMember:
     Attributes:
         state: `alive`, `suspect`, `dead` or `left`.
         earlier: Whether it is an earlier identity of a daemon, which may run.
-        advice: What to do, as the end of a sentence.
+        advice: What to do about a dead member, as the end of a sentence; or empty.
     """
 
     name: str
@@ -280,7 +284,7 @@ def silent_member_of(document: Document) -> SilentMember:
     return SilentMember(
         **{name: document[name] for name in ("name", "incarnation", "state", "why")},
         earlier=document.get("earlier", False),
-        advice=advice_for([document]),
+        advice=document.get("advice", ""),
     )
 
 

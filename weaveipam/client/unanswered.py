@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:  # slow to import, and commands do not need it
+    from weaveipam.client.results import SilentMember
 
 
 def name_of(member: Mapping[str, Any]) -> str:
@@ -13,5 +16,13 @@ def name_of(member: Mapping[str, Any]) -> str:
 
 def advice_for(unanswered: Sequence[Mapping[str, Any]]) -> str:
     """Advice about some members, as the end of a sentence. Daemons of earlier releases do not say it."""
-    given = (str(member["advice"]) for member in unanswered if member.get("advice"))
-    return next(given, "start it again, or remove it if it is gone for good")
+    return _first(str(member.get("advice") or "") for member in unanswered)
+
+
+def advice_about(unanswered: Sequence[SilentMember]) -> str:
+    """As `advice_for`, for members in results."""
+    return _first(member.advice for member in unanswered)
+
+
+def _first(advice: Iterable[str]) -> str:
+    return next(filter(None, advice), "start it again, or remove it if it is gone for good")

@@ -15,10 +15,18 @@ import asyncio
 import itertools
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, NamedTuple
+from functools import partial
+from typing import NamedTuple
 
-from weaveipam.client.documents import Allocation, Document
-from weaveipam.client.errors import RefusedError
+from ring.address import Family, Range, format_range
+from weaveipam.client.errors import (
+    IncompleteError,
+    NoSuchPoolError,
+    NotFoundError,
+    NotReadyError,
+    RefusedError,
+)
+from weaveipam.client.results import Allocation
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools.spec import AddressSet, Table, address_set, texts_of, without
@@ -121,13 +129,13 @@ class DaemonAllocations:
     async def refresh(self) -> bool:
         """Reads all allocations of the controller. Returns whether all members have answered."""
         self._changed.clear()
-        listing = await self._daemon.allocations(ANSWER_S, label=f"{MANAGED_BY}={self._name}")
-        silent = {member["name"] for member in listing["unanswered"]}
+        listing = await self._daemon.listing(label=f"{MANAGED_BY}={self._name}", wait=ANSWER_S)
+        silent = {member.name for member in listing.unanswered}
         self._is_complete |= not silent
         found: dict[str, list[KeyAllocation]] = {}
-        for allocation in listing["allocations"]:
-            if allocation["key"] not in self._changed:  # otherwise the answer may be older
-                found.setdefault(allocation["key"], []).append(_parsed(allocation))
+        for allocation in listing.allocations:
+            if allocation.key not in self._changed:  # otherwise the answer may be older
+                found.setdefault(allocation.key, []).append(_parsed(allocation))
         for key, before in self.by_key.items():
             if known := [held for held in before if key in self._changed or held.node in silent]:
                 found.setdefault(key, []).extend(known)
@@ -136,8 +144,8 @@ class DaemonAllocations:
 
     async def find(self, key: str) -> None:
         """Asks all members for the allocations of one key."""
-        allocations = (await self._daemon.find(key, ANSWER_S))["allocations"]
-        if found := [_parsed(allocation) for allocation in allocations if allocation["key"] == key]:
+        allocations = (await self._daemon.lookup(key, wait=ANSWER_S)).allocations
+        if found := [_parsed(allocation) for allocation in allocations if allocation.key == key]:
             self.by_key[key] = found
 
     async def allocate(
@@ -157,12 +165,8 @@ class DaemonAllocations:
         """
         if any(held.is_at(ip, network) for held in self._all(key)):
             return
-        request: dict[str, Any] = {"key": key, "network": network, "address": ip.address, "durable": True}
-        request["labels"] = {**(labels or {}), MANAGED_BY: self._name}
-        if ip.addresses.size > 1:
-            request["prefix_length"] = ip.family.bits - ip.addresses.size.bit_length() + 1
         try:
-            held = _parsed(await self._allocate(request))
+            held = _parsed(await self._allocate(key, ip, network, {**(labels or {}), MANAGED_BY: self._name}))
         except RefusedError as error:
             reason = error.reason
             if reason == Reason.CONFLICT:
@@ -177,30 +181,28 @@ class DaemonAllocations:
         self.by_key[key] = [held, *self._all(key)]
         self._changed.add(key)
 
-    async def _allocate(self, request: Document) -> Allocation:
-        try:
-            return await self._allocate_anywhere(request)
-        except RefusedError as error:
-            if error.reason not in {Reason.NOT_FOUND, Reason.NO_SUCH_POOL}:
-                raise
+    async def _allocate(
+        self, key: str, ip: AddressRange, network: str, labels: Mapping[str, str]
+    ) -> Allocation:
+        with suppress(NotFoundError, NoSuchPoolError):
+            return await self._claim(key, ip, network, labels)
         await self.sync_pools()  # somebody has changed the pool
-        return await self._allocate_anywhere(request)
+        return await self._claim(key, ip, network, labels)
 
-    async def _allocate_anywhere(self, request: Document) -> Allocation:
+    async def _claim(self, key: str, ip: AddressRange, network: str, labels: Mapping[str, str]) -> Allocation:
+        addresses = format_range(ip.family, ip.addresses)
+        claim = partial(self._daemon.claim, key, addresses, network=network, labels=labels, durable=True)
         if self._keys_name_addresses:
-            return await self._daemon.allocate(request, KEY_S)
-        try:
-            return await self._daemon.allocate({**request, "cluster_key": True}, KEY_S)
-        except RefusedError as error:
-            if error.reason not in {Reason.NOT_READY, Reason.NO_SUCH_POOL}:
-                raise
+            return await claim(wait=KEY_S)
+        with suppress(NotReadyError, NoSuchPoolError):
+            return await claim(cluster_key=True, wait=KEY_S)
         # The daemon that may have the key is away, or this one is of an earlier release and lacks a pool for
         # names.
-        return await self._daemon.allocate(request)
+        return await claim()
 
     async def _avoid(self, ip: AddressRange, network: str, why: str) -> None:
         """Adds all addresses of the member that owns this one to `away`."""
-        owner = await self._daemon.owner(ip.address, network)
+        owner = (await self._daemon.lookup(ip.address, network=network, local=True)).owner
         owned = [run["range"] for run in await self._daemon.ring(network) if run["owner"] == owner]
         before = self.away(network)
         ranges = address_set([str(ip), *owned, *texts_of(before.ranges)])
@@ -226,8 +228,10 @@ class DaemonAllocations:
 
     async def _release(self, key: str, allocations: Iterable[KeyAllocation]) -> None:
         for held in allocations:
-            if await self._daemon.release(key, held.network, held.node, ANSWER_S):
-                raise RefusedError(Reason.NOT_READY, f"{held.node} does not answer")
+            try:
+                await self._daemon.release(key, network=held.network, node=held.node, wait=ANSWER_S)
+            except IncompleteError:
+                raise RefusedError(Reason.NOT_READY, f"{held.node} does not answer") from None
             if left := [it for it in self.by_key.pop(key, ()) if not it.is_at(held.ip, held.network)]:
                 self.by_key[key] = left
             self._changed.add(key)
@@ -339,8 +343,10 @@ class DaemonAllocations:
 
 
 def _parsed(allocation: Allocation) -> KeyAllocation:
-    ((family, ranges),) = address_set([allocation["addresses"][0]["range"]]).items()
-    return KeyAllocation(AddressRange(family, ranges[0]), allocation.get("node") or "", allocation["network"])
+    block = allocation.addresses[0].block
+    start = int(block.network_address)
+    ip = AddressRange(Family(block.version), Range(start, start + block.num_addresses))
+    return KeyAllocation(ip, allocation.node or "", allocation.network)
 
 
 def _ranges(table: Table) -> AddressSet:

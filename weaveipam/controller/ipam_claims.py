@@ -7,10 +7,13 @@ with all names, so it also finds claims that were deleted while no controller wa
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 from ring.address import Family, format_address, format_range
+from weaveipam.client.errors import IncompleteError
 from weaveipam.controller.manager import Controller, Manager
+from weaveipam.controller.pool_cache import ranges_of
 from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
 from weaveipam.core.protocol.values import NAMES
 from weaveipam.core.state.sticky_names import name_address
@@ -51,8 +54,8 @@ async def _setup(controller: Controller, definition_uid: str) -> None:
         return DONE
 
     async def resync() -> None:
-        listing = await manager.daemon.allocations(range=format_range(Family.V6, NAMES))
-        named = (claim_of_name(allocation["name"] or "") for allocation in listing["allocations"])
+        listing = await manager.daemon.listing(within=format_range(Family.V6, NAMES))
+        named = (claim_of_name(allocation.name or "") for allocation in listing.allocations)
         queue.add_all(key for key in named if key is not None and key not in claims.objects)
 
     queue = controller.queue(reconcile)
@@ -63,14 +66,15 @@ async def _setup(controller: Controller, definition_uid: str) -> None:
 async def _release(manager: Manager, namespace: str, name: str) -> Result:
     """Releases the addresses of a deleted claim. A pod that still runs keeps them."""
     sticky = claim_name(namespace, name)
-    listing = await manager.daemon.allocations(range=format_address(Family.V6, name_address(sticky).start))
-    for allocation in listing["allocations"]:
-        if allocation["name"] != sticky:
+    listing = await manager.daemon.listing(within=format_address(Family.V6, name_address(sticky).start))
+    for allocation in listing.allocations:
+        if allocation.name != sticky:
             continue
-        if allocation["key"] != kept_key(sticky):
+        if allocation.key != kept_key(sticky):
             return Result(USED_S)
-        await manager.daemon.release(allocation["key"], allocation["network"], allocation["node"])
-        addresses = ", ".join(address["range"] for address in allocation["addresses"])
+        with suppress(IncompleteError):  # the next resync finds it again
+            await manager.daemon.release(allocation)
+        addresses = ranges_of(allocation)
         message = f"the claim was deleted, and other pods can get {addresses}"
         manager.log.found(Event("Released", message, is_warning=False), f"IPAMClaim {namespace}/{name}")
     return DONE

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from typing import Any, Literal
+from typing import Literal
 
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import ALL_POOLS, Document, Pool, PoolChanges
+from weaveipam.client.documents import ALL_POOLS, Document, PoolChanges
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.results import Allocation, Pool, plain
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.spec import Table, camel, usable_in, without
 from weaveipam.core.protocol.keys import KEPT
@@ -171,19 +172,19 @@ class PoolCache:
         before = self.tables.get(name)
         if before is not None:
             wait_s = self._wait_s(name) if without(usable_in(before), usable_in(table)) else AGREE_S
-            self._note(name, await self._daemon.replace_pool(name, table, wait_s))
+            self._note(name, await self._daemon.replace_pool(name, table, wait=wait_s))
             return
         if table["network"] != DEFAULT_NETWORK:
-            await self._daemon.create_network(table["network"], AGREE_S)
-        self._note(name, await self._daemon.create_pool(table, AGREE_S))
+            await self._daemon.create_network(table["network"], wait=AGREE_S)
+        self._note(name, await self._daemon.create_pool(wait=AGREE_S, **table))
 
     async def patch(self, name: str, change: Document) -> None:
         """Changes only some settings of a pool. So it loses no change that somebody else makes meanwhile."""
-        self._note(name, await self._daemon.patch_pool(name, change, AGREE_S))
+        self._note(name, await self._daemon.update_pool(name, wait=AGREE_S, **change))
 
     async def delete(self, name: str) -> None:
         """Deletes a pool. It is refused while addresses are in use."""
-        await self._daemon.delete_pool(name, self._wait_s(name))
+        await self._daemon.delete_pool(name, wait=self._wait_s(name))
         self._note(name, None)
 
     def _wait_s(self, name: str) -> float:
@@ -195,7 +196,7 @@ class PoolCache:
         self._overtaken.add(name)
         self._unconfirmed.add(name)
         self._refresh_soon()  # a reading may have seen a later change, which this answer has replaced
-        if self._store(name, pool["definition"] if pool else None):
+        if self._store(name, plain(pool.settings) if pool else None):
             self._notify([name])
 
     def _store(self, name: str, table: Table | None) -> bool:
@@ -213,15 +214,19 @@ class PoolCache:
             changed(names)
 
 
-def user_of(allocation: Mapping[str, Any]) -> str:
+def ranges_of(allocation: Allocation) -> str:
+    """The addresses and blocks of an allocation."""
+    return ", ".join(str(given.block if given.is_block else given.address) for given in allocation.addresses)
+
+
+def user_of(allocation: Allocation) -> str:
     """The addresses of an allocation, with their user and node."""
-    labels = allocation["labels"]
-    addresses = ", ".join(address["range"] for address in allocation["addresses"])
-    if allocation["key"].startswith(KEPT):
-        return f"{addresses} kept for {allocation['key'].removeprefix(KEPT)} on {allocation['node']}"
+    labels, addresses = allocation.labels, ranges_of(allocation)
+    if allocation.key.startswith(KEPT):
+        return f"{addresses} kept for {allocation.key.removeprefix(KEPT)} on {allocation.node}"
     is_pod = "namespace" in labels and "pod" in labels
-    user = f"pod {labels['namespace']}/{labels['pod']}" if is_pod else allocation["key"]
-    return f"{addresses} by {user} on {allocation['node']}"
+    user = f"pod {labels['namespace']}/{labels['pod']}" if is_pod else allocation.key
+    return f"{addresses} by {user} on {allocation.node}"
 
 
 def change_waits(why: str) -> Condition:

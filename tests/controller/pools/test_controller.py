@@ -298,7 +298,7 @@ class OvertakenPools(PoolCache):
 
     async def put(self, name: str, table: Table) -> None:
         """Sets the cooldown as a command does, reads the pools, and then makes the change."""
-        await self._daemon.patch_pool(name, {"cooldown": 6})
+        await self._daemon.update_pool(name, cooldown=6)
         await self.refresh()
         await super().put(name, table)
 

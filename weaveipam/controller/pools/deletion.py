@@ -9,7 +9,9 @@ in use, it creates the object again, with the annotation `WHEN_UNUSED`, which an
 
 from __future__ import annotations
 
-from weaveipam.client.errors import RefusedError
+from contextlib import suppress
+
+from weaveipam.client.errors import IncompleteError, RefusedError
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.pool_cache import refusal_of, user_of
 from weaveipam.controller.pools.spec import pool_name
@@ -78,14 +80,15 @@ class PoolDeletions:
                 nodes = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
                 if sum(nodes) > len(nodes) + NAMED_MAX:
                     return used  # some users are pods, and too many to ask for
-                found = (await daemon.allocations(network=network, pool=pool))["allocations"]
-                if others := [user_of(each) for each in found if not is_of_node(each["key"], each["node"])]:
+                found = (await daemon.listing(network=network, pool=pool)).allocations
+                if others := [user_of(each) for each in found if not is_of_node(each.key, each.node or "")]:
                     return f"still in use: {listed(others)}"
                 # The nodes must not get the addresses again.
                 if not pools.tables.get(pool, {}).get("disabled"):
                     await pools.patch(pool, {"disabled": True})
                 for allocation in found:
-                    await daemon.release(allocation["key"], network, allocation["node"])
+                    with suppress(IncompleteError):  # then the deletion is refused, with its reason
+                        await daemon.release(allocation)
             await pools.delete(pool)
         except RefusedError as error:
             return refusal_of(error).message

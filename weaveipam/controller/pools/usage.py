@@ -22,7 +22,7 @@ class PoolCounts:
     async def refresh(self) -> None:
         """Counts the addresses now."""
         rows: dict[str, list[Document]] = {}
-        for row in (await self._daemon.usage())["pools"]:
+        for row in (await self._daemon.usage_document())["pools"]:
             rows.setdefault(row["name"], []).append(row)
         before, self.rows = self.rows, rows
         self._changed([name for name in rows if rows[name] != before.get(name)])
@@ -32,5 +32,5 @@ async def users_of(daemon: Daemon, network: str, addresses: AddressSet) -> list[
     """The addresses in use among some, each with its user and node."""
     users: list[str] = []
     for text in texts_of(addresses):
-        users += map(user_of, (await daemon.allocations(network=network, range=text))["allocations"])
+        users += map(user_of, (await daemon.listing(network=network, within=text)).allocations)
     return users

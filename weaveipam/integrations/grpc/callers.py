@@ -52,15 +52,15 @@ class Callers:
     async def _users(self, address: str) -> list[dict[str, str]]:
         """The labels of the allocations that have an address. Raises as `admit`."""
         try:
-            answer = await self._daemon.find(address, WAIT_S)
+            answer = await self._daemon.lookup(address, wait=WAIT_S)
         except DaemonError as error:
             if error.reason in {Reason.NOT_FOUND, Reason.NO_SUCH_POOL}:
                 return []
             raise
-        if not answer["allocations"] and answer["unanswered"]:
+        if not answer.allocations and answer.unanswered:
             detail = f"the pod with the address {address} is not known, because daemons are away. Call again."
             raise RefusedError(Reason.NOT_READY, detail)
-        return [allocation["labels"] for allocation in answer["allocations"]]
+        return [dict(allocation.labels) for allocation in answer.allocations]
 
 
 def address_of(peer: str) -> str:

@@ -6,8 +6,9 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from typing import Any
 
+from weaveipam.client import operations
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import MEMBERS_WAIT_S, Allocation, Document, Listing
+from weaveipam.client.documents import MEMBERS_WAIT_S, Document
 from weaveipam.client.errors import RefusedError
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc import schemas
@@ -52,7 +53,7 @@ class _Calls:
         if request.family == _DUAL:
             body["family"] = "dual"
         wait_s = None if left_s is None else min(max(left_s - MARGIN_S, left_s / 2), WAIT_S_MAX)
-        return _fields("Allocation", await self._daemon.allocate(body, wait_s))
+        return _fields("Allocation", await self._daemon.document(operations.allocation(body, wait_s)))
 
     async def release(self, request: Message) -> Fields:
         query = _query(request, members=bool(request.node))
@@ -62,20 +63,22 @@ class _Calls:
         query = _query(request, members=request.cluster)
         if "subject" not in query:
             raise RefusedError(Reason.INVALID, "subject: missing. Name a key or an address.")
-        return _fields("LookupResponse", await self._daemon.lookup(**query, cluster=request.cluster))
+        call = operations.lookup(wait=query.pop("wait_s", None), local=not request.cluster, **query)
+        return _fields("LookupResponse", await self._daemon.document(call))
 
     async def allocations(self, request: Message) -> AsyncGenerator[Fields, None]:
         query = _query(request, members=True)
         if not request.cluster and not request.node:
             query["node"] = (await self._daemon.status())["name"]
-        for page in _pages(await self._daemon.allocations(**query)):
+        listing = operations.allocations(wait=query.pop("wait_s"), within=query.pop("range", None), **query)
+        for page in _pages(await self._daemon.document(listing.request())):
             yield _fields("ListResponse", page)
 
     async def watch(self, request: Message) -> AsyncGenerator[Fields, None]:
         # Refuses a pool that does not exist, with the daemon's sentence. The label keeps the answer empty.
         if request.pool:
             name = (await self._daemon.status())["name"]
-            await self._daemon.allocations(
+            await self._daemon.listing(
                 pool=_short("pool", request.pool), node=name, label="weaveipam.io/none="
             )
         selection = Selection(request.pool, request.network, dict(request.labels))
@@ -85,12 +88,13 @@ class _Calls:
 
     async def pools(self, _request: Message) -> Fields:
         labelled = [
-            {**pool, "labels": pool["definition"].get("labels")} for pool in await self._daemon.pools()
+            {**pool, "labels": pool["definition"].get("labels")}
+            for pool in await self._daemon.pool_documents()
         ]
         return _fields("ListPoolsResponse", {"pools": labelled})
 
     async def usage(self, request: Message) -> Fields:
-        answer = await self._daemon.usage(**_query(request, members=True))
+        answer = await self._daemon.usage_document(**_query(request, members=True))
         for pool in answer["pools"]:
             pool.update({name: str(pool[name]) for name in _COUNTS})
         return _fields("GetUsageResponse", answer)
@@ -111,9 +115,9 @@ def _short(name: str, value: Any) -> Any:
     return value
 
 
-def _pages(answer: Listing) -> Iterator[Document]:
+def _pages(answer: Document) -> Iterator[Document]:
     """At least one page. The last one has the members that did not answer."""
-    page: list[Allocation] = []
+    page: list[Document] = []
     size = 0
     for allocation in answer["allocations"]:
         if size >= PAGE_CHARACTERS_MAX:

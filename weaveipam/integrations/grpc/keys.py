@@ -5,12 +5,15 @@ from __future__ import annotations
 import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from ring.address import Family, format_address, format_range, parse_range
+from weaveipam.client import operations
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import Document, Pool
-from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.client.unanswered import advice_for, name_of
+from weaveipam.client.documents import Pool
+from weaveipam.client.errors import DaemonError, IncompleteError, RefusedError
+from weaveipam.client.results import SilentMember
+from weaveipam.client.unanswered import advice_about
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES
@@ -65,11 +68,11 @@ class Keys:
         name = name if self._network == DEFAULT_NETWORK else f"{name}-{self._network}"
         names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
         name = next(name for name in names if name not in taken)
-        table = {"name": name, "network": self._network, "ranges": [addresses], **settings}
+        creation = operations.create_pool(name, [addresses], wait=WAIT_S, network=self._network, **settings)
         try:
-            created = await self._daemon.create_pool(table, WAIT_S)
+            created = (await self._daemon.document(creation))["pool"]
         except DaemonError as error:
-            self._pools = await self._daemon.pools()
+            self._pools = await self._daemon.pool_documents()
             if (found := self._pool_with(addresses)) is not None:  # another call was quicker
                 return found
             raise RefusedError(error.reason, f"cannot create the pool {name}: {error.detail}") from None
@@ -79,34 +82,42 @@ class Keys:
     async def find(self, key: str) -> KeyEntry | None:
         """The allocation of a key. Only the daemon that may have it must answer."""
         place = format_address(Family.V6, name_address(cluster_name(key)).start)
-        return await self._first(key=key, range=place)
+        return await self._first(key=key, within=place)
 
     async def holder(self, address: str) -> KeyEntry | None:
         """The allocation that has an address."""
-        return await self._first(range=address)
+        return await self._first(within=address)
 
     async def another(self, label: str, value: str, *, than: str) -> KeyEntry | None:
         """An allocation with a label, except that of a key. If there is none, owners of names must answer."""
         return await self._first(
-            other_than=than, label=f"{label}={value}", range=format_range(Family.V6, NAMES)
+            other_than=than, label=f"{label}={value}", within=format_range(Family.V6, NAMES)
         )
 
-    async def allocate(self, key: str, labels: Mapping[str, str], **fields: object) -> str:
-        """Returns the address of a key, which can be new. `fields` are those of the HTTP request."""
-        body = {"key": key, "network": self._network, "labels": labels, "durable": True, "cluster_key": True}
-        answer = await self._daemon.allocate(body | fields, WAIT_S)
-        return str(answer["addresses"][0]["address"])
+    async def allocate(
+        self, key: str, labels: Mapping[str, str], pool: str, wanted: str | Family | None = None
+    ) -> str:
+        """Returns the address of a key, which can be new: exactly the wanted one, or any of a family."""
+        common: dict[str, Any] = {"pool": pool, "network": self._network, "labels": labels, "wait": WAIT_S}
+        if isinstance(wanted, str):
+            given = await self._daemon.claim(key, wanted, durable=True, cluster_key=True, **common)
+        else:
+            given = await self._daemon.allocate(key, family=wanted, durable=True, cluster_key=True, **common)
+        return str(given.addresses[0].address)
 
     async def release(self, entry: KeyEntry) -> None:
         """Releases an allocation at its daemon."""
-        _require_all(await self._daemon.release(entry.key, self._network, entry.node, WAIT_S))
+        try:
+            await self._daemon.release(entry.key, network=self._network, node=entry.node, wait=WAIT_S)
+        except IncompleteError as error:
+            _require_all(error.unanswered)
 
     async def _first(self, *, key: str | None = None, other_than: str = "", **query: str) -> KeyEntry | None:
-        answer = await self._daemon.allocations(WAIT_S, network=self._network, **query)
-        for row in answer["allocations"]:
-            if key in {None, row["key"]} and row["key"] != other_than:
-                return KeyEntry(row["key"], row["addresses"][0]["address"], row["labels"], row["node"])
-        _require_all(answer["unanswered"])
+        listed = await self._daemon.listing(network=self._network, wait=WAIT_S, **query)
+        for found in listed.allocations:
+            if key in {None, found.key} and found.key != other_than:
+                return KeyEntry(found.key, str(found.addresses[0].address), found.labels, found.node or "")
+        _require_all(listed.unanswered)
         return None
 
     def _pool_with(self, addresses: str) -> str | None:
@@ -119,10 +130,10 @@ class Keys:
         return None
 
 
-def _require_all(unanswered: Sequence[Document]) -> None:
+def _require_all(unanswered: Sequence[SilentMember]) -> None:
     if unanswered:
         raise RefusedError(
             Reason.NOT_READY,
-            f"daemon {name_of(unanswered[0])} does not answer, and may have an allocation of this Service; "
-            f"{advice_for(unanswered)}",
+            f"daemon {unanswered[0]} does not answer, and may have an allocation of this Service; "
+            f"{advice_about(unanswered)}",
         )

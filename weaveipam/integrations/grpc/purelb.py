@@ -63,10 +63,10 @@ class _Calls:
     async def stats(self, request: Message) -> Fields:
         keys = await Keys.of(self._daemon, request.pool)
         fields: dict[str, object] = {"has_known_capacity": True, "display_addresses": keys.ranges}
-        for count in (await self._daemon.usage())["pools"]:
-            if count["name"] == keys.pool:
-                fields[f"in_use_v{count['family']}"] = min(count["used"], UINT64_MAX)
-                fields[f"size_v{count['family']}"] = min(count["size"], UINT64_MAX)
+        for count in await self._daemon.usage():
+            if count.name == keys.pool:
+                fields[f"in_use_v{count.family}"] = min(count.used, UINT64_MAX)
+                fields[f"size_v{count.family}"] = min(count.size, UINT64_MAX)
         return fields
 
 

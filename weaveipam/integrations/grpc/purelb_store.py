@@ -107,10 +107,9 @@ class ServiceStore:
 
     async def _take(self, holder: PoolService, family: Family, address: str | None, sharing_key: str) -> str:
         keys = holder.keys
-        fields = {"pool": keys.pool, **({"address": address} if address else {"family": int(family)})}
         await self._drop(holder, family, None)  # a share without an address, left by a killed process
         if not sharing_key:
-            return await keys.allocate(holder.key(family), holder.labels, **fields)
+            return await keys.allocate(holder.key(family), holder.labels, keys.pool, address or family)
         async with self._lock("sharing", keys.pool, sharing_key):
             shared = await _shared_key(keys, family, address, sharing_key)
             shares = await keys.provide(
@@ -120,7 +119,7 @@ class ServiceStore:
             await keys.allocate(
                 holder.key(family), {**holder.labels, **labels, SHARE_OF: shared}, pool=shares
             )
-            return await keys.allocate(shared, labels, **fields)
+            return await keys.allocate(shared, labels, keys.pool, address or family)
 
     async def _release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
         """Releases as much as it can, even if the daemon of one family is away."""

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Mapping
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
+from weaveipam.client import operations
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import DaemonError, RefusedError
@@ -110,7 +111,7 @@ class _Mirror:
         status = await self._daemon.status()
         self._node = {"node": status["name"], "node_incarnation": status["incarnation"]}
         # This route reads page by page, so the daemon answers other clients meanwhile.
-        listed = await self._daemon.allocations(node=status["name"])
+        listed = await self._daemon.document(operations.allocations(node=status["name"]).request())
         if listed["unanswered"]:
             raise RefusedError(Reason.NOT_READY, listed["unanswered"][0]["why"])
         for allocation in listed["allocations"]:

@@ -9,9 +9,10 @@ from typing import Any, NamedTuple
 
 from ring.address import Range, parse_range
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import ALL_POOLS, Allocation, Document, Pool, PoolChanges
-from weaveipam.client.errors import RefusedError
-from weaveipam.client.unanswered import advice_for, name_of
+from weaveipam.client.documents import ALL_POOLS, Pool, PoolChanges
+from weaveipam.client.errors import IncompleteError, RefusedError
+from weaveipam.client.results import Allocation, SilentMember
+from weaveipam.client.unanswered import advice_about
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Reason as Refusal
@@ -30,8 +31,8 @@ class Listed(NamedTuple):
     """The allocations of the members that have answered."""
 
     found: list[Address]
-    unanswered: Sequence[Document]
-    """The members that may have more, as the HTTP API describes them."""
+    unanswered: Sequence[SilentMember]
+    """The members that may have more."""
 
     def complete(self) -> list[Address]:
         """Returns `found`. Raises PlanError if there may be more."""
@@ -144,7 +145,7 @@ class PlanStore:
         await self._daemon.create_network(network)
         for block, labels in ((names.RECORDS, {}), (names.NAMES, names.instance_labels(instance))):
             table = _table(instance, names.own_pool_of(instance, block), block, labels)
-            await self._daemon.create_pool(table)
+            await self._daemon.create_pool(**table)
 
     async def close(self, instance: InstanceName) -> None:
         """Deletes the network of an instance with all pools and allocations."""
@@ -179,11 +180,11 @@ class PlanStore:
         if exists:
             await self._daemon.replace_pool(prefix.pool, table)
         else:
-            await self._daemon.create_pool(table)
+            await self._daemon.create_pool(**table)
 
     async def label(self, prefix: PlanPrefix, name: str, value: str | None) -> None:
         """Sets or removes one label of a prefix."""
-        await self._daemon.patch_pool(prefix.pool, {"labels": {name: value}})
+        await self._daemon.update_pool(prefix.pool, labels={name: value})
 
     async def delete_pool(self, name: str) -> None:
         """Deletes a pool that is empty."""
@@ -195,10 +196,8 @@ class PlanStore:
 
         The filters are `pool` and `label` of the HTTP API.
         """
-        answer = await self._daemon.allocations(
-            None, network=names.network_of(instance), range=str(block), **filters
-        )
-        return Listed(_addresses(answer["allocations"]), answer["unanswered"])
+        listed = await self._daemon.listing(network=names.network_of(instance), within=block, **filters)
+        return Listed(_addresses(listed.allocations), listed.unanswered)
 
     async def claims(self, instance: InstanceName, **filters: str) -> Listed:
         """The addresses and references of claims. Each has a name, so a member without names has none."""
@@ -224,7 +223,7 @@ class PlanStore:
         """The addresses of an IP version that belong to the members that are missing in a list."""
         if not listed.unanswered:
             return []
-        silent = {(member["name"], member["incarnation"]) for member in listed.unanswered}
+        silent = {(member.name, member.incarnation) for member in listed.unanswered}
         runs = await self._daemon.ring(names.network_of(instance))
         owned = (
             parse_range(run["range"]) for run in runs if (run["owner"], run["owner_incarnation"]) in silent
@@ -240,31 +239,40 @@ class PlanStore:
         address: Ip | None = None,
     ) -> Address:
         """Allocates an address of the first parent that has one. Without parents, it stores a reference."""
-        request: dict[str, Any] = {"pools": [names.own_pool_of(instance, names.RECORDS)]}
+        pools, kind = [names.own_pool_of(instance, names.RECORDS)], None
         if parents:
+            pools = [parent.pool for parent in parents]
             # For the daemon, an aggregate only has addresses of hosts without a subnet.
             kind = PrefixKind.LOOPBACK if parents[0].kind is PrefixKind.AGGREGATE else parents[0].kind
-            request = {"pools": [parent.pool for parent in parents], "kind": kind.value}
-        request |= {"cluster_key": True, "labels": labels, "address": str(address) if address else None}
-        return _addresses([await self._allocate(instance, key, request)])[0]
+        network = names.network_of(instance)
+        common: dict[str, Any] = {"pool": pools, "kind": kind, "network": network, "labels": labels}
+        if address:
+            given = await self._daemon.claim(key, address, durable=True, cluster_key=True, **common)
+        else:
+            given = await self._daemon.allocate(key, durable=True, cluster_key=True, **common)
+        return _addresses([given])[0]
 
     async def start_timer(self, instance: InstanceName, owner: Owner, ttl_s: int) -> None:
         """Stores a record that the daemon releases after some seconds. Several daemons can have one."""
-        request = {"pool": names.own_pool_of(instance, names.RECORDS), "ttl": ttl_s}
-        await self._allocate(instance, names.timer_key_of(owner), request)
-
-    async def _allocate(self, instance: InstanceName, key: str, request: Document) -> Allocation:
-        request = {"key": key, "network": names.network_of(instance), "durable": True, **request}
-        return await self._daemon.allocate(request)
+        key, pool = names.timer_key_of(owner), names.own_pool_of(instance, names.RECORDS)
+        await self._daemon.allocate(
+            key, network=names.network_of(instance), pool=pool, durable=True, ttl=ttl_s
+        )
 
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
         """Releases allocations that this store has found."""
         network = names.network_of(instance)
         for start in range(0, len(addresses), AT_ONCE):
-            some = addresses[start : start + AT_ONCE]
-            releases = (self._daemon.release(address.key, network, address.node) for address in some)
+            releases = (self._release(address, network) for address in addresses[start : start + AT_ONCE])
             for unanswered in await asyncio.gather(*releases):
                 _check_complete(unanswered)
+
+    async def _release(self, address: Address, network: str) -> Sequence[SilentMember]:
+        try:
+            await self._daemon.release(address.key, network=network, node=address.node)
+        except IncompleteError as error:
+            return error.unanswered
+        return ()
 
 
 def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str, str]) -> dict[str, Any]:
@@ -294,11 +302,9 @@ def _prefixes(pools: Iterable[_KnownPool]) -> list[PlanPrefix]:
 
 def _addresses(allocations: Iterable[Allocation]) -> list[Address]:
     return [
-        Address(
-            allocation["key"], allocation.get("node", ""), ip_network(given["range"]), allocation["labels"]
-        )
+        Address(allocation.key, allocation.node or "", given.block, allocation.labels)
         for allocation in allocations
-        for given in allocation["addresses"]
+        for given in allocation.addresses
     ]
 
 
@@ -306,11 +312,10 @@ def _first(listed: Listed, *, is_sure: bool) -> Address | None:
     return next(iter(listed.complete() if is_sure and not listed.found else listed.found), None)
 
 
-def _check_complete(unanswered: Sequence[Document]) -> None:
+def _check_complete(unanswered: Sequence[SilentMember]) -> None:
     if unanswered:
-        name = name_of(unanswered[0])
         raise PlanError(
             Reason.UNAVAILABLE,
-            f"The daemon {name} does not answer, and may have addresses of this network instance; "
-            f"{advice_for(unanswered)}",
+            f"The daemon {unanswered[0]} does not answer, and may have addresses of this network instance; "
+            f"{advice_about(unanswered)}",
         )

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from ipaddress import ip_address, ip_interface, ip_network
+from ipaddress import ip_interface, ip_network
 from typing import NamedTuple, Self
 
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import Document
+from weaveipam.client.errors import IncompleteError
+from weaveipam.client.results import Allocation
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
@@ -68,34 +69,33 @@ async def read_entries(
     entries: dict[RecordPlace, RecordContent] = {}
     silent: set[str] = set()
     for pool in pools:
-        async for kind, item in daemon.stream_allocations(pool):
-            if kind == "unanswered":
-                silent.add(item["name"])
-                continue
-            for place, entry in _entries(item, pool, config.vrf_of(item["network"]), mark):
-                # Two members may list an address. The choice must be the same in each round.
-                entries[place] = min(entry, entries.get(place, entry))
+        try:
+            async for allocation in daemon.allocations(pool=pool):
+                for place, entry in _entries(allocation, pool, config.vrf_of(allocation.network), mark):
+                    # Two members may list an address. The choice must be the same in each round.
+                    entries[place] = min(entry, entries.get(place, entry))
+        except IncompleteError as error:
+            silent |= {member.name for member in error.unanswered}
     return entries, sorted(silent)
 
 
 def _entries(
-    allocation: Document, pool: str | None, vrf: str, mark: Mark
+    allocation: Allocation, pool: str | None, vrf: str, mark: Mark
 ) -> Iterator[tuple[RecordPlace, RecordContent]]:
     description = mark.describe(_user_of(allocation))
-    for given in allocation["addresses"]:
-        if pool in {None, given["pool"]} and ip_address(given["address"]) not in _NO_HOSTS:
-            is_block = "/" in given["range"]
-            cidr = given["range"] if is_block else f"{given['address']}/{given['prefix_length']}"
-            place = RecordPlace.of(PREFIXES if is_block else ADDRESSES, vrf, cidr)
+    for given in allocation.addresses:
+        if pool in {None, given.pool} and given.address not in _NO_HOSTS:
+            cidr = str(given.block) if given.is_block else f"{given.address}/{given.prefix_length}"
+            place = RecordPlace.of(PREFIXES if given.is_block else ADDRESSES, vrf, cidr)
             yield place, RecordContent(str(ip_interface(cidr)), description)
 
 
-def _user_of(allocation: Document) -> str:
-    labels = allocation["labels"]
+def _user_of(allocation: Allocation) -> str:
+    labels = allocation.labels
     if SHARING_LABEL in labels:
         return f"Services with the sharing key {labels[SHARING_LABEL]}"
     if "namespace" in labels and "service" in labels:
         return f"Service {labels['namespace']}/{labels['service']}"
     if "namespace" in labels and "pod" in labels:
-        return f"Pod {labels['namespace']}/{labels['pod']} on {allocation['node']}"
-    return f"{allocation['key']} on {allocation['node']}"
+        return f"Pod {labels['namespace']}/{labels['pod']} on {allocation.node}"
+    return f"{allocation.key} on {allocation.node}"

@@ -62,7 +62,7 @@ class Mirror:
     async def read_cluster(self) -> None:
         """Reads the allocations of all members."""
         names = set(self._config.mirror)
-        present = names if "*" in names else names & {pool["name"] for pool in await self._daemon.pools()}
+        present = names if "*" in names else names & {pool.name for pool in await self._daemon.pools()}
         self.unknown_pools = sorted(names - present)
         pools: list[str | None] = [None] if "*" in names else [*present]
         wanted, silent = await read_entries(self._daemon, self._config, self._mark, pools)
@@ -73,8 +73,8 @@ class Mirror:
         self._wanted, self.hold = wanted, hold or "the owners of addresses are not known yet"
         if not hold:
             # A daemon that has just started may not know all members, but its ring has their addresses.
-            counts = (await self._daemon.usage())["pools"]
-            if not any(count["unreachable"] for count in counts if names & {"*", count["name"]}):
+            counts = await self._daemon.usage()
+            if not any(count.unreachable for count in counts if names & {"*", count.name}):
                 self.hold = ""
 
     async def read_netbox(self) -> None:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from ring.address import Family, Range, format_range, subtract, union
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.documents import Document, Pool
+from weaveipam.client.errors import NoSuchPoolError
 from weaveipam.config.netbox import NetBoxConfig, Source
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox import blocks
@@ -47,8 +48,8 @@ class PoolSnapshot(NamedTuple):
 
 async def read_pools(daemon: Daemon) -> PoolSnapshot:
     """Reads the settings first, so that the counts are never older."""
-    by_name = {pool["name"]: pool for pool in await daemon.pools()}
-    usage = await daemon.usage()
+    by_name = {pool["name"]: pool for pool in await daemon.pool_documents()}
+    usage = await daemon.usage_document()
     return PoolSnapshot(by_name, usage["pools"], [member["name"] for member in usage["unanswered"]])
 
 
@@ -236,13 +237,15 @@ class Supply:
     async def _add(self, entries: list[Record]) -> None:
         # Read again, because NetBox may have been slow, and a user may have changed the ranges meanwhile.
         source = self.source
-        pool = next((pool for pool in await self._daemon.pools() if pool["name"] == source.pool), None)
-        if pool is None:
-            table = {"name": source.pool, "network": source.network, "manual": source.manual}
-            await self._daemon.create_pool({**table, "ranges": entries}, AGREE_S)
+        try:
+            pool = await self._daemon.pool(source.pool)
+        except NoSuchPoolError:
+            settings = {"network": source.network, "manual": source.manual}
+            await self._daemon.create_pool(source.pool, entries, wait=AGREE_S, **settings)
         else:
-            ranges = [*pool["definition"]["ranges"], *entries]
-            await self._daemon.patch_pool(source.pool, {"ranges": ranges}, AGREE_S)
+            await self._daemon.update_pool(
+                pool.name, ranges=[*pool.settings["ranges"], *entries], wait=AGREE_S
+            )
 
 
 def _invisible(block: Record) -> ManagerError:

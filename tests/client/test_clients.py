@@ -17,12 +17,16 @@ from typing import Any, TypeAlias, cast
 import pytest
 
 import weaveipam
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.ports import free_port
 from support.lone_daemon import lone_daemon
 from weaveipam import AsyncClient, Client
 
 pytestmark = pytest.mark.slow
 
+POOLS = ("vms=10.32.0.0/24",)
 Connect: TypeAlias = Callable[..., AsyncClient]
 
 
@@ -64,7 +68,7 @@ async def connect(request: pytest.FixtureRequest) -> AsyncIterator[Connect]:
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Daemon]:
     """A daemon with the pool `vms`."""
-    with lone_daemon(tmp_path, "vms=10.32.0.0/24") as running:
+    with lone_daemon(tmp_path, *POOLS) as running:
         yield running
 
 
@@ -211,6 +215,44 @@ async def test_a_watch_goes_on_after_a_restart(connect: Connect, daemon: Daemon)
     assert await ending is None
     with pytest.raises(RuntimeError, match="closed"):
         await watching.pools()
+
+
+async def test_a_port_needs_the_token(connect: Connect, tmp_path: Path) -> None:
+    """The line end of the token's file does no harm, and `repr` does not show the token."""
+    host, config = f"127.0.0.1:{free_port()}", tmp_path / "config.toml"
+    config.write_text(f'http = "{host}"')
+    with lone_daemon(tmp_path, *POOLS, config=config):
+        ipam = connect(host=host, token=(tmp_path / "data" / "http.token").read_text())
+        await ipam.allocate("a/../b")
+
+        assert ["a/../b"] == [allocation.key async for allocation in ipam.allocations()]
+        assert repr(ipam).endswith(f"Client(host='{host}')")
+        with pytest.raises(weaveipam.UnauthorizedError):
+            await connect(host=host, token="wrong").pools()  # noqa: S106 - no secret
+
+
+async def test_a_node_that_is_off_is_named(connect: Connect, tmp_path: Path) -> None:
+    """An allocation is released at its daemon. Without that daemon, no answer seems complete."""
+    names = ["a", "b"]
+    with Relay(names) as relay, Cluster(plan_cluster(names, relay, tmp_path, POOLS), Path("none")) as cluster:
+        cluster.start()
+        cluster.wait_agreed()
+        a, b = (connect(cluster.daemons[name].socket) for name in names)
+        await asyncio.gather(a.allocate("here"), b.allocate("first"), b.allocate("second"))
+        found = {allocation.key: allocation async for allocation in a.allocations(wait=60)}
+        assert await a.release(found["first"], wait=60) is not None
+        cluster.daemons["b"].kill()
+
+        listed = a.allocations(wait=0.1)
+        assert "here" == (await anext(listed)).key
+        for request in (anext(listed), a.release(found["second"], wait=0.1)):
+            with pytest.raises(weaveipam.IncompleteError, match="no answer from b") as caught:
+                await request
+            assert ["b"] == [member.name for member in caught.value.unanswered]
+        assert ["here"] == [each.key async for each in a.allocations(partial=True, wait=0.1)]
+        assert ["here"] == [each.key async for each in a.allocations(local=True)]
+        assert ["b"] == [member.name for member in (await a.lookup("second", wait=0.1)).unanswered]
+        assert (await a.allocate("another")).addresses
 
 
 async def test_a_timeout_is_not_repeated(connect: Connect, tmp_path: Path) -> None:

@@ -118,6 +118,8 @@ async def test_claims_and_lists(connect: Connect, daemon: Daemon) -> None:
     assert ["one"] == await keys(label="app=web", node="n1")
     assert ["two"] == await keys(within=ip_network("10.32.0.48/28"))
     assert [("vms", 4, 19)] == [(count.name, count.family, count.used) for count in await ipam.usage()]
+    some = ip_network("10.32.0.128/30")
+    assert (await ipam.allocate("near", within=some)).addresses[0].address in some
 
 
 async def test_pools_are_managed(connect: Connect, daemon: Daemon) -> None:

@@ -83,6 +83,7 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
     pool: str | Sequence[str] | None = None,
     network: str | None = None,
     family: int | Literal["dual"] | None = None,
+    within: str | IPNetwork | AddressRange | None = None,
     prefix_length: int | None = None,
     selector: str | None = None,
     fallback: bool = False,
@@ -104,6 +105,7 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
         pool: Only from this pool, or from the first of these that has a free address.
         network: The address space. Default: `default`.
         family: 4, 6, or `dual` for one address of each. Default: 4 if the pools have it, otherwise 6.
+        within: Only from this range of the pools. It also decides the family.
         prefix_length: An aligned block of this length, in place of one address.
         selector: Only from pools with these labels, such as `zone=a,!gpu`.
         fallback: Use other pools if the named ones are full.
@@ -123,7 +125,7 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
         ConflictError: the key has an allocation that does not fit the request.
     """
     source = {"pool" if isinstance(pool, str) else "pools": pool, "selector": selector, "fallback": fallback}
-    what = {"family": family, "prefix_length": prefix_length, "kind": kind, "index": index}
+    what = {"family": family, "within": within, "prefix_length": prefix_length, "kind": kind, "index": index}
     user = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
     return allocation({**user, **source, **what, "durable": durable, "labels": labels, "ttl": ttl}, wait)
 

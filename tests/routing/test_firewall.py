@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import shutil
+import socket
+import struct
+import time
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 import pytest
 
 from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments
+from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.firewall import Firewall, Needs, remove_rules
@@ -76,6 +82,36 @@ def test_a_move_without_its_rule_is_no_finding(host: str) -> None:
         assert "WEAVEIPAM-MOVED" not in of_host().save(4)
 
     within(host, change)
+
+
+@pytest.mark.parametrize("start", ["172.30.0.", "fd30::"])
+def test_two_nodes_do_not_pass_a_packet_for_ever(segments: Segments, host: str, start: str) -> None:
+    """Each takes the other for the previous node. The packet resets a connection that neither knows."""
+    nodes = {host: ip_address(f"{start}2"), segments.add("other", 0, 2): ip_address(f"{start}1")}
+    address = nodes[host]
+
+    def pass_on(node: str) -> None:
+        firewall = Firewall(
+            masquerade=False, forward_accept=False, log=PlainLog("json", Level.INFO, io.StringIO())
+        )
+        within(node, lambda: firewall.keep(Needs(services={}, moved={address: nodes[node]})))
+
+    def send() -> None:
+        family = socket.AF_INET6 if ":" in start else socket.AF_INET
+        with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_TCP) as sender:
+            sender.sendto(struct.pack("!HHIIBBHHH", 1234, 80, 0, 0, 5 << 4, 4, 0, 0, 0), (str(address), 0))
+
+    def has_ended() -> bool:
+        rules = of_host().save(address.version, ["-c", "-t", "mangle"])
+        return re.search(r"^\[1:\d+\] -A WEAVEIPAM-MOVED -m (ttl|hl) ", rules, re.MULTILINE) is not None
+
+    for node in nodes:
+        pass_on(node)
+    within(host, send)
+
+    deadline = time.monotonic() + PATIENCE_S
+    while not any(within(node, has_ended) for node in nodes):
+        assert time.monotonic() < deadline
 
 
 def test_rules_go_with_what_asked_for_them(host: str) -> None:

@@ -29,6 +29,7 @@ POD_DEVICES = "veth"
 """`weaveipam-veth` and `ptp` begin the names of a node's interfaces to its pods with this."""
 
 _ICMP: Mapping[int, str] = {4: "icmp", 6: "ipv6-icmp"}
+_LAST_HOP: Mapping[int, str] = {4: "-m ttl --ttl-lt 2", 6: "-m hl --hl-lt 2"}
 _REPLIES = "-m conntrack --ctdir REPLY -j RETURN"
 """Matches replies. They must pass, because a client can have any port, also one of ours."""
 _PORTS_MAX = 15
@@ -119,6 +120,8 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
 
     None if no address has this family. The kernel forgets a new connection whose packet is dropped, so each
     of its packets counts as new. One that ends a connection counts as invalid.
+
+    Two nodes that disagree can pass a packet to each other. `TEE` counts its hops, but never drops it.
     """
     addresses = sorted((address for address in moved if address.version == version), key=int)
     if not addresses:
@@ -128,6 +131,7 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
         "! -p tcp -j RETURN",
         "-p tcp --syn -j RETURN",
         "-p tcp --tcp-flags FIN,RST NONE -m conntrack --ctstate INVALID -j RETURN",
+        f"{_LAST_HOP[version]} -j RETURN",
     ]
     for address in addresses:  # no route can lead a packet away from an address of this host, so it is copied
         rules += [f"-d {address} -j TEE --gateway {moved[address]}", f"-d {address} -j DROP"]

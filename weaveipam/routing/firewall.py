@@ -90,7 +90,7 @@ class Firewall:
                     self._keep(chain)
                 except (OSError, IptablesError) as error:
                     if chain.name == MOVED:  # no outage, and some kernels lack the module
-                        why = f"{error}. The kernel needs the module xt_TEE"
+                        why = f"{error}. The kernel needs the modules xt_TEE and xt_hl"
                         unpassed = Report.warning("connections-not-passed", why=why)
                     else:
                         troubles.append(str(error))

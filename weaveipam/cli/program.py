@@ -32,6 +32,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
         "Serve a Kubernetes cluster: its nodes, pools, Services, machines and network instances.",
     ),
     "demo": ("demo", "Show a cluster of three daemons that is cut in two and heals."),
+    "docker": ("docker", "Give addresses to Docker's containers, beside the daemon on this host."),
     "events": ("events", "Show what happened to members, pools and addresses, as this daemon saw it."),
     "fill": ("fill", "Allocate addresses for the claims in resource files, and write them into the files."),
     "grpc": ("grpc", "Serve the gRPC API, beside the daemon on this host."),

@@ -1,0 +1,232 @@
+"""
+Hosts with a real dockerd, a daemon and the driver for Docker.
+
+Each host has its own network, mount and pid namespaces, its own /run and /var/lib, and its own containerd.
+No program here uses a socket of the machine's Docker.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import tarfile
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from simulations.testbeds.hosts.closable import Closable
+from simulations.testbeds.hosts.processes import READY_TIMEOUT_S, WEAVEIPAM, Daemon, Process
+from simulations.testbeds.kubernetes import controlgroups
+from simulations.testbeds.kubernetes.entering import (
+    CLONE_NEWNS,
+    CLONE_NEWPID,
+    in_network,
+    in_node,
+)
+from simulations.testbeds.kubernetes.processes import Records, spawn
+from simulations.testbeds.kubernetes.programs import find, program
+
+IMAGE = "busybox"
+PROGRAMS = {"dockerd": "docker.io", "busybox": "busybox-static", "containerd": "containerd", "runc": "runc"}
+"""What a host needs, with Debian's packages."""
+
+_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+"""The programs of the distribution come first, because a newer client may refuse its dockerd."""
+DOCKERD, CONTAINERD = "dockerd", "containerd"
+_INIT = "init"
+_CONTAINERD_CONFIG = """
+version = 2
+disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]
+"""
+_BOOT = """
+mount --make-rprivate /
+mount -t proc proc /proc
+mount --bind "$1/run" /run
+mount --bind "$1/lib" /var/lib
+mount --bind "$1/etc" /etc/docker
+echo 1000000 > /run/keys  # dockerd would raise a lower limit for the whole machine
+mount --bind /run/keys /proc/sys/kernel/keys/root_maxkeys
+touch /run/booted
+trap '' CHLD
+exec sleep infinity
+"""
+"""The first process of a host. When it ends, the kernel ends all others, and removes the mounts."""
+
+
+class DockerError(Exception):
+    """A command has failed, or a process did not start. The message has its output."""
+
+
+def why_no_docker() -> str | None:
+    """Which program is missing, as a sentence; None if all are there."""
+    missing = [package for name, package in PROGRAMS.items() if find(name) is None]
+    return f"needs apt-get install {' '.join(missing)}" if missing else None
+
+
+class DriverProcess(Closable):
+    """`weaveipam docker` beside a daemon. All its paths are below `run`, which stands for /run."""
+
+    def __init__(self, daemon: Daemon, run: Path) -> None:
+        self.socket = run / "docker" / "plugins" / "weaveipam.sock"
+        self.log = daemon.plan.directory / "driver.log"
+        self.command = [*WEAVEIPAM, "docker", f"--socket={daemon.socket}", f"--listen={self.socket}"]
+        self.command += [f"--docker-socket={run}/docker.sock", f"--docker-pidfile={run}/docker.pid"]
+        self._daemon = daemon
+        self._process: Process | None = None
+
+    def start(self, interval_s: int = 3600) -> None:
+        """Starts it with a new log, and waits until it listens. By default it collects nothing in a test."""
+        self.log.write_text("")
+        self._process = self._daemon.launch([*self.command, f"--interval={interval_s}"], self.log)
+        self.wait_for("docker-listening")
+
+    def events(self, name: str) -> list[dict[str, Any]]:
+        """The lines of the log with an event."""
+        lines = self.log.read_text().split("\n")[:-1]
+        return [json.loads(line) for line in lines if f'"event": "{name}"' in line]
+
+    def wait_for(self, event: str) -> None:
+        """Waits until the log has an event."""
+        process = self._process
+        assert process is not None
+        _wait(lambda: bool(self.events(event)) or process.poll() is not None, f"no {event}", self.log)
+        if process.poll() is not None:
+            raise DockerError(f"the driver has ended:\n{self.log.read_text()}")
+
+    def close(self) -> None:
+        """`kill -9`, if it runs."""
+        if self._process is not None:
+            self._process.kill()
+            self._process.wait()
+            self._process = None
+
+
+class DockerHost(Closable):
+    """The host of a daemon that runs in a network namespace. It has no power at first."""
+
+    def __init__(self, daemon: Daemon) -> None:
+        assert daemon.plan.place.namespace is not None
+        self.daemon = daemon
+        self.directory = daemon.plan.directory
+        self.driver = DriverProcess(daemon, self.directory / "run")
+        self._namespace = daemon.plan.place.namespace
+        self._url = f"unix://{self.directory}/run/docker.sock"
+        self._records = Records(self.directory / "processes")
+        self._log = self.directory / "dockerd.log"
+
+    def boot(self) -> None:
+        """Makes the namespaces, with an empty /run. It starts none of the programs."""
+        for name in ("run", "lib", "etc"):
+            (self.directory / name).mkdir(parents=True, exist_ok=True)
+        controlgroups.create(self._namespace)
+        command = [program("bash"), "-ec", _BOOT, "boot", str(self.directory)]
+        path = Path("/run/netns", self._namespace)
+        self._records.add(
+            _INIT, in_network(path, lambda: spawn(command, self._log), CLONE_NEWPID | CLONE_NEWNS)
+        )
+        _wait((self.directory / "run" / "booted").exists, "no boot", self._log)
+
+    def start_dockerd(self, *options: str) -> None:
+        """Starts containerd and dockerd unless they run, and waits until dockerd answers."""
+        config, runtime = self.directory / "containerd.toml", self.directory / "run" / "containerd.sock"
+        config.write_text(_CONTAINERD_CONFIG)
+        self._launch(CONTAINERD, [program(CONTAINERD), f"--config={config}", f"--address={runtime}"])
+        command = [program("dockerd"), f"--host={self._url}", f"--cgroup-parent=/{self._namespace}", *options]
+        command += ["--storage-driver=vfs", "--bridge=none", "--iptables=false", "--ip-forward=false"]
+        command += ["--exec-opt=native.cgroupdriver=cgroupfs", f"--containerd={runtime}"]
+        self._launch(DOCKERD, command)
+        _wait(lambda: self._run(["docker", "version"]).returncode == 0, "no answer of dockerd", self._log)
+
+    def import_image(self) -> None:
+        """Makes `IMAGE` from the machine's static busybox. Its containers sleep."""
+        archive = io.BytesIO()
+        with tarfile.open(fileobj=archive, mode="w", dereference=True) as tar:
+            tar.add(program("busybox"), "bin/busybox")
+            for name in ("ip", "ping", "sleep"):
+                link = tarfile.TarInfo(f"bin/{name}")
+                link.type, link.linkname = tarfile.SYMTYPE, "busybox"
+                tar.addfile(link)
+        file = self.directory / "image.tar"
+        file.write_bytes(archive.getvalue())
+        self.docker(f"""import -c 'CMD ["sleep", "86400"]' {file} {IMAGE}""")
+
+    def end(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
+        """Sends a signal to `DOCKERD` or `CONTAINERD`, and waits for its end."""
+        self._records.end([name], number, READY_TIMEOUT_S)
+
+    def docker(self, arguments: str) -> str:
+        """The output of `docker`, whose arguments are written as for a shell. Raises DockerError."""
+        return self.run(["docker", *shlex.split(arguments)])
+
+    def run(self, command: Sequence[str]) -> str:
+        """The output of a command on the host, in its directory. Raises DockerError."""
+        done = self._run(command)
+        if done.returncode != 0:
+            raise DockerError(f"{shlex.join(command)}: {done.stdout}{done.stderr}")
+        return done.stdout.strip()
+
+    def addresses(self, network: str) -> dict[str, list[str]]:
+        """The addresses of each running container in a network, by its name. IPv4 comes first."""
+        (document,) = json.loads(self.docker(f"network inspect {network}"))
+        return {
+            found["Name"]: [
+                text.split("/")[0] for text in (found["IPv4Address"], found["IPv6Address"]) if text
+            ]
+            for found in document["Containers"].values()
+        }
+
+    def close(self) -> None:
+        """Cuts the power: all processes end at once, /run is lost, and the disk stays."""
+        self.driver.close()
+        if self.daemon.pid is not None:
+            self.daemon.kill()
+        # The first process ends last: the kernel waits until all others have been reaped.
+        self._records.end([DOCKERD, CONTAINERD], signal.SIGKILL)
+        self._records.end([_INIT], signal.SIGKILL)
+        controlgroups.remove(self._namespace)
+        shutil.rmtree(self.directory / "run", ignore_errors=True)
+
+    def _launch(self, name: str, command: list[str]) -> None:
+        if self._records.pid(name) is None:
+            self._records.add(name, in_node(self._init(), lambda: spawn(command, self._log)))
+
+    def _init(self) -> int:
+        pid = self._records.pid(_INIT)
+        assert pid is not None, f"{self.daemon.name} has no power"
+        return pid
+
+    def _run(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        environ = {
+            "PATH": f"{_PATH}:{os.environ['PATH']}",
+            "HOME": str(self.directory),
+            "DOCKER_HOST": self._url,
+            "WEAVEIPAM_SOCKET": str(self.daemon.socket),
+        }
+        return in_node(
+            self._init(),
+            lambda: subprocess.run(
+                command,
+                check=False,
+                capture_output=True,
+                text=True,
+                env=environ,
+                cwd=self.directory,
+                timeout=2 * READY_TIMEOUT_S,
+            ),
+        )
+
+
+def _wait(holds: Callable[[], bool], what: str, log: Path) -> None:
+    deadline = time.monotonic() + READY_TIMEOUT_S
+    while not holds():
+        if time.monotonic() > deadline:
+            raise DockerError(
+                f"{what} after {READY_TIMEOUT_S:g} s; {log} ends with:\n{log.read_text()[-2000:]}"
+            )
+        time.sleep(0.1)

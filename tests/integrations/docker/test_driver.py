@@ -1,0 +1,192 @@
+"""The calls of dockerd, sent to a real driver beside a real daemon."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from simulations.testbeds.docker import DriverProcess
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.processes import Daemon, http_request
+from support.lone_daemon import lone_daemon
+from support.patience import PATIENCE_S
+from weaveipam.integrations.docker.driver import GATEWAY_TYPE, MAC_OPTION, OFFERS_MAX, TYPE_OPTION
+
+pytestmark = pytest.mark.slow
+
+MAC = "02:00:00:00:00:01"
+POOLS = ("lan=10.7.0.0/28,fd07::/64", "four=10.8.0.0/24", "six=fd08::/64", "two=10.9.0.0/24,10.9.1.0/24")
+
+
+class Calls:
+    """Sends calls as dockerd does."""
+
+    def __init__(self, daemon: Daemon, driver: DriverProcess) -> None:
+        self.daemon = daemon
+        self.driver = driver
+
+    def send(self, method: str, **fields: object) -> Any:
+        """The answer. Without fields, the body is empty."""
+        return http_request(self.driver.socket, "POST", f"/IpamDriver.{method}", fields or None, PATIENCE_S)
+
+    def pool(self, pool: str = "lan", **fields: object) -> Any:
+        """The answer to `RequestPool`."""
+        return self.send("RequestPool", AddressSpace="weaveipam", Options={"pool": pool}, **fields)
+
+    def address(self, pool: Any, address: str = "", options: dict[str, str] | None = None) -> str:
+        """The address or the error in the answer to `RequestAddress`."""
+        answer = self.send("RequestAddress", PoolID=pool["PoolID"], Address=address, Options=options)
+        return str(answer.get("Address") or answer["Error"])
+
+    def container(self, pool: Any, address: str = "") -> str:
+        """As `address`, for a container."""
+        return self.address(pool, address, {MAC_OPTION: MAC})
+
+    def fill(self, pool: Any) -> list[int]:
+        """The last numbers of all addresses that containers can get, sorted."""
+        given = []
+        while not (answer := self.container(pool)).startswith("weaveipam: exhausted"):
+            given.append(int(answer.split("/")[0].rpartition(".")[2]))
+        return sorted(given)
+
+    def release(self, pool: Any, address: str) -> None:
+        """Sends `ReleaseAddress`."""
+        assert self.send("ReleaseAddress", PoolID=pool["PoolID"], Address=address) == {}
+
+    def keys(self) -> dict[str, str]:
+        """The key of each allocated address."""
+        return {
+            found["addresses"][0]["address"]: found["key"]
+            for found in self.daemon.ask("GET", "/v1/allocations")
+        }
+
+
+@pytest.fixture
+def calls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Calls]:
+    """A daemon and a driver, without dockerd."""
+    directory = tmp_path_factory.mktemp("d")
+    with lone_daemon(directory, *POOLS) as daemon, DriverProcess(daemon, directory) as driver:
+        driver.start()
+        yield Calls(daemon, driver)
+
+
+def test_a_network_gets_the_subnet_and_gateway_of_its_pool(calls: Calls) -> None:
+    """Without options, both families come from the named pools. Their gateways need no allocation."""
+    for name, is_v6, gateway in (
+        ("lan", False, "10.7.0.1/28"),
+        ("lan", True, "fd07::1/64"),
+        ("four,six", True, "fd08::1/64"),
+    ):
+        pool = calls.pool(name, V6=is_v6)
+        assert pool == calls.pool(name, Pool=pool["Pool"])
+        assert gateway == calls.address(pool, "", {TYPE_OPTION: GATEWAY_TYPE})
+    assert calls.keys() == {}
+
+
+def test_containers_get_exactly_what_the_options_leave(calls: Calls) -> None:
+    """The range limits them, and the gateway and auxiliary addresses stay out after `network rm` too."""
+    pool = calls.pool(Pool="10.7.0.0/28", SubPool="10.7.0.8/29")
+    assert calls.address(pool, "10.7.0.9", {TYPE_OPTION: GATEWAY_TYPE}) == "10.7.0.9/28"
+    assert calls.address(pool, "10.7.0.10") == calls.address(pool, "10.7.0.10") == "10.7.0.10/28"
+    assert "is a gateway" in calls.container(pool, "10.7.0.1")
+    for address in ("10.7.0.9", "10.7.0.10"):
+        calls.release(pool, address)
+
+    assert calls.fill(pool) == [8, 11, 12, 13, 14]
+    assert calls.container(pool, "10.7.0.2") == "10.7.0.2/28"
+    assert f"in use by key docker/{MAC}/" in calls.container(pool, "10.7.0.2")
+    assert "--aux-address" in calls.address(pool, "10.7.0.2")
+    assert calls.fill(calls.pool(Pool="10.7.0.0/29")) == [3, 4, 5, 6]
+    assert calls.keys()["10.7.0.9"] == "gateway/docker/10.7.0.9"
+
+
+def test_a_release_frees_only_addresses_of_containers(calls: Calls) -> None:
+    """Keys of other clients stay, and an address in no pool does not hold up later calls."""
+    pool = calls.pool()
+    calls.daemon.ask("POST", "/v1/allocations", {"key": "docker/mine", "address": "10.7.0.3"})
+    calls.container(pool, "10.7.0.4")
+    for address in ("10.7.0.3", "10.7.0.4", "10.7.0.4", "192.0.2.1"):
+        calls.release(pool, address)
+
+    assert calls.container(pool, "10.7.0.5") == "10.7.0.5/28"
+    assert set(calls.keys()) == {"10.7.0.3", "10.7.0.5"}
+
+
+def test_a_release_waits_for_the_daemon(calls: Calls) -> None:
+    """It is done before the next request, and a new driver still understands the pool id."""
+    pool = calls.pool()
+    calls.container(pool, "10.7.0.4")
+    before = calls.keys()
+    calls.driver.close()
+    calls.daemon.kill()
+    calls.driver.start()
+    calls.release(pool, "10.7.0.4")
+    calls.daemon.start()
+    calls.daemon.wait_ready()
+
+    assert calls.container(pool, "10.7.0.4") == "10.7.0.4/28"
+    assert calls.keys().keys() == before.keys()
+    assert calls.keys() != before
+
+
+def test_refusals_say_what_to_do(calls: Calls) -> None:
+    """Each wrong call gets an error with advice, and allocates nothing."""
+    pool = calls.pool("four")
+    for answer, advice in (
+        (calls.send("RequestPool", Options=None), "Add --ipam-opt pool=NAME. The pools are: four, lan"),
+        (calls.send("RequestPool", Options={"pol": "lan"}), "The only one is --ipam-opt pool=NAME"),
+        (calls.pool("wan"), "there is no pool wan. The pools are"),
+        (calls.pool("two"), "10.9.0.0/24, 10.9.1.0/24. Choose one with --subnet"),
+        (calls.pool("four", V6=True), "--ipam-opt pool=four,OTHER"),
+        (calls.pool(Pool="10.6.0.0/24"), "Correct --subnet"),
+        (calls.pool(Pool="10.7.0.0/24", SubPool="10.7.0.128/25"), "Correct --ip-range"),
+        (calls.pool(Pool=7), "Pool cannot be 7"),
+        (calls.send("RequestAddress"), "Repeat the command"),
+        (calls.send("RequestAddress", PoolID="x"), "Create the network again"),
+        (calls.send("RequestAddress", PoolID=pool["PoolID"]), "no MAC address. Restart it"),
+    ):
+        assert advice in answer["Error"]
+    assert calls.keys() == {}
+
+
+def test_dockerd_cannot_ask_for_a_subnet_for_ever(calls: Calls) -> None:
+    """If it uses none of the answers, it gets an error. Networks that use their subnet have no limit."""
+    for _ in range(OFFERS_MAX + 1):
+        calls.address(calls.pool(), "", {TYPE_OPTION: GATEWAY_TYPE})
+    offers = [calls.pool() for _ in range(OFFERS_MAX + 1)]
+
+    assert "Add --subnet 10.7.0.0/28" in offers[-1]["Error"]
+    calls.send("ReleasePool", PoolID=offers[0]["PoolID"])
+    assert calls.pool() == offers[0]
+
+
+def test_the_socket_is_for_one_driver_and_its_user(calls: Calls) -> None:
+    """A second driver does not take the socket."""
+    second = forks.run(*calls.driver.command[3:])
+
+    assert (second.returncode, "another program listens there" in second.stderr) == (1, True)
+    assert calls.driver.socket.stat().st_mode & 0o777 == 0o600
+
+
+def test_nothing_connects_to_a_stopped_dockerd(calls: Calls) -> None:
+    """Neither a round nor a release does, because systemd would start it. Nothing is collected either."""
+    pool = calls.pool()
+    with socket.socket(socket.AF_UNIX) as activation:
+        activation.bind(os.fspath(calls.daemon.plan.directory / "docker.sock"))
+        activation.listen()
+        activation.setblocking(False)
+        calls.container(pool, "10.7.0.4")
+        calls.driver.close()
+        calls.driver.start(interval_s=1)
+        calls.driver.wait_for("docker-unchecked")
+        calls.container(pool, "10.7.0.5")
+        calls.release(pool, "10.7.0.5")
+        calls.container(pool, "10.7.0.6")
+
+        assert set(calls.keys()) == {"10.7.0.4", "10.7.0.6"}
+        with pytest.raises(BlockingIOError):
+            activation.accept()

@@ -1,0 +1,56 @@
+"""The command that serves Docker beside a daemon."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from weaveipam.cli.common import client, common, failing_on
+from weaveipam.cli.flags import Decorator, log_format_of, log_format_option
+from weaveipam.core.protocol.reports import Level
+from weaveipam.errors import ConfigError
+from weaveipam.system.log import PlainLog
+
+
+def _path_option(flag: str, default: str, text: str) -> Decorator:
+    kind = click.Path(path_type=Path)
+    return click.option(flag, metavar="PATH", type=kind, default=default, show_default=True, help=text)
+
+
+@common("weaveipam docker", remote=False)
+@click.command()
+@_path_option("--listen", "/run/docker/plugins/weaveipam.sock", "The socket to serve on.")
+@_path_option("--docker-socket", "/run/docker.sock", "The API of this host's dockerd.")
+@_path_option("--docker-pidfile", "/run/docker.pid", "The driver asks dockerd only while this file exists.")
+@click.option(
+    "--interval",
+    "interval_s",
+    default=30,
+    show_default=True,
+    metavar="S",
+    type=click.IntRange(1, 3600),
+    help="How often to compare allocations with containers. A shorter time can release an address too early.",
+)
+@log_format_option
+def docker(*, log_format: str | None, **options: Any) -> None:
+    """
+    Give addresses to Docker's containers, beside the daemon on this host.
+
+    Start it before dockerd. Then create networks with --ipam-driver weaveipam --ipam-opt pool=NAME. Logs go
+    to standard error.
+    """
+    # Imported here because they are slow, and help must be quick.
+    import asyncio  # noqa: PLC0415 - see above
+
+    from weaveipam.daemon.notify import Notifier  # noqa: PLC0415 - see above
+    from weaveipam.integrations.docker.main import DriverSettings, run  # noqa: PLC0415 - see above
+    from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - see above
+
+    settings = DriverSettings(daemon=client().endpoint.path, **options)
+    log, notifier = PlainLog(log_format_of(log_format), Level.INFO, sys.stderr), Notifier(os.environ)
+    with failing_on(ConfigError):
+        asyncio.run(until_stopped(run(settings, log, lambda: notifier.ready("accepts calls of dockerd"))))

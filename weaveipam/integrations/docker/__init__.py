@@ -1,0 +1,1 @@
+"""The process `weaveipam docker`: an IPAM driver for Docker."""

@@ -1,0 +1,137 @@
+"""Asks dockerd's API which networks and containers it has."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from ipaddress import ip_interface
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import aiohttp
+
+from weaveipam.client.results import IPAddress
+from weaveipam.integrations.docker.errors import EngineError
+
+TIMEOUT_S = 10.0
+START_S = 300.0
+"""dockerd accepts connections at once, and answers when it has started its containers."""
+_KEEP_S = 86_400.0
+_BUILT_IN = frozenset({"default", "null"})
+
+
+class Endpoint(NamedTuple):
+    """One address of a container's interface."""
+
+    address: IPAddress
+    mac: str
+
+
+class IpamConfig(NamedTuple):
+    """The options of one subnet, as `docker network create` got them."""
+
+    subnet: str
+    gateway: IPAddress | None
+    auxiliary: tuple[IPAddress, ...]
+
+
+class Network(NamedTuple):
+    """A network of Docker."""
+
+    name: str
+    ipam_driver: str
+    options: Mapping[str, str]
+    configs: tuple[IpamConfig, ...]
+    endpoints: tuple[Endpoint, ...]
+
+
+class Engine:
+    """
+    One connection to dockerd. Create it in the event loop.
+
+    Only `connect` opens it, because systemd starts a stopped dockerd when a program connects to its socket.
+    """
+
+    def __init__(self, socket: Path, pidfile: Path) -> None:
+        self._socket = socket
+        self._pidfile = pidfile
+        self._is_connected = False
+        self._may_connect = False
+        hooks = aiohttp.TraceConfig()
+        hooks.on_connection_create_start.append(self._before_connecting)
+        connector = aiohttp.UnixConnector(str(socket), limit=1, keepalive_timeout=_KEEP_S)
+        self._session = aiohttp.ClientSession(connector=connector, trace_configs=[hooks])
+
+    async def aclose(self) -> None:
+        """Closes the connection."""
+        await self._session.close()
+
+    def note_restart(self) -> None:
+        """Makes the next `connect` open a connection: dockerd may have closed the present one."""
+        self._is_connected = False
+
+    async def connect(self) -> None:
+        """Waits until dockerd answers, unless there is a connection. Raises EngineError."""
+        if self._is_connected:
+            return
+        if not self._pidfile.exists():
+            raise EngineError(f"there is no {self._pidfile}. If dockerd runs, set --docker-pidfile")
+        self._may_connect = True
+        try:
+            await self._get("/version", START_S)
+        finally:
+            self._may_connect = False
+        self._is_connected = True
+
+    async def networks(self) -> list[Network]:
+        """The networks of all IPAM plugins. Raises EngineError, at once if there is no connection."""
+        if not self._is_connected:
+            raise EngineError("there is no connection to dockerd")
+        try:
+            # Only the document of a single network has its containers.
+            found = [
+                await self._get(f"/networks/{listed['Id']}", may_be_gone=True)
+                for listed in await self._get("/networks")
+                if listed["IPAM"]["Driver"] not in _BUILT_IN
+            ]
+            return [_network(document) for document in found if document is not None]
+        except (KeyError, TypeError, ValueError) as error:  # containers must still get addresses
+            raise EngineError(f"cannot read dockerd's networks: {error!r}. Report this") from None
+
+    async def _before_connecting(self, *_arguments: object) -> None:
+        if not self._may_connect:
+            raise aiohttp.ClientError("dockerd has closed the connection")
+
+    async def _get(self, path: str, timeout_s: float = TIMEOUT_S, *, may_be_gone: bool = False) -> Any:
+        timeout = aiohttp.ClientTimeout(total=timeout_s)
+        try:
+            async with self._session.get(f"http://localhost{path}", timeout=timeout) as response:
+                document = await response.json()
+                if may_be_gone and response.status == HTTPStatus.NOT_FOUND:
+                    return None
+                response.raise_for_status()
+                return document
+        except (aiohttp.ClientError, TimeoutError, ValueError) as error:
+            self._is_connected = False
+            why = str(error) or f"no answer within {timeout_s:g} s"
+            raise EngineError(f"{self._socket}: {why}. If dockerd runs, check --docker-socket") from None
+
+
+def _network(document: Mapping[str, Any]) -> Network:
+    ipam = document["IPAM"]
+    configs = tuple(
+        IpamConfig(
+            config["Subnet"],
+            ip_interface(config["Gateway"]).ip if config.get("Gateway") else None,
+            tuple(ip_interface(text).ip for text in (config.get("AuxiliaryAddresses") or {}).values()),
+        )
+        for config in ipam.get("Config") or ()
+        if config.get("Subnet")
+    )
+    endpoints = tuple(
+        Endpoint(ip_interface(container[field]).ip, container.get("MacAddress", ""))
+        for container in (document.get("Containers") or {}).values()
+        for field in ("IPv4Address", "IPv6Address")
+        if container.get(field)
+    )
+    return Network(document["Name"], ipam["Driver"], ipam.get("Options") or {}, configs, endpoints)

@@ -1,0 +1,101 @@
+"""The process `weaveipam docker`: its socket, its parts, and its end."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+from collections.abc import Callable
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from aiohttp import web
+
+from weaveipam.client.async_client import AsyncClient
+from weaveipam.client.errors import DaemonError
+from weaveipam.core.protocol.reports import Report
+from weaveipam.errors import ConfigError
+from weaveipam.integrations.docker.driver import DAEMON_S, Driver, Method
+from weaveipam.integrations.docker.engine import Engine
+from weaveipam.integrations.docker.errors import CallError
+from weaveipam.integrations.docker.gateways import Gateways
+from weaveipam.integrations.docker.reconciler import Reconciler
+from weaveipam.integrations.docker.releases import Releases
+from weaveipam.system.files import remove_stale_socket
+from weaveipam.system.log import PlainLog
+
+GRACE_S = 10.0
+"""Seconds for calls under way when the process stops."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DriverSettings:
+    """The options of the process."""
+
+    daemon: str
+    """The socket of the daemon's HTTP API."""
+    listen: Path
+    """dockerd takes the driver's name from this path."""
+    docker_socket: Path
+    docker_pidfile: Path
+    interval_s: float
+
+
+async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], None]) -> None:
+    """
+    Serves until it is cancelled. Neither the daemon nor dockerd has to run yet.
+
+    Raises:
+        ConfigError: it cannot listen.
+    """
+    async with AsyncExitStack() as stack:
+        listener = stack.enter_context(_listen(settings.listen))
+        client = await stack.enter_async_context(AsyncClient(settings.daemon, retry_for=DAEMON_S))
+        engine = Engine(settings.docker_socket, settings.docker_pidfile)
+        await stack.enter_async_context(aclosing(engine))
+        releases, gateways = Releases(client, engine, log), Gateways(client, log)
+        reconciler = Reconciler(
+            client, engine, releases, gateways, log, name=settings.listen.stem, interval_s=settings.interval_s
+        )
+        application = web.Application()
+        for name, method in Driver(client, releases, gateways, reconciler.note_restart).methods().items():
+            application.router.add_post(f"/{name}", partial(_answer, method, log))
+        runner = web.AppRunner(application, access_log=None, shutdown_timeout=GRACE_S)
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        await web.SockSite(runner, listener).start()
+        log(Report.info("docker-listening", socket=str(settings.listen)))
+        on_ready()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(releases.run())
+            tasks.create_task(reconciler.run())
+
+
+def _listen(path: Path) -> socket.socket:
+    """A socket that only this user can connect to."""
+    listener = socket.socket(socket.AF_UNIX)
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        why = remove_stale_socket(path)
+        if not why:
+            listener.bind(str(path))
+            path.chmod(0o600)
+            listener.listen()
+            return listener
+    except OSError as error:
+        why = f"{error.strerror or error}. Run the command as root"
+    listener.close()
+    raise ConfigError(f"cannot listen at {path}: {why}, or set --listen")
+
+
+async def _answer(method: Method, log: PlainLog, request: web.Request) -> web.Response:
+    try:
+        call = json.loads(await request.read() or "{}")
+        if not isinstance(call, dict):
+            raise CallError("the call is no JSON object")  # noqa: TRY301 - answered as all refusals are
+        return web.json_response(await method(call))
+    except (CallError, DaemonError, ValueError) as error:
+        log(Report.warning("docker-refused", call=request.path[1:], detail=str(error)))
+        return web.json_response({"Error": f"weaveipam: {error}"})  # libnetwork reads it only with status 200

@@ -1,0 +1,131 @@
+"""Makes the daemon's allocations equal to the containers that dockerd has."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from weaveipam.client.async_client import AsyncClient
+from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.results import Allocation, Pool
+from weaveipam.core.protocol.reports import Report
+from weaveipam.integrations.docker.engine import Endpoint, Engine, Network
+from weaveipam.integrations.docker.errors import CallError, EngineError
+from weaveipam.integrations.docker.gateways import WAIT_S, Gateways
+from weaveipam.integrations.docker.keys import MAC_LABEL, endpoint_of, new_key
+from weaveipam.integrations.docker.releases import Releases
+from weaveipam.integrations.docker.subnets import choose, default_gateway
+from weaveipam.system.log import PlainLog
+
+
+class Reconciler:
+    """
+    Works in rounds, and changes nothing unless both dockerd and the daemon have answered.
+
+    Args:
+        name: The driver's name in `--ipam-driver`.
+        interval_s: The pause between two rounds. An allocation is released when it has had no container for
+            so long. Until then dockerd may still create the container, or send the release.
+    """
+
+    def __init__(
+        self,
+        client: AsyncClient,
+        engine: Engine,
+        releases: Releases,
+        gateways: Gateways,
+        log: PlainLog,
+        *,
+        name: str,
+        interval_s: float,
+    ) -> None:
+        self._client = client
+        self._engine = engine
+        self._releases = releases
+        self._gateways = gateways
+        self._log = log
+        self._name = name
+        self._interval_s = interval_s
+        self._is_due = asyncio.Event()
+        self._unused_since: dict[str, float] = {}
+        """By key: when a round first found no container for it."""
+
+    def note_restart(self) -> None:
+        """Begins a round with a new connection, because dockerd may have started again."""
+        self._engine.note_restart()
+        self._is_due.set()
+
+    async def run(self) -> None:
+        """Runs rounds until it is cancelled."""
+        while True:
+            self._is_due.clear()
+            try:
+                await self._round()
+            except (EngineError, DaemonError) as error:
+                self._log.update("round", Report.warning("docker-unchecked", detail=str(error)))
+            else:
+                self._log.update("round", Report.info("docker-checked"))
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._is_due.wait(), self._interval_s)
+
+    async def _round(self) -> None:
+        await self._engine.connect()
+        # In this order and without releases between, a container that is listed has its allocation listed.
+        async with self._releases.lock:
+            networks = await self._engine.networks()
+            now = time.monotonic()
+            allocated = [
+                (endpoint, allocation)
+                async for allocation in self._client.allocations(local=True)
+                if (endpoint := endpoint_of(allocation)) is not None
+            ]
+        # Those of other drivers count too, in case dockerd knows this one by a second name.
+        used = {endpoint for network in networks for endpoint in network.endpoints}
+        await self._collect([allocation for endpoint, allocation in allocated if endpoint not in used], now)
+        own = [network for network in networks if network.ipam_driver == self._name]
+        pools, known = await self._client.pools() if own else [], dict(allocated)
+        warnings = {}
+        for network in own:
+            if problems := await self._protect(network, pools, known):
+                detail = "; ".join(problems)
+                warnings[network.name] = Report.error(
+                    "docker-unprotected", network=network.name, detail=detail
+                )
+        self._log.update_all("network", warnings)
+
+    async def _collect(self, unused: Sequence[Allocation], now: float) -> None:
+        self._unused_since = {found.key: self._unused_since.get(found.key, now) for found in unused}
+        for allocation in unused:
+            is_due = now - self._unused_since[allocation.key] >= self._interval_s
+            if is_due and await self._client.release(allocation.key, network=allocation.network):
+                address = str(allocation.addresses[0].address)
+                self._log(Report.info("docker-collected", key=allocation.key, address=address))
+
+    async def _protect(
+        self, network: Network, pools: Sequence[Pool], known: Mapping[Endpoint, Allocation]
+    ) -> list[str]:
+        """Allocates the addresses that a network uses and the daemon lacks. Returns what has failed."""
+        problems = []
+        for config in network.configs:
+            try:
+                pool, subnet = choose(pools, network.options, 0, config.subnet)
+                for address in (config.gateway or default_gateway(pool, subnet), *config.auxiliary):
+                    await self._gateways.keep_out(pool, address)
+            except CallError as error:
+                problems.append(str(error))
+        for endpoint in network.endpoints:
+            try:
+                if endpoint not in known:
+                    await self._adopt(endpoint, choose(pools, network.options, 0, str(endpoint.address))[0])
+            except (CallError, RefusedError) as error:
+                problems.append(f"restart the container with the MAC address {endpoint.mac}: {error}")
+        return problems
+
+    async def _adopt(self, endpoint: Endpoint, pool: Pool) -> None:
+        key, labels = new_key(endpoint.mac), {MAC_LABEL: endpoint.mac}
+        await self._client.claim(
+            key, endpoint.address, pool=pool.name, network=pool.network, labels=labels, wait=WAIT_S
+        )
+        self._log(Report.warning("docker-adopted", key=key, address=str(endpoint.address)))

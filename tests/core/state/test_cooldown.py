@@ -99,3 +99,15 @@ def test_a_restart_deletes_outdated_records() -> None:
     released(held, BLUE, Range(12, 14))
 
     assert written(records, held) == ({Range(5, 8)}, {4, 40})
+
+
+def test_a_range_that_goes_on_cooling_in_another_slice_stays_on_disk(
+    both: tuple[Pools, CooldownRecords],
+) -> None:
+    """This happens when a change of pools reserves it. The slice that it has left may report last."""
+    held, records = both
+    held.spaces[RED].space.remove(Range(20, 24))
+    held.spaces[BLUE].space.release(Range(20, 24), 1.0)
+
+    assert records.note(held) is None
+    assert Cooling(V4, Range(20, 24)).record_key in records.keys()  # noqa: SIM118 - no dictionary

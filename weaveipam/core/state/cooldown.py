@@ -99,7 +99,8 @@ class CooldownRecords:
         for pool_slice in list(pools.cooling):
             space = pools.spaces[pool_slice].space
             for at, addresses in space.take_cooling_changes():
-                changed[pool_slice.ring, at] = addresses
+                # After a change of pools, the range may have left this slice and cool in another one.
+                changed[pool_slice.ring, at] = addresses or changed.get((pool_slice.ring, at))
             if not space.cooling_count:
                 del pools.cooling[pool_slice]
         if not changed:

@@ -204,7 +204,7 @@ class Queries:
         identities = {member.peer for member in self._gossip.members.all()}
         state = self._decisions.acceptor.state
         identities.update(state.roster, state.electors, () if proposal is None else proposal.quorum)
-        identities.update(self._local.rings.sizes())
+        identities.update(self._local.rings.owners)
         return identities
 
     def _admitted(self) -> set[Peer]:
@@ -214,7 +214,7 @@ class Queries:
         Electors have a list of them. Other members know those that they have met, admitted or not.
         """
         state = self._decisions.acceptor.state
-        identities = {*state.roster, *state.electors, *self._local.rings.sizes()}
+        identities = {*state.roster, *state.electors, *self._local.rings.owners}
         if self._me in state.electors:
             return identities
         members = self._gossip.members

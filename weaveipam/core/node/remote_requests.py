@@ -216,7 +216,7 @@ class RemoteRequests:
             runs = list(self._local.rings[ring].within(addresses))
             donors = {peer for peer in map(self._local.current_holder, runs) if not removed(peer)}
             return [me, *sorted({*donors, *(run.owner for run in runs)} - {me})]
-        known = {*self._members.identities(), *self._local.rings.sizes()}
+        known = {*self._members.identities(), *self._local.rings.owners}
         return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
 
     def _seek(self, inquiry: _Inquiry, now: float) -> list[Step]:

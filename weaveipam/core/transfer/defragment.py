@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Container
+from collections.abc import Callable, Container
 from heapq import nlargest
 from random import Random
 from typing import NamedTuple
@@ -37,13 +37,17 @@ GIFTS_MAX = 16
 """Islands that are given at a time. If this daemon is wrong about who is reachable, few are affected."""
 PATIENCE = 10
 """After so many pauses, islands are given even if clients never stop asking."""
+SLICES_PER_PAUSE = 500
+"""A search looks at all pool slices. With more than these, the pause grows with their number."""
 
 
 class DefragmentTimer:
     """Schedules the search for islands: after a pause without allocations, or after `PATIENCE` pauses."""
 
-    def __init__(self, settings: AllocationSettings, rng: Random) -> None:
+    def __init__(self, settings: AllocationSettings, rng: Random, slices: Callable[[], int] = int) -> None:
+        """`slices` returns the number of pool slices."""
         self._settings = settings
+        self._slices = slices
         self._rng = rng
         self.wake_at = math.inf
         """Seconds on the monotonic clock. Infinity: there is nothing to give."""
@@ -60,7 +64,7 @@ class DefragmentTimer:
     def postpone(self, now: float) -> None:
         """Delay a scheduled search. Call it after an allocation, as free addresses may be needed here."""
         if self.wake_at < math.inf:
-            self.wake_at = min(self._drawn(now), self._since + PATIENCE * self._settings.defragment_pause_s)
+            self.wake_at = min(self._drawn(now), self._since + PATIENCE * self._pause_s())
 
     def restart(self, now: float) -> None:
         """Schedule the next search after a pause."""
@@ -73,7 +77,10 @@ class DefragmentTimer:
 
     def _drawn(self, now: float) -> float:
         """A random time after one to two pauses, so that neighbours do not look at the same moment."""
-        return now + self._settings.defragment_pause_s * (1 + self._rng.random())
+        return now + self._pause_s() * (1 + self._rng.random())
+
+    def _pause_s(self) -> float:
+        return self._settings.defragment_pause_s * max(1.0, self._slices() / SLICES_PER_PAUSE)
 
 
 class Island(NamedTuple):

@@ -59,7 +59,7 @@ class Giver:
         self._neighbours = neighbours
         self._rng = rng
         self._local = local
-        self.defragment_timer = DefragmentTimer(local.settings, rng)
+        self.defragment_timer = DefragmentTimer(local.settings, rng, lambda: len(local.pools.spaces))
         self.grants = local.grants
         self.home_ranges = HomeRanges(local)
 

@@ -19,7 +19,13 @@ from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
 from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.defragment import ISLANDS_KEPT, PATIENCE, DefragmentTimer, islands
+from weaveipam.core.transfer.defragment import (
+    ISLANDS_KEPT,
+    PATIENCE,
+    SLICES_PER_PAUSE,
+    DefragmentTimer,
+    islands,
+)
 
 ME, YOU, SHE = Peer("me", 1), Peer("you", 1), Peer("she", 1)
 PEERS = (ME, YOU, SHE)
@@ -199,3 +205,11 @@ def tidied(ring: Ring, whole: Range) -> Ring:
         ring = merge(ring, coalesce(ring, peer, whole)).ring
     assert all(before.owner != after.owner for before, after in pairwise(ring))
     return ring
+
+
+def test_the_pause_grows_with_very_many_pools() -> None:
+    """So searches take the same share of the time, however many pools there are."""
+    timer = DefragmentTimer(SETTINGS, Random(1), lambda: 20 * SLICES_PER_PAUSE)
+    timer.start(0.0)
+
+    assert 200.0 <= timer.wake_at <= 400.0

@@ -89,8 +89,9 @@ wheel: $(VENV)/compiler $(VENV)/installed ## dist/weaveipam-*.whl, for Linux on 
 	WEAVEIPAM_RELEASE=1 $(BIN)/python -m build --wheel --no-isolation --outdir dist
 	ls -l dist
 
-generate: $(VENV)/installed ## the definition of WeavePool and the manual's tables, from the settings of pools
-	@exec $(BIN)/python tools/pool_settings.py
+generate: $(VENV)/installed ## the definition of WeavePool, the manual's tables, and openapi.json
+	@$(BIN)/python tools/pool_settings.py
+	exec $(BIN)/python -m tools.openapi
 
 lock: ## the files of requirements/ anew from pyproject.toml; ARGS=--upgrade takes newer releases
 	@$(find_python)

@@ -9,6 +9,7 @@ import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
+from support.openapi import DOCUMENT, closed
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
@@ -344,6 +345,29 @@ def test_every_answer_has_its_document(answer: Answer, document: object) -> None
     """Each class of answer becomes exactly the documented JSON."""
     assert document == answer_document(answer)
     assert document == json.loads(json.dumps(answer_document(answer)))
+
+
+def test_every_document_is_described() -> None:
+    """Each document has exactly the fields and types of an answer in `openapi.json`."""
+    validators = pytest.importorskip("jsonschema_rs")
+    answers = [
+        content["schema"]
+        for methods in DOCUMENT["paths"].values()
+        for operation in methods.values()
+        for content in operation["responses"]["200"]["content"].values()
+        if operation["operationId"] != "get_openapi"
+    ]
+    schema = {
+        "anyOf": [*answers, {"$ref": "#/components/schemas/Refusal"}],
+        "components": DOCUMENT["components"],
+    }
+    validator = validators.validator_for(closed(schema))
+    unknown = [
+        type(answer).__name__ for answer, _ in ANSWERS if not validator.is_valid(answer_document(answer))
+    ]
+
+    # No route answers with `Forming`, and the handler adds `version` to a `RoutingView`.
+    assert set(unknown) <= {"Forming", "RoutingView"}
 
 
 def test_a_time_limit_is_shown() -> None:

@@ -26,6 +26,7 @@ from support.grpc_calls import Caller, refusal, serving
 from support.patience import PATIENCE_S
 from weaveipam.client import asynchronous as requests
 from weaveipam.client.errors import RefusedError
+from weaveipam.daemon.http.schema import ALLOCATION
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.watch import Selection, Watchers
 
@@ -97,13 +98,10 @@ async def test_allocate_look_up_release(ipam: Caller, key: str) -> None:
 
 
 def test_the_request_has_every_field_of_http() -> None:
-    """The schema follows the manual of HTTP."""
-    table = (
-        (ROOT / "docs/reference/http.md").read_text().split("## Request for an allocation")[1].split("##")[0]
-    )
+    """The schema follows the description of HTTP."""
     fields = schemas.ipam().methods["Allocate"].request.DESCRIPTOR.fields_by_name
 
-    assert set(re.findall(r"^\| `(\w+)`", table, re.MULTILINE)) == set(fields)
+    assert set(ALLOCATION.form) == set(fields)
 
 
 @pytest.mark.parametrize(

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from ipaddress import ip_interface, ip_network
 from typing import NamedTuple, TypeAlias
 
 from aiohttp import web
 
 from weaveipam.client.documents import is_outage
-from weaveipam.core.protocol.abilities import Abilities, Link, abilities_of
-from weaveipam.daemon.http.replies import parameters, poll_seconds, versioned
+from weaveipam.core.protocol.abilities import Abilities, abilities_of
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import versioned
 from weaveipam.errors import RequestError
 
 
@@ -37,7 +38,7 @@ ANNOUNCEMENTS: web.AppKey[PollAnnouncements] = web.AppKey("announcements")
 
 def routes() -> list[web.RouteDef]:
     """The route `/v1/announcements`."""
-    return [web.get("/v1/announcements", _announcements), web.post("/v1/announcements", _report)]
+    return routes_of(get_announcements=_announcements, report_node=_report)
 
 
 def encoded_answer(
@@ -56,15 +57,12 @@ def encoded_answer(
     return EncodedAnswer(*versioned(text), outages)
 
 
-async def _announcements(request: web.Request) -> web.Response:
-    query = parameters(request, "after", "wait", "links")
-    wait_s = poll_seconds(query)
-    report = Abilities(_links(query["links"])) if "links" in query else None
-    return await _reply(request, report, query.get("after"), wait_s)
+async def _announcements(request: web.Request, query: Fields) -> web.Response:
+    wait_s, links = query["wait"], query["links"]
+    return await _reply(request, None if links is None else Abilities(links), query["after"], wait_s)
 
 
-async def _report(request: web.Request) -> web.Response:
-    parameters(request)
+async def _report(request: web.Request, _query: Fields) -> web.Response:
     try:
         report = abilities_of(json.loads(await request.read()))
     except (ValueError, RecursionError) as error:
@@ -85,18 +83,3 @@ async def without_kubernetes(_report: Abilities | None, after: str | None, wait_
     if after == answer.version:
         await asyncio.sleep(wait_s)
     return answer
-
-
-def _links(text: str) -> tuple[Link, ...]:
-    """The report of earlier releases, which has only the networks of each interface."""
-    if text == "none":
-        return ()
-    try:
-        return tuple(
-            Link("", tuple(ip_interface(str(ip_network(cidr))) for cidr in link.split(",")))
-            for link in text.split(";")
-        )
-    except ValueError as error:
-        raise RequestError(
-            f"links: expected `none`, or CIDRs with `,` and `;` between them: {error}"
-        ) from None

@@ -13,6 +13,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from importlib.resources import files
 from typing import Any, TypeAlias, TypeVar
 
 from aiohttp import web
@@ -37,10 +38,12 @@ from weaveipam.daemon.http.config import routes as config_routes
 from weaveipam.daemon.http.connections import LIMITS, Connection, ConnectionLimit, Limits, Tell, attended
 from weaveipam.daemon.http.documents import answer_document, problem
 from weaveipam.daemon.http.events import routes as event_routes
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
 from weaveipam.daemon.http.page import Login
 from weaveipam.daemon.http.page import routes as page_routes
 from weaveipam.daemon.http.pools import routes as pool_routes
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, parameters, problem_reply, reply, seconds
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, problem_reply, reply
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.metrics import CONTENT_TYPE
@@ -49,7 +52,6 @@ from weaveipam.daemon.reload import Reloader
 from weaveipam.errors import RequestError
 
 T = TypeVar("T")
-Handler: TypeAlias = Callable[[web.Request], Awaitable[web.Response]]
 
 Metrics: TypeAlias = Callable[[], Awaitable[bytes]]
 """Returns all metrics in Prometheus's text format."""
@@ -64,18 +66,19 @@ SHUTDOWN_S = 2.0
 TOKEN_HINT = "The token of this port is in the file http.token, in the data directory of the daemon."  # noqa: S105 - no token
 """The sign-in form shows this sentence."""
 
-_PUBLIC = ("/healthz", "/readyz", "/metrics")
-QUESTIONS: Mapping[str, Request] = {
-    "/v1/status": GetStatus(),
-    "/v1/members": GetMembers(),
-    "/v1/pools": GetPools(),
-    "/v1/networks": GetNetworks(),
-    "/v1/keyring": GetKeyring(),
-    "/v1/decisions": GetDecisionProgress(),
-    "/v1/conflicts": GetConflicts(),
-    "/v1/check": GetCheck(),
-    "/v1/leave": GetLeaveProgress(),
+_PUBLIC = tuple(operation.path for operation in OPERATIONS.values() if operation.is_public)
+_QUESTIONS: Mapping[str, Request] = {
+    "get_status": GetStatus(),
+    "list_members": GetMembers(),
+    "list_pools": GetPools(),
+    "list_networks": GetNetworks(),
+    "list_keys": GetKeyring(),
+    "get_decisions": GetDecisionProgress(),
+    "list_conflicts": GetConflicts(),
+    "check": GetCheck(),
+    "get_departure": GetLeaveProgress(),
 }
+QUESTIONS: Mapping[str, Request] = {OPERATIONS[name].path: question for name, question in _QUESTIONS.items()}
 """The node's request for each route without parameters."""
 
 
@@ -106,28 +109,30 @@ def application(
     api = web.Application(
         middlewares=[attended, problems, _authorization(token, public, login)], client_max_size=BODY_BYTES_MAX
     )
-    api.add_routes(
-        web.get(path, _answering(partial(_inquire, ask, query))) for path, query in QUESTIONS.items()
-    )
+    questions = {name: _answering(partial(_inquire, ask, question)) for name, question in _QUESTIONS.items()}
     api.add_routes(
         [
-            web.get("/v1/ring", handlers.ring),
-            web.get("/v1/allocations", handlers.allocations),
-            web.post("/v1/allocations", handlers.allocate),
-            web.delete("/v1/allocations", handlers.release),
-            web.delete("/v1/allocations/{key:.+}", handlers.release),
-            web.get("/v1/lookup/{subject:.+}", handlers.lookup),
-            web.post("/v1/networks", handlers.create_network),
-            web.delete("/v1/networks/{name}", handlers.delete_network),
-            web.post("/v1/peers/{name}/remove", handlers.remove_peer),
-            web.post("/v1/electors/replace", _taking(schema.electors_request, ask)),
-            web.post("/v1/conflicts/resolve", _taking(schema.resolve_request, ask)),
-            web.post("/v1/leave", _answering(partial(ask, Leave()))),
-            web.delete("/v1/leave", _answering(partial(ask, Stay()))),
-            web.post("/v1/join", _answering(partial(ask, Join()))),
-            web.get("/healthz", handlers.healthz),
-            web.get("/readyz", handlers.readyz),
-            web.get("/metrics", handlers.metrics),
+            *routes_of(
+                **questions,
+                list_runs=handlers.ring,
+                list_allocations=handlers.allocations,
+                allocate=handlers.allocate,
+                release_address=handlers.release,
+                release=handlers.release,
+                look_up=handlers.lookup,
+                create_network=handlers.create_network,
+                delete_network=handlers.delete_network,
+                remove_member=handlers.remove_peer,
+                replace_electors=_taking(schema.electors_request, ask),
+                resolve_conflict=_taking(schema.resolve_request, ask),
+                leave=_answering(partial(ask, Leave())),
+                cancel_leave=_answering(partial(ask, Stay())),
+                join=_answering(partial(ask, Join())),
+                get_health=handlers.healthz,
+                get_readiness=handlers.readyz,
+                get_metrics=handlers.metrics,
+                get_openapi=_openapi,
+            ),
             *pool_routes(ask),
             *cluster_routes(ask),
             *routing_routes(ask),
@@ -152,17 +157,22 @@ async def _inquire(ask: Ask, question: Request) -> Answer:
     return await ask(question)
 
 
+async def _openapi(_request: web.Request, _query: Fields) -> web.Response:
+    """Answers with the file that `make generate` has written. It is not kept in memory."""
+    content = await asyncio.to_thread(files("weaveipam.daemon.http").joinpath("openapi.json").read_bytes)
+    return web.Response(body=content, content_type="application/json")
+
+
 def _keyring_routes(editor: KeyringEditor) -> list[web.RouteDef]:
-    async def remove(request: web.Request) -> web.Response:
-        parameters(request)
+    async def remove(request: web.Request, _query: Fields) -> web.Response:
         return await reply(await editor.remove(request.match_info["id"]))
 
-    return [
-        web.post("/v1/keyring/keys", _taking(schema.key_line, editor.add)),
-        web.put("/v1/keyring/used", _taking(schema.key_id, editor.use)),
-        web.delete("/v1/keyring/keys/{id}", remove),
-        web.post("/v1/keyring/reload", _answering(editor.reload)),
-    ]
+    return routes_of(
+        add_key=_taking(schema.key_line, editor.add),
+        use_key=_taking(schema.key_id, editor.use),
+        remove_key=remove,
+        reload_keys=_answering(editor.reload),
+    )
 
 
 async def serve(
@@ -222,8 +232,7 @@ def _logger() -> logging.Logger:
 def _answering(ask: Callable[[], Awaitable[Answer]]) -> Handler:
     """Returns the handler of a route without parameters and body."""
 
-    async def handle(request: web.Request) -> web.Response:
-        parameters(request)
+    async def handle(_request: web.Request, _query: Fields) -> web.Response:
         return await reply(await ask())
 
     return handle
@@ -232,8 +241,7 @@ def _answering(ask: Callable[[], Awaitable[Answer]]) -> Handler:
 def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Answer]]) -> Handler:
     """Returns the handler of a route with a body. `read` converts its JSON to the argument of `ask`."""
 
-    async def handle(request: web.Request) -> web.Response:
-        parameters(request)
+    async def handle(request: web.Request, _query: Fields) -> web.Response:
         return await reply(await ask(read(parse_body(await request.read()))))
 
     return handle
@@ -246,11 +254,9 @@ class _Handlers:
     ask: Ask
     exposition: Metrics
 
-    async def ring(self, request: web.Request) -> web.Response:
+    async def ring(self, _request: web.Request, query: Fields) -> web.Response:
         """Answers with the owners of all ranges, for one network and family or for all."""
-        query = parameters(request, "network", "family")
-        family = schema.family_of(query.get("family"))
-        network = schema.name_of("network", query.get("network"))
+        family, network = query["family"], query["network"]
         pools = await self.ask(GetPools())
         if not isinstance(pools, PoolList):
             return await reply(pools)
@@ -272,51 +278,48 @@ class _Handlers:
             runs += answer_document(answer)
         return as_json(runs)
 
-    async def allocations(self, request: web.Request) -> web.Response:
-        pool = schema.name_of("pool", parameters(request, "pool").get("pool"))
-        return await reply(await self.ask(GetAllocations(pool)))
+    async def allocations(self, _request: web.Request, query: Fields) -> web.Response:
+        return await reply(await self.ask(GetAllocations(query["pool"])))
 
-    async def allocate(self, request: web.Request) -> web.Response:
-        wait_s = seconds(parameters(request, "wait").get("wait"))
+    async def allocate(self, request: web.Request, query: Fields) -> web.Response:
+        wait_s = query["wait"]
         wanted = schema.allocate_request(parse_body(await request.read()))
         return await reply(await self.ask(replace(wanted, wait_s=wait_s)))
 
-    async def release(self, request: web.Request) -> web.Response:
-        query = parameters(request, "address", "network")
+    async def release(self, request: web.Request, query: Fields) -> web.Response:
         released = schema.release_request(
             request.match_info.get("key"), query.get("address"), query.get("network")
         )
         return await reply(await self.ask(released))
 
-    async def lookup(self, request: web.Request) -> web.Response:
-        network = parameters(request, "network").get("network")
+    async def lookup(self, request: web.Request, query: Fields) -> web.Response:
+        network = query.get("network")
         return await reply(await self.ask(schema.lookup_request(request.match_info["subject"], network)))
 
-    async def remove_peer(self, request: web.Request) -> web.Response:
+    async def remove_peer(self, request: web.Request, _query: Fields) -> web.Response:
         """Starts a removal, or shows its progress."""
-        parameters(request)
         body = await request.read()
         document = parse_body(body) if body else {}
         return await reply(await self.ask(schema.remove_request(request.match_info["name"], document)))
 
-    async def create_network(self, request: web.Request) -> web.Response:
+    async def create_network(self, request: web.Request, query: Fields) -> web.Response:
         """Creates a network. It is no error if it exists."""
-        wait_s = seconds(parameters(request, "wait").get("wait"))
+        wait_s = query["wait"]
         name = schema.new_network(parse_body(await request.read()))
         return await reply(await self.ask(ChangeNetwork(name, exists=True, wait_s=wait_s)))
 
-    async def delete_network(self, request: web.Request) -> web.Response:
+    async def delete_network(self, request: web.Request, query: Fields) -> web.Response:
         """Deletes a network. It is no error if it does not exist."""
-        wait_s = seconds(parameters(request, "wait").get("wait"))
+        wait_s = query["wait"]
         name = request.match_info["name"]
         return await reply(await self.ask(ChangeNetwork(name, exists=False, wait_s=wait_s)))
 
-    async def healthz(self, _request: web.Request) -> web.Response:
+    async def healthz(self, _request: web.Request, _query: Fields) -> web.Response:
         """A daemon that answers is healthy, even if it is not ready."""
         await self.ask(GetStatus(only_pools=()))
         return as_json({"status": "ok"})
 
-    async def readyz(self, _request: web.Request) -> web.Response:
+    async def readyz(self, _request: web.Request, _query: Fields) -> web.Response:
         status = await self.ask(GetStatus(only_pools=()))
         if not isinstance(status, Status):
             return await reply(status)  # the daemon is stopping
@@ -324,7 +327,7 @@ class _Handlers:
             return as_json({"ready": True, "state": status.state})
         return await reply(Refusal(Reason.NOT_READY, f"{status.state}: {status.why_not_ready}"))
 
-    async def metrics(self, _request: web.Request) -> web.Response:
+    async def metrics(self, _request: web.Request, _query: Fields) -> web.Response:
         return web.Response(body=await self.exposition(), headers={"Content-Type": CONTENT_TYPE})
 
 

@@ -14,9 +14,10 @@ from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.changes import KEPT_MAX, Change, RecentChanges, RecentPools
 from weaveipam.daemon.http.documents import allocation_document, answer_document
-from weaveipam.daemon.http.replies import as_json, parameters, poll_seconds, reply
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import as_json, reply
 from weaveipam.daemon.http.routes import TURNED
-from weaveipam.daemon.http.schema import Fields
 
 PAGE = 1000
 """Changes in one answer."""
@@ -30,13 +31,12 @@ _OF_STATUS = ("state", "why_not_ready", "cluster_id", "members_alive", "members_
 
 def routes(ask: Ask) -> list[web.RouteDef]:
     """The routes `/v1/changes` and `/v1/changes/pools`."""
-    return [web.get("/v1/changes", _changes), web.get("/v1/changes/pools", partial(_pool_changes, ask))]
+    return routes_of(follow_allocations=_changes, follow_pools=partial(_pool_changes, ask))
 
 
-async def _pool_changes(ask: Ask, request: web.Request) -> web.Response:
+async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Response:
     """Answers with the pools that have changed after the client's position; with all if that is not known."""
-    query, recent = parameters(request, "after"), request.app[POOL_CHANGES]
-    after = Fields(query, query).line("after")
+    after, recent = query["after"], request.app[POOL_CHANGES]
     while True:
         last = recent.position()  # first, so that a change during the request is in the next answer
         page = recent.after(after or last, KEPT_MAX)
@@ -53,11 +53,9 @@ async def _pool_changes(ask: Ask, request: web.Request) -> web.Response:
     return as_json({**{field: document[field] for field in _OF_STATUS}, **more})
 
 
-async def _changes(request: web.Request) -> web.Response:
+async def _changes(request: web.Request, query: Fields) -> web.Response:
     """Answers at once if there are changes after the client's position; otherwise when one comes."""
-    query = parameters(request, "after", "wait")
-    wait_s, recent = poll_seconds(query), request.app[CHANGES]
-    after = Fields(query, query).line("after")
+    wait_s, after, recent = query["wait"], query["after"], request.app[CHANGES]
     if after:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_s):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, TypeVar
@@ -17,7 +17,6 @@ from aiohttp import web
 
 from ring.address import Family
 from ring.ring import Peer
-from weaveipam.client.documents import MEMBERS_WAIT_S
 from weaveipam.core.protocol.requests import Ask, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.network import Depth, Inspection
@@ -34,9 +33,10 @@ from weaveipam.core.protocol.requests.remote import (
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, parameters, reply, seconds, switch
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, reply
 from weaveipam.daemon.network_check import inspect_members, new_inspection
-from weaveipam.errors import RequestError
 
 T = TypeVar("T")
 
@@ -49,24 +49,23 @@ AT_ONCE = 16
 def routes(ask: Ask) -> list[web.RouteDef]:
     """The routes below `/v1/cluster`."""
     handlers = _Handlers(ask)
-    return [
-        web.get("/v1/cluster/lookup/{subject:.+}", handlers.lookup),
-        web.get("/v1/cluster/allocations", handlers.allocations),
-        web.get("/v1/cluster/pools", handlers.pools),
-        web.get("/v1/cluster/check", handlers.check),
-        web.post("/v1/cluster/probe", handlers.probe),
-        web.delete("/v1/cluster/allocations", handlers.release),
-        web.delete("/v1/cluster/allocations/{key:.+}", handlers.release),
-    ]
+    return routes_of(
+        look_up_in_cluster=handlers.lookup,
+        list_cluster_allocations=handlers.allocations,
+        list_cluster_pools=handlers.pools,
+        check_cluster=handlers.check,
+        probe_cluster=handlers.probe,
+        release_address_at_member=handlers.release,
+        release_at_member=handlers.release,
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class _Handlers:
     ask: Ask
 
-    async def lookup(self, request: web.Request) -> web.Response:
+    async def lookup(self, request: web.Request, asked: Fields) -> web.Response:
         """Finds an address, a key or a pod on any member."""
-        asked = parameters(request, "network", "wait")
         wanted = schema.lookup_request(request.match_info["subject"], asked.get("network"))
         here = await self.ask(wanted)
         if wanted.address is not None:
@@ -79,30 +78,27 @@ class _Handlers:
                 here = LookupResult(None, None, None)
         finding = answer_document(here)
         assert isinstance(finding, dict), finding
-        answers = await self._members(AskMembers(query, wait_s=_wait_s(asked)))
+        answers = await self._members(AskMembers(query, wait_s=asked["wait"]))
         found = [document for answer in answers.answers for document in _allocations(answer)]
         return as_json({**finding, "found": found, "unanswered": _unanswered(answers)})
 
-    async def release(self, request: web.Request) -> web.Response:
+    async def release(self, request: web.Request, asked: Fields) -> web.Response:
         """Releases the addresses of a key, or an address, at one member."""
-        asked = parameters(request, "address", "network", "node", "wait")
-        if "node" not in asked:
-            raise RequestError("node: name the member that has the addresses")
+        node = asked["node"]
         wanted = schema.release_request(
             request.match_info.get("key"), asked.get("address"), asked.get("network")
         )
-        answers = await self._members(AskMembers(wanted, (asked["node"],), _wait_s(asked)))
+        answers = await self._members(AskMembers(wanted, (node,), asked["wait"]))
         released = [document for answer in answers.answers for document in _allocations(answer)]
         return as_json({"released": released, "unanswered": _unanswered(answers)})
 
-    async def allocations(self, request: web.Request) -> web.StreamResponse:
+    async def allocations(self, request: web.Request, asked: Fields) -> web.StreamResponse:
         """Lists the allocations of all members. The list is sent while it is being read, page by page."""
-        asked = parameters(request, "pool", "network", "namespace", "label", "node", "range", "wait")
-        query = replace(schema.list_request(asked), limit=PAGE)
+        query = replace(schema.list_request(asked.values), limit=PAGE)
         if query.pool is not None:
             await self._answer(replace(query, limit=1), Allocations)  # refused if there is no such pool
-        peers, unanswered = await self._peers(asked.get("node"), everywhere="range" not in asked)
-        pages = self._pages(peers, query, _wait_s(asked))
+        peers, unanswered = await self._peers(asked["node"], everywhere="range" not in asked)
+        pages = self._pages(peers, query, asked["wait"])
         # Before the answer begins, because an unknown member is refused.
         answers: MemberAnswers | None = await anext(pages)
         response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
@@ -120,11 +116,10 @@ class _Handlers:
         await response.write_eof()
         return response
 
-    async def pools(self, request: web.Request) -> web.Response:
+    async def pools(self, _request: web.Request, asked: Fields) -> web.Response:
         """How full each pool is in the whole cluster, and on each member."""
-        asked = parameters(request, "wait")
         here = await self._answer(GetReport(all_pools=True), MemberReport)
-        answers = await self._members(AskMembers(GetReport(), wait_s=_wait_s(asked)))
+        answers = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
         for answer in answers.answers:
             if isinstance(answer.answer, MemberReport):
@@ -133,15 +128,14 @@ class _Handlers:
         pools = [_pool(count, owners.get((count.pool, count.family), [])) for count in here.counts]
         return as_json({"pools": pools, "unanswered": _unanswered(answers)})
 
-    async def check(self, request: web.Request) -> web.Response:
+    async def check(self, _request: web.Request, asked: Fields) -> web.Response:
         """The state and the problems of every member. Each inspects its network again, unless `cached`."""
-        asked = parameters(request, "wait", "cached")
-        inspection = Inspection() if switch(asked, "cached") else new_inspection(Depth.HOST)
-        return await self._inspected(inspection, _wait_s(asked))
+        inspection = Inspection() if asked["cached"] else new_inspection(Depth.HOST)
+        return await self._inspected(inspection, asked["wait"])
 
-    async def probe(self, request: web.Request) -> web.Response:
+    async def probe(self, _request: web.Request, asked: Fields) -> web.Response:
         """As `check`, after each member has sent packets to some others, which it chooses itself."""
-        return await self._inspected(new_inspection(Depth.PACKETS), _wait_s(parameters(request, "wait")))
+        return await self._inspected(new_inspection(Depth.PACKETS), asked["wait"])
 
     async def _inspected(self, inspection: Inspection, wait_s: float) -> web.Response:
         query = GetReport(check=True, inspection=inspection)
@@ -221,10 +215,6 @@ class _Handlers:
             raise NodeRefusalError(answer)
         assert isinstance(answer, kind), answer
         return answer
-
-
-def _wait_s(asked: Mapping[str, str]) -> float:
-    return seconds(asked["wait"]) if "wait" in asked else MEMBERS_WAIT_S
 
 
 def _allocations(answer: MemberAnswer) -> Iterator[dict[str, Any]]:

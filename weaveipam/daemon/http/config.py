@@ -15,7 +15,9 @@ from weaveipam.config.reload_plan import Difference, option_values
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.http.documents import problem
-from weaveipam.daemon.http.replies import as_json, parameters, problem_reply, reply, seconds, switch
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import as_json, problem_reply, reply
 from weaveipam.daemon.reload import Reloader
 from weaveipam.errors import ConfigError
 
@@ -23,25 +25,23 @@ from weaveipam.errors import ConfigError
 def routes(reloader: Reloader) -> list[web.RouteDef]:
     """The routes `/v1/config` and `/v1/reload`."""
     handlers = _Handlers(reloader)
-    return [web.get("/v1/config", handlers.show), web.post("/v1/reload", handlers.reload)]
+    return routes_of(get_configuration=handlers.show, reload=handlers.reload)
 
 
 @dataclass(frozen=True, slots=True)
 class _Handlers:
     reloader: Reloader
 
-    async def show(self, request: web.Request) -> web.Response:
+    async def show(self, _request: web.Request, _query: Fields) -> web.Response:
         """Answers with the value and source of each option, and the present pools."""
-        parameters(request)
         running, restart = self.reloader.running, self.reloader.restart
         pools = await self.reloader.pools_in_force()
         # In a thread, because there may be thousands of ranges.
         return as_json(await asyncio.to_thread(config_document, running, pools, restart))
 
-    async def reload(self, request: web.Request) -> web.Response:
+    async def reload(self, _request: web.Request, query: Fields) -> web.Response:
         """Answers with what has changed, or would change. If the configuration has errors, lists all."""
-        query = parameters(request, "wait", "dry_run")
-        wait_s, dry_run = seconds(query.get("wait")), switch(query, "dry_run")
+        wait_s, dry_run = query["wait"], query["dry_run"]
         try:
             done = await (self.reloader.preview() if dry_run else self.reloader.reload(wait_s))
         except ConfigError as error:

@@ -1,5 +1,5 @@
 """
-Converts answers to JSON documents. docs/reference/http.md describes them for users.
+Converts answers to JSON documents. `tools/openapi/answers.py` describes them for users.
 
 Addresses, ranges and endpoints are strings. Incarnations and cluster ids have 16 hexadecimal digits. Families
 are the numbers 4 and 6.  Counts of addresses are plain JSON numbers, which can exceed 2^53 for IPv6.

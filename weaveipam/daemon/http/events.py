@@ -11,8 +11,9 @@ from aiohttp import web
 
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.daemon.events import RecentEvent, RecentEvents
-from weaveipam.daemon.http.replies import as_json, parameters, poll_seconds, reply
-from weaveipam.errors import RequestError
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import as_json, reply
 
 EVENTS: web.AppKey[RecentEvents] = web.AppKey("events", RecentEvents)
 """Key in an application, which must have it before `/v1/events` is requested."""
@@ -20,16 +21,15 @@ EVENTS: web.AppKey[RecentEvents] = web.AppKey("events", RecentEvents)
 
 def routes() -> list[web.RouteDef]:
     """The route `/v1/events`."""
-    return [web.get("/v1/events", _events)]
+    return routes_of(list_events=_events)
 
 
-async def _events(request: web.Request) -> web.Response:
+async def _events(request: web.Request, query: Fields) -> web.Response:
     """Answers at once if there are events after the client's last one; otherwise when one comes."""
-    query = parameters(request, "after", "wait")
     recent = request.app[EVENTS]
-    after = _id(query.get("after", "0"))
+    after = query["after"]
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(poll_seconds(query)):
+        async with asyncio.timeout(query["wait"]):
             while "after" in query and not recent.after(after) and not recent.ended:
                 await recent.arrival()
     events = recent.after(after)
@@ -48,9 +48,3 @@ def event_document(event: RecentEvent) -> dict[str, Any]:
         "event": event.event,
         "text": event.text,
     }
-
-
-def _id(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and len(text) <= len(str(2**63))):
-        raise RequestError(f"after: expected the number in `last` of an earlier answer, not {text!r}")
-    return int(text)

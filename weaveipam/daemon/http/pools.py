@@ -22,7 +22,9 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool
-from weaveipam.daemon.http.replies import NodeRefusalError, parameters, reply, seconds, switch
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import NodeRefusalError, reply
 from weaveipam.daemon.http.schema import allocate_request
 from weaveipam.errors import RequestError
 
@@ -33,23 +35,23 @@ LOOKS_MAX = 3
 def routes(ask: Ask) -> list[web.RouteDef]:
     """The routes below `/v1/pools` that change pools."""
     handlers = _Handlers(ask)
-    return [
-        web.post("/v1/pools", handlers.create),
-        web.put("/v1/pools/{name}", handlers.replace),
-        web.patch("/v1/pools/{name}", handlers.patch),
-        web.delete("/v1/pools/{name}", handlers.delete),
-        web.post("/v1/pools/{name}/disable", handlers.disable),
-        web.post("/v1/pools/{name}/enable", handlers.enable),
-    ]
+    return routes_of(
+        create_pool=handlers.create,
+        replace_pool=handlers.replace,
+        change_pool=handlers.patch,
+        delete_pool=handlers.delete,
+        disable_pool=handlers.disable,
+        enable_pool=handlers.enable,
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class _Handlers:
     ask: Ask
 
-    async def create(self, request: web.Request) -> web.Response:
+    async def create(self, request: web.Request, query: Fields) -> web.Response:
         """Creates a pool. It is no error to repeat the request."""
-        wait_s, _ = _waiting(request)
+        wait_s, _ = query["wait"], query["drain"]  # a wrong `drain` is refused too
         settings = without_unset(parse_body(await request.read()))
         length = length_alone(settings)
         create = self._create if length is None else functools.partial(self._carve, length)
@@ -83,24 +85,30 @@ class _Handlers:
                 break  # otherwise a part of the block was taken meanwhile
         return answer
 
-    async def replace(self, request: web.Request) -> web.Response:
+    async def replace(self, request: web.Request, query: Fields) -> web.Response:
         """Replaces all settings of a pool."""
-        return await self._change(request, functools.partial(replaced, settings=await _settings(request)))
+        return await self._change(
+            request, query, functools.partial(replaced, settings=await _settings(request))
+        )
 
-    async def patch(self, request: web.Request) -> web.Response:
+    async def patch(self, request: web.Request, query: Fields) -> web.Response:
         """Changes some settings of a pool."""
-        return await self._change(request, functools.partial(patched, settings=await _settings(request)))
+        return await self._change(
+            request, query, functools.partial(patched, settings=await _settings(request))
+        )
 
-    async def disable(self, request: web.Request) -> web.Response:
+    async def disable(self, request: web.Request, query: Fields) -> web.Response:
         """Stops allocating addresses of a pool."""
-        return await self._change(request, functools.partial(replace, disabled=True))
+        return await self._change(request, query, functools.partial(replace, disabled=True))
 
-    async def enable(self, request: web.Request) -> web.Response:
+    async def enable(self, request: web.Request, query: Fields) -> web.Response:
         """Starts to allocate addresses of a pool again."""
-        return await self._change(request, functools.partial(replace, disabled=False))
+        return await self._change(request, query, functools.partial(replace, disabled=False))
 
-    async def _change(self, request: web.Request, change: Callable[[Pool], Pool]) -> web.Response:
-        wait_s, drain = _waiting(request)
+    async def _change(
+        self, request: web.Request, query: Fields, change: Callable[[Pool], Pool]
+    ) -> web.Response:
+        wait_s, drain = query["wait"], query["drain"]
         name = request.match_info["name"]
         current = await self._current(name)
         if current is None:
@@ -109,9 +117,9 @@ class _Handlers:
             wanted = await asyncio.to_thread(change, current)
         return await reply(await self.ask(ChangePool(name, current, wanted, drain, wait_s)))
 
-    async def delete(self, request: web.Request) -> web.Response:
+    async def delete(self, request: web.Request, query: Fields) -> web.Response:
         """Deletes a pool. It is no error if it does not exist."""
-        wait_s, drain = _waiting(request)
+        wait_s, drain = query["wait"], query["drain"]
         name = request.match_info["name"]
         current = await self._current(name)
         return await reply(await self.ask(ChangePool(name, current, None, drain, wait_s)))
@@ -160,12 +168,6 @@ def _refusing() -> Iterator[None]:
         yield
     except ValueError as error:
         raise RequestError("; ".join(str(error).splitlines())) from None
-
-
-def _waiting(request: web.Request) -> tuple[float, bool]:
-    """How long to wait, and whether to wait until removed addresses are free."""
-    query = parameters(request, "wait", "drain")
-    return seconds(query.get("wait")), switch(query, "drain")
 
 
 SOURCE_KEYS = ("parent", "selector")

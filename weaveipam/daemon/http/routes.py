@@ -16,9 +16,10 @@ from aiohttp import web
 
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
-from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.documents import answer_document
-from weaveipam.daemon.http.replies import parameters, poll_seconds, reply, versioned
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import reply, versioned
 
 LOOK_S = 0.1
 """Least seconds between two requests to the node."""
@@ -34,7 +35,7 @@ TURNED: web.AppKey[Turned] = web.AppKey("turned")
 
 def routes(ask: Ask) -> list[web.RouteDef]:
     """The route `/v1/routes`."""
-    return [web.get("/v1/routes", _Handlers(ask).routes)]
+    return routes_of(get_routes=_Handlers(ask).routes)
 
 
 class _Written(NamedTuple):
@@ -50,12 +51,9 @@ class _Handlers:
         self._ask = ask
         self._written: dict[GetRouting, _Written] = {}
 
-    async def routes(self, request: web.Request) -> web.Response:
+    async def routes(self, request: web.Request, query: Fields) -> web.Response:
         """Answers when the version differs from the client's, or the time is over."""
-        query = parameters(request, "after", "wait", "pools")
-        wait_s = poll_seconds(query)
-        names = query["pools"].split(",") if "pools" in query else []
-        wanted = GetRouting(tuple(sorted({schema.name_of("pools", name) or "" for name in names})))
+        wait_s, wanted = query["wait"], GetRouting(query["pools"])
         turned = request.app.get(TURNED, _at_any_time)
         loop = asyncio.get_running_loop()
         until = loop.time() + wait_s
@@ -68,7 +66,7 @@ class _Handlers:
             is_news = written is None or written.answer is not answer
             if written is None or is_news:
                 written = await self._write(wanted, answer)
-            if written.version != query.get("after") or loop.time() >= until:
+            if written.version != query["after"] or loop.time() >= until:
                 return web.Response(body=written.body, content_type="application/json")
             if is_news:
                 continue  # it may have changed while the text was written

@@ -1,19 +1,17 @@
 """
-Converts bodies, paths and parameters of HTTP requests to requests for the node.
+The bodies of HTTP requests, and their conversion to requests for the node.
 
-`documents` converts the answers. docs/reference/http.md describes both for users.
+`operations` says which route takes which body. `documents` converts the answers.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, NoReturn, TypeVar
+from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address, parse_range
-from weaveipam.config.pool_settings import name_problem
-from weaveipam.config.tables import Table
+from weaveipam.config.pool_settings import NAME, name_problem
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     GetAllocations,
@@ -29,16 +27,27 @@ from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
     KEY_BYTES_MAX,
     LABEL_BYTES_MAX,
-    LABELS_MAX,
     NAME_CHARACTERS_MAX,
     TTL_MAX_S,
 )
+from weaveipam.daemon.http.fields import (
+    Body,
+    Field,
+    Fields,
+    Form,
+    labels,
+    line,
+    line_schema,
+    names,
+    nested,
+    number,
+    parsed,
+    parsed_list,
+    short_line,
+    switch,
+)
 from weaveipam.errors import RequestError
 
-T = TypeVar("T")
-
-ADDRESSES_CHARACTERS_MAX = 91
-"""Most characters of a range: two IPv6 addresses, with their last 32 bits written as IPv4."""
 KEY_LINE_CHARACTERS_MAX = 256
 """Most characters of a packet key with a comment."""
 OWNER_CHARACTERS_MAX = 253
@@ -46,14 +55,7 @@ OWNER_CHARACTERS_MAX = 253
 POOLS_MAX = 64
 """Most pools in one request."""
 SELECTOR_CHARACTERS_MAX = 4096
-_UNFIT = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
-"""Control characters and lone surrogates."""
-_ALLOCATE = (
-    *("network", "pool", "pools", "selector", "fallback", "kind", "family", "address", "addresses"),
-    *("index", "prefix_length", "name", "sticky", "cluster_key", "subject", "durable", "labels", "ttl"),
-    "within",
-)
-_EXCLUDED: Mapping[str, tuple[str, ...]] = {
+EXCLUDED: Mapping[str, tuple[str, ...]] = {
     "index": ("address", "prefix_length"),
     "addresses": ("address", "family", "prefix_length", "index"),
     "within": ("address", "addresses", "family", "index"),
@@ -63,58 +65,154 @@ _EXCLUDED: Mapping[str, tuple[str, ...]] = {
 """Fields that an allocation cannot have beside another one."""
 
 
-class Fields(Table):
-    """
-    The fields of an object in a request. Null counts as absent.
-
-    The methods raise an RequestError for a wrong value.
-    """
-
-    noun = "object"
-    takes_single = False
-
-    def __init__(
-        self, values: Mapping[str, Any], keys: Collection[str], _problems: object = None, place: str = ""
-    ) -> None:
-        super().__init__(values, keys, [], place)
-        if self.problems:
-            raise RequestError("; ".join(self.problems))
-
-    def wrong(self, key: str, sentence: str) -> NoReturn:
-        """Refuses the value of a field."""
-        raise RequestError(f"{self.place}{key}: {sentence}")
-
-    def line(self, key: str, characters_max: int = NAME_CHARACTERS_MAX) -> str:
-        """A string without control characters. Only an absent one is empty."""
-        return "" if self.get(key) is None else self.fitting(key, self.text(key), characters_max)
-
-    def lines(self, key: str, characters_max: int = NAME_CHARACTERS_MAX) -> tuple[str, ...]:
-        """A list of such strings, none of them empty."""
-        return tuple(self.fitting(key, text, characters_max) for text in self.texts(key))
-
-    def fitting(self, key: str, text: str, characters_max: int) -> str:
-        """Returns a text of a field if its length and characters are allowed."""
-        if not 0 < len(text) <= characters_max:
-            self.wrong(key, f"expected 1 to {characters_max} characters, not {len(text)}")
-        if _UNFIT.search(text):
-            self.wrong(key, "control characters and lone surrogates are not allowed")
-        return text
-
-    def parse(self, key: str, text: str, parse: Callable[[str], T]) -> T:
-        """Converts a text of a field to an address or a range."""
-        fitting = self.fitting(key, text, ADDRESSES_CHARACTERS_MAX)
-        try:
-            return parse(fitting)
-        except ValueError as error:
-            self.wrong(key, str(error))
+def _family(fields: Fields, key: str) -> Family | str:
+    family = fields.get(key)
+    if family == "dual":
+        return "dual"
+    if type(family) is not int or family not in set(Family):
+        fields.expected(key, '4, 6, "dual" or null')
+    return Family(family)
 
 
-def _fields(document: Mapping[str, Any], required: Collection[str], optional: Collection[str] = ()) -> Fields:
-    fields = Fields(document, (*required, *optional))
-    for key in required:
-        if fields.get(key) is None:
-            fields.wrong(key, "missing")
-    return fields
+def _label(fields: Fields, key: str) -> tuple[str, str]:
+    name, equals, value = fields.fitting(key, fields.text(key), 2 * LABEL_BYTES_MAX).partition("=")
+    if not name or not equals:
+        fields.wrong(key, f"write it as NAME=VALUE, not {fields.get(key)!r}")
+    return name, value
+
+
+def _secret(fields: Fields, key: str) -> str:
+    """A packet key. Messages never contain it."""
+    secret = fields.get(key)
+    if not isinstance(secret, str) or not 0 < len(secret) <= KEY_LINE_CHARACTERS_MAX:
+        fields.wrong(key, f"expected a string of 1 to {KEY_LINE_CHARACTERS_MAX} characters")
+    return secret
+
+
+def _new_name(fields: Fields, key: str) -> str:
+    if problem := name_problem(fields.get(key)):
+        fields.wrong(key, problem)
+    return fields.text(key)
+
+
+KEY = short_line("The name of the allocation.", KEY_BYTES_MAX).like("vm-1")
+NETWORK = line(f"The network. Default: `{DEFAULT_NETWORK}`.", absent=DEFAULT_NETWORK).like(DEFAULT_NETWORK)
+ADDRESS = parsed("An address of the allocation. All its addresses are released.", parse_address)
+DAEMON = line("The name of a daemon.", OWNER_CHARACTERS_MAX)
+FILTERS: Form = {
+    "pool": line("Only allocations with an address of this pool.", absent=None),
+    "network": line("Only allocations in this network.", absent=None),
+    "namespace": line("Only allocations with this value of the label `namespace`.", LABEL_BYTES_MAX),
+    "label": Field(
+        "Only allocations with this label: `NAME=VALUE`.", line_schema(2 * LABEL_BYTES_MAX), _label
+    ),
+    "range": parsed(
+        "Only allocations in this range. Only the members are asked that have addresses there, and `network`"
+        f" is `{DEFAULT_NETWORK}` if you leave it out.",
+        parse_range,
+    ),
+}
+"""The parameters that choose the allocations of a list."""
+
+_SUBJECT = Body(
+    "Subject",
+    {
+        "namespace": line("The namespace of the pod.", LABEL_BYTES_MAX),
+        "name": line("The name of the pod.", LABEL_BYTES_MAX),
+        "labels": labels("All labels of the pod. Default: they are not known.", absent=None),
+        "namespace_labels": labels("All labels of its namespace. Default: they are not known.", absent=None),
+    },
+)
+ALLOCATION = Body(
+    "AllocationRequest",
+    {
+        "key": KEY.required(),
+        "network": NETWORK,
+        "pool": line("Only from this pool. Default: the pools that serve the request."),
+        "pools": names("Only from these pools, in this order.", most=POOLS_MAX),
+        "selector": line(
+            "Only from pools with these labels, such as `zone=a,!gpu`.", SELECTOR_CHARACTERS_MAX
+        ),
+        "fallback": switch("Whether other pools are used if the named ones are full. Default: false."),
+        "kind": line("What the address is for, in nested pools."),
+        "family": Field(
+            "`dual` is one address of each family, or none; leave out `address` and `prefix_length` then."
+            " Default: 4 if the pools have IPv4, otherwise 6.",
+            {
+                "anyOf": [
+                    {"type": "integer", "enum": [*map(int, Family)]},
+                    {"type": "string", "enum": ["dual"]},
+                ]
+            },
+            _family,
+        ),
+        "address": parsed("Exactly this address.", parse_address),
+        "addresses": parsed_list("Exactly these addresses, all or none.", parse_address, ADDRESSES_MAX),
+        "index": number(
+            "The address of this number in the first pool, from 0. Addresses that are never allocated count.",
+            0,
+        ),
+        "prefix_length": number(
+            "An aligned block of this length. With `address`: the block that starts there.", 0, Family.V6.bits
+        ),
+        "name": line("The name for which an address is pre-allocated or kept.", KEY_BYTES_MAX),
+        "sticky": switch(
+            "Whether the addresses wait for `name` after a release, or for the key if there is no name."
+            " Default: false."
+        ),
+        "cluster_key": switch("Whether the key is the same one at every daemon. Default: false."),
+        "subject": nested("The pod that gets the address, for the selectors of pools.", _SUBJECT),
+        "durable": switch("Whether the allocation survives a power cut. Default: false."),
+        "labels": labels("They are stored and shown."),
+        "ttl": number("Seconds after which the key loses all its addresses. Default: never.", 1, TTL_MAX_S),
+        "within": parsed("Only from this range of the pools. It also decides the family.", parse_range),
+    },
+)
+RESOLUTION = Body(
+    "ResolutionRequest",
+    {
+        "range": parsed("The addresses.", parse_range).like("10.32.0.5-10.32.0.9").required(),
+        "owner": DAEMON.about("The daemon that you expect to own them.").required(),
+        "network": NETWORK,
+    },
+)
+REMOVAL = Body(
+    "RemovalRequest",
+    {
+        "also": names("Other daemons that are removed in the same decision.", OWNER_CHARACTERS_MAX),
+        "force": switch("Whether to go on although some of them were heard from recently. Default: false."),
+        "survivors": names(
+            "All remaining daemons. Needed if half of the electors or more are removed.", OWNER_CHARACTERS_MAX
+        ),
+    },
+    is_optional=True,
+)
+ELECTORS = Body(
+    "ElectorsRequest",
+    {"names": names("The daemons that stop being electors.", OWNER_CHARACTERS_MAX).required()},
+)
+NEW_NETWORK = Body(
+    "NewNetwork",
+    {
+        "name": Field(
+            "The name of the network.",
+            {"type": "string", "maxLength": NAME_CHARACTERS_MAX, "pattern": f"^{NAME.pattern}$"},
+            _new_name,
+        ).required()
+    },
+)
+NEW_KEY = Body(
+    "NewKey",
+    {
+        "key": Field(
+            "The key, as a line of the key file.",
+            {"type": "string", "minLength": 1, "maxLength": KEY_LINE_CHARACTERS_MAX},
+            _secret,
+        ).required()
+    },
+)
+KEY_CHOICE = Body("KeyChoice", {"id": line("The id of a key that the daemon accepts.").required()})
+_PLACE: Form = {"key": KEY, "address": ADDRESS, "network": NETWORK}
 
 
 def allocate_request(document: Mapping[str, Any]) -> Allocate:
@@ -124,18 +222,18 @@ def allocate_request(document: Mapping[str, Any]) -> Allocate:
     Raises:
         RequestError: a field is unknown, missing, of a wrong type, or contradicts another.
     """
-    fields = _fields(document, ("key",), _ALLOCATE)
+    fields = ALLOCATION.fields(document)
     return Allocate(
-        key=_key(fields),
-        network=_network(fields),
+        key=fields["key"],
+        network=fields["network"],
         wants=_wants(fields),
-        durable=bool(fields.switch("durable")),
-        labels=_labels(fields, "labels"),
-        name=fields.line("name", KEY_BYTES_MAX),
-        sticky=bool(fields.switch("sticky")),
-        cluster_wide=bool(fields.switch("cluster_key")),
-        subject=_subject(fields.table("subject", ("namespace", "name", "labels", "namespace_labels"))),
-        ttl_s=fields.number("ttl", 1, TTL_MAX_S),
+        durable=fields["durable"],
+        labels=fields["labels"],
+        name=fields["name"],
+        sticky=fields["sticky"],
+        cluster_wide=fields["cluster_key"],
+        subject=_subject(fields["subject"]),
+        ttl_s=fields["ttl"],
     )
 
 
@@ -148,11 +246,10 @@ def release_request(key: str | None, address: str | None, network: str | None) -
     """
     if (key is None) == (address is None):
         raise RequestError("key, address: name one of the two, and not both")
-    values = {"key": key, "address": address, "network": network}
-    fields = Fields(values, values)
+    fields = Fields({"key": key, "address": address, "network": network}, _PLACE)
     if address is None:
-        return Release(key=_key(fields), network=_network(fields))
-    return Release(address=fields.parse("address", address, parse_address), network=_network(fields))
+        return Release(key=fields["key"], network=fields["network"])
+    return Release(address=fields["address"], network=fields["network"])
 
 
 def lookup_request(subject: str, network: str | None) -> Lookup:
@@ -162,32 +259,24 @@ def lookup_request(subject: str, network: str | None) -> Lookup:
     Raises:
         RequestError: the key is empty or too long.
     """
-    values = {"key": subject, "network": network}
-    fields = Fields(values, values)
+    fields = Fields({"key": subject, "network": network}, _PLACE)
     try:
-        return Lookup(address=parse_address(subject), network=_network(fields))
+        return Lookup(address=parse_address(subject), network=fields["network"])
     except ValueError:
-        return Lookup(key=_key(fields), network=_network(fields))
+        return Lookup(key=fields["key"], network=fields["network"])
 
 
-def list_request(asked: Mapping[str, str]) -> GetAllocations:
+def list_request(query: Mapping[str, str]) -> GetAllocations:
     """
-    The request for allocations with `pool`, `network`, `namespace`, `label` and `range` of a URL.
+    The request for allocations with the `FILTERS` among the parameters of a URL.
 
     Raises:
         RequestError: a parameter has no valid text, or `range` is no range.
     """
-    fields = Fields(asked, asked)
-    within = fields.parse("range", asked["range"], parse_range) if "range" in asked else None
-    labels = (("namespace", fields.line("namespace", LABEL_BYTES_MAX)),) if "namespace" in asked else ()
-    if "label" in asked:
-        name, equals, value = fields.line("label", 2 * LABEL_BYTES_MAX).partition("=")
-        if not name or not equals:
-            raise RequestError(f"label: write it as NAME=VALUE, not {asked['label']!r}")
-        labels = (*labels, (name, value))
-    return GetAllocations(
-        fields.line("pool") or None, fields.line("network") or None, labels=labels, within=within
-    )
+    fields = Fields({name: query.get(name) for name in FILTERS}, FILTERS)
+    within, namespace, label = fields["range"], fields["namespace"], fields["label"]
+    wanted = tuple(pair for pair in (namespace and ("namespace", namespace), label) if pair)
+    return GetAllocations(fields["pool"], fields["network"], labels=wanted, within=within)
 
 
 def resolve_request(document: Mapping[str, Any]) -> ResolveConflict:
@@ -197,9 +286,9 @@ def resolve_request(document: Mapping[str, Any]) -> ResolveConflict:
     Raises:
         RequestError: a field is unknown, missing or of a wrong type.
     """
-    fields = _fields(document, ("range", "owner"), ("network",))
-    family, addresses = fields.parse("range", fields.text("range"), parse_range)
-    return ResolveConflict(family, addresses, fields.line("owner", OWNER_CHARACTERS_MAX), _network(fields))
+    fields = RESOLUTION.fields(document)
+    family, addresses = fields["range"]
+    return ResolveConflict(family, addresses, fields["owner"], fields["network"])
 
 
 def key_line(document: Mapping[str, Any]) -> str:
@@ -209,10 +298,7 @@ def key_line(document: Mapping[str, Any]) -> str:
     Raises:
         RequestError: the message names the field, but never contains the key.
     """
-    key = _fields(document, ("key",)).get("key")
-    if not isinstance(key, str) or not 0 < len(key) <= KEY_LINE_CHARACTERS_MAX:
-        raise RequestError(f"key: expected a string of 1 to {KEY_LINE_CHARACTERS_MAX} characters")
-    return key
+    return str(NEW_KEY.fields(document)["key"])
 
 
 def key_id(document: Mapping[str, Any]) -> str:
@@ -222,7 +308,7 @@ def key_id(document: Mapping[str, Any]) -> str:
     Raises:
         RequestError: a field is unknown, missing or of a wrong type.
     """
-    return _fields(document, ("id",)).line("id")
+    return str(KEY_CHOICE.fields(document)["id"])
 
 
 def remove_request(name: str, document: Mapping[str, Any]) -> RemovePeers:
@@ -232,10 +318,10 @@ def remove_request(name: str, document: Mapping[str, Any]) -> RemovePeers:
     Raises:
         RequestError: a field is unknown or of a wrong type.
     """
-    fields = _fields(document, (), ("also", "force", "survivors"))
-    names = {fields.fitting("name", name, OWNER_CHARACTERS_MAX), *fields.lines("also", OWNER_CHARACTERS_MAX)}
-    survivors = None if fields.get("survivors") is None else _daemons(fields, "survivors")
-    return RemovePeers(tuple(sorted(names)), bool(fields.switch("force")), survivors)
+    fields = REMOVAL.fields(document)
+    removed = _sorted((Fields({"name": name}, {"name": DAEMON})["name"], *fields["also"]))
+    survivors = None if fields.get("survivors") is None else _sorted(fields["survivors"])
+    return RemovePeers(removed, fields["force"], survivors)
 
 
 def electors_request(document: Mapping[str, Any]) -> ReplaceElectors:
@@ -245,12 +331,12 @@ def electors_request(document: Mapping[str, Any]) -> ReplaceElectors:
     Raises:
         RequestError: a field is unknown, missing or of a wrong type.
     """
-    return ReplaceElectors(_daemons(_fields(document, ("names",)), "names"))
+    return ReplaceElectors(_sorted(ELECTORS.fields(document)["names"]))
 
 
-def _daemons(fields: Fields, key: str) -> tuple[str, ...]:
+def _sorted(daemons: tuple[str, ...]) -> tuple[str, ...]:
     """Names of daemons, sorted and without repeats."""
-    return tuple(sorted(set(fields.lines(key, OWNER_CHARACTERS_MAX))))
+    return tuple(sorted(set(daemons)))
 
 
 def new_network(document: Mapping[str, Any]) -> str:
@@ -260,103 +346,54 @@ def new_network(document: Mapping[str, Any]) -> str:
     Raises:
         RequestError: a field is unknown, missing or wrong.
     """
-    fields = _fields(document, ("name",))
-    if problem := name_problem(fields.get("name")):
-        fields.wrong("name", problem)
-    return fields.text("name")
+    return str(NEW_NETWORK.fields(document)["name"])
 
 
-def name_of(field: str, name: str | None) -> str | None:
-    """The name of a pool or network in a parameter, or None.  Raises RequestError for an invalid name."""
-    return Fields({field: name}, (field,)).line(field) or None
-
-
-def family_of(text: str | None) -> Family | None:
-    """The family for "4" or "6", or None.  Raises RequestError for anything else."""
-    if text not in {None, "4", "6"}:
-        Fields({"family": text}, ("family",)).expected("family", "4 or 6")
-    return None if text is None else Family(int(text))
-
-
-def _key(fields: Fields) -> str:
-    key = fields.line("key", KEY_BYTES_MAX)
-    if len(key.encode()) > KEY_BYTES_MAX:
-        fields.wrong("key", f"expected at most {KEY_BYTES_MAX} bytes of UTF-8, not {len(key.encode())}")
-    return key
-
-
-def _network(fields: Fields) -> str:
-    return fields.line("network") or DEFAULT_NETWORK
-
-
-def _labels(fields: Fields, key: str) -> tuple[tuple[str, str], ...]:
-    labels = fields.pairs(key)
-    if len(labels) > LABELS_MAX:
-        fields.wrong(key, f"expected at most {LABELS_MAX} labels, not {len(labels)}")
-    for text in (*labels, *filter(None, labels.values())):
-        fields.fitting(key, text, LABEL_BYTES_MAX)
-    return tuple(sorted(labels.items()))
-
-
-def _subject(fields: Fields) -> Subject:
+def _subject(fields: Fields | None) -> Subject:
     """The pod that gets the address. Labels that are absent are unknown."""
-    labels, namespace_labels = (
-        None if fields.get(key) is None else _labels(fields, key) for key in ("labels", "namespace_labels")
-    )
-    namespace, name = (fields.line(key, LABEL_BYTES_MAX) for key in ("namespace", "name"))
-    return Subject(namespace, name, labels, namespace_labels)
+    if fields is None:
+        return Subject()
+    of_pod, of_namespace = fields["labels"], fields["namespace_labels"]
+    return Subject(fields["namespace"], fields["name"], of_pod, of_namespace)
 
 
 def _wants(fields: Fields) -> tuple[Want, ...]:
     """The wanted addresses: one, or several with `addresses` or `dual`."""
-    for key, others in _EXCLUDED.items():
+    for key, others in EXCLUDED.items():
         if _is_given(fields, key) and any(_is_given(fields, other) for other in others):
             fields.wrong(key, f"leave out {' and '.join(others)}")
-    pools = (fields.line("pool"),) if _is_given(fields, "pool") else fields.lines("pools")
-    if len(pools) > POOLS_MAX:
-        fields.wrong("pools", f"expected at most {POOLS_MAX} names, not {len(pools)}")
-    family, address = fields.get("family"), fields.get("address")
-    if family not in (None, "dual") and (type(family) is not int or family not in set(Family)):
-        fields.expected("family", '4, 6, "dual" or null')
+    pools = (fields["pool"],) if _is_given(fields, "pool") else fields["pools"]
+    family = fields["family"]
     want = Want(
-        family=Family(family) if isinstance(family, int) else None,
+        family=None if family == "dual" else family,
         pools=pools,
-        prefix_length=fields.number("prefix_length", 0, Family.V6.bits),
-        selector=fields.line("selector", SELECTOR_CHARACTERS_MAX),
-        index=fields.number("index", 0),
-        fallback=bool(fields.switch("fallback")),
-        kind=fields.line("kind"),
+        prefix_length=fields["prefix_length"],
+        selector=fields["selector"],
+        index=fields["index"],
+        fallback=fields["fallback"],
+        kind=fields["kind"],
     )
-    if fields.get("addresses") is not None:
-        return _listed(fields, want)
-    if fields.get("within") is not None:
-        version, addresses = fields.parse("within", fields.text("within"), parse_range)
-        return (replace(want, family=version, within=(addresses,), ranged=True),)
+    if listed := fields["addresses"]:
+        if len(set(listed)) < len(listed):
+            fields.wrong("addresses", "an address is listed twice")
+        return tuple(_exactly(fields, "addresses", address, want) for address in listed)
+    if within := fields["within"]:
+        return (replace(want, family=within[0], within=(within[1],), ranged=True),)
     if family == "dual":
-        if address is not None or want.prefix_length is not None:
+        if fields.get("address") is not None or want.prefix_length is not None:
             fields.wrong("family", "with dual, leave out address and prefix_length")
         return tuple(replace(want, family=version) for version in Family)
-    return (want if address is None else _exactly(fields, "address", fields.text("address"), want),)
+    address = fields["address"]
+    return (want if address is None else _exactly(fields, "address", address, want),)
 
 
 def _is_given(fields: Fields, key: str) -> bool:
     return fields.get(key) not in (None, [])
 
 
-def _listed(fields: Fields, want: Want) -> tuple[Want, ...]:
-    """A `Want` for each of several given addresses."""
-    texts = fields.texts("addresses")
-    if not 0 < len(texts) <= ADDRESSES_MAX:
-        fields.wrong("addresses", f"expected a list of 1 to {ADDRESSES_MAX} addresses")
-    wants = tuple(_exactly(fields, "addresses", text, want) for text in texts)
-    if len({(found.family, found.within) for found in wants}) < len(wants):
-        fields.wrong("addresses", "an address is listed twice")
-    return wants
-
-
-def _exactly(fields: Fields, key: str, text: str, want: Want) -> Want:
+def _exactly(fields: Fields, key: str, given: tuple[Family, int], want: Want) -> Want:
     """A `Want` for a given address, or for the block of its length that starts there."""
-    family, address = fields.parse(key, text, parse_address)
+    family, address = given
     length = family.bits if want.prefix_length is None else want.prefix_length
     if want.family not in {None, family}:
         fields.wrong("family", f"the address is IPv{family}, not IPv{want.family}")

@@ -73,7 +73,7 @@ class ClusterView(NamedTuple):
 
 
 class NodeChoice(NamedTuple):
-    """The node that announces one address. docs/reference/http.md describes the fields."""
+    """The node that announces one address. `openapi.json` describes the fields."""
 
     address: str
     services: Sequence[str]

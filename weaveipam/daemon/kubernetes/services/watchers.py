@@ -13,7 +13,7 @@ WATCHERS = 2
 
 
 class WatchedLink(NamedTuple):
-    """A link of another node that this one asks. docs/reference/http.md describes the fields."""
+    """A link of another node that this one asks. `openapi.json` describes the fields."""
 
     node: str
     address: str

@@ -1,0 +1,39 @@
+"""The table of routes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.hosts.processes import HttpError
+from support.lone_daemon import lone_daemon
+from weaveipam.daemon.http.fields import query_of
+from weaveipam.daemon.http.operations import OPERATIONS
+from weaveipam.daemon.http.parameters import WAIT_FOR_MEMBERS, WAIT_FOR_NEWS
+from weaveipam.errors import RequestError
+
+
+@pytest.mark.parametrize("name", ["members", "news"])
+def test_a_parameter_is_checked_as_described(name: str) -> None:
+    """The default and the limit in its schema are those of the check."""
+    form = {"members": WAIT_FOR_MEMBERS, "news": WAIT_FOR_NEWS}
+    default, most = form[name].schema["default"], form[name].schema["maximum"]
+
+    assert (default, most) == (query_of([], form)[name], query_of([(name, str(most))], form)[name])
+    with pytest.raises(RequestError, match=f"{name}: expected 0 to {most} seconds"):
+        query_of([(name, str(most + 1))], form)[name]
+
+
+@pytest.mark.slow
+def test_the_daemon_has_each_route(tmp_path: Path) -> None:
+    """Each row of the table has a handler, which refuses an unknown parameter and names the known ones."""
+    with lone_daemon(tmp_path, "pods=10.32.0.0/24") as daemon:
+        for operation in OPERATIONS.values():
+            path = operation.path.replace(":.+", "").format_map(dict.fromkeys(operation.variables, "x"))
+            if operation.is_public:
+                assert daemon.ask(operation.method, f"{path}?other=1")
+                continue
+            with pytest.raises(HttpError, match="other: unknown parameter") as refused:
+                daemon.ask(operation.method, f"{path}?other=1")
+            assert ", ".join(operation.query) in refused.value.problem["detail"]

@@ -1,0 +1,1 @@
+"""Writes `weaveipam/daemon/http/openapi.json`, the description of the HTTP API."""

@@ -1,0 +1,174 @@
+"""`make generate` runs this. With `--check` it changes nothing, and fails if the file is out of date."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+from tools.openapi import pools
+from tools.openapi.answers import ANSWERS
+from tools.openapi.records import nullable, record, ref, schema_of
+from weaveipam.core.protocol.refusals import Cause, Reason
+from weaveipam.daemon.http.application import BODY_BYTES_MAX
+from weaveipam.daemon.http.documents import PROBLEMS
+from weaveipam.daemon.http.fields import Body, Field, Schema
+from weaveipam.daemon.http.operations import GROUPS, OPERATIONS, Operation
+from weaveipam.daemon.http.schema import ALLOCATION, EXCLUDED
+
+FILE = Path(__file__).resolve().parents[2] / "weaveipam/daemon/http/openapi.json"
+ABOUT = (
+    "The daemon serves this API on its unix socket, which needs no token, and with `--http` on TCP. A range"
+    " is `10.32.0.0/24`, `10.32.0.5-10.32.0.9`, or one address. Counts of IPv6 addresses can exceed 2^53."
+    " Unknown fields and parameters are refused. Later releases can add fields to answers."
+)
+TOKEN = "Only the TCP port needs it. It is in the file `http.token`, in the data directory of the daemon."  # noqa: S105 - no token
+REASONS = {
+    Reason.EXHAUSTED: "no daemon that can be reached has a matching free address",
+    Reason.IN_USE: "another key has the address, or something uses what you want to delete",
+    Reason.NOT_OWNER: "another daemon owns the address, and does not give it away or cannot be reached",
+    Reason.CONFLICT: "the key has something else, or the daemon cannot leave",
+    Reason.NO_SUCH_POOL: "no pool of this name, or none that serves the request",
+    Reason.NOT_FOUND: "the address is in no pool, the key has nothing, or the path does not exist",
+    Reason.NOT_READY: "there is no cluster, the daemon starts, leaves or stops, or another did not answer",
+    Reason.OVERLOADED: "too many requests wait",
+    Reason.INVALID: "the request has an error, and the message names the field",
+}
+CAUSES = {
+    Cause.UNKNOWN_MEMBER: "the daemon does not know the member in `subject`",
+    Cause.UNUSABLE_ADDRESS: "`subject` is set aside, or is in another pool or another node's block",
+    Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
+}
+OTHER_ERRORS = {
+    401: "`unauthorized`: the token is missing or wrong.",
+    413: f"`invalid`: the body is longer than {BODY_BYTES_MAX} bytes.",
+    500: "`internal`: an error in the daemon. See its log.",
+}
+ERRORS = {
+    400: "Invalid",
+    401: "Unauthorized",
+    404: "NotFound",
+    409: "Conflict",
+    413: "TooLarge",
+    500: "Internal",
+    503: "Unavailable",
+}
+REFUSAL = record(
+    "A problem document (RFC 9457). Decide by `type` and `cause`. The wording of `detail` can change.",
+    None,
+    "cause subject errors",
+    type=(str, "The kind of error. Each status lists its types."),
+    title=(str, "The same for people."),
+    status=(int, "The status of the answer."),
+    detail=(str, "What happened, and what to do."),
+    cause=(
+        str,
+        " ".join(f"`{cause}`: {CAUSES[cause]}." for cause in Cause) + " Later releases can have more.",
+    ),
+    subject=(str, "What `cause` is about."),
+    errors=([str], "After a reload: all errors of the configuration."),
+)
+
+
+def error(status: int) -> Schema:
+    """The response with an error status."""
+    types = [f"`{reason}`: {REASONS[reason]}." for reason in Reason if PROBLEMS[reason][0] == status]
+    content = {"application/problem+json": {"schema": ref("Refusal")}}
+    retry = {"description": "Seconds to wait.", "required": True, "schema": {"type": "integer"}}
+    headers = {503: {"headers": {"Retry-After": retry}}}.get(status, {})
+    return {"description": " ".join(types) or OTHER_ERRORS[status], **headers, "content": content}
+
+
+def bodies(body: Body) -> dict[str, Schema]:
+    """The schemas of a body and of the objects in it, by name."""
+    found: dict[str, Schema] = {}
+    properties = {}
+    for key, field in body.form.items():
+        schema, description = field.schema, field.description
+        if inner := schema.get("$ref"):
+            found, schema = found | bodies(inner), ref(inner.name)
+        if body is ALLOCATION and key in EXCLUDED:
+            description += f" Not with {', '.join(f'`{other}`' for other in EXCLUDED[key])}."
+        properties[key] = {"description": description, **(schema if field.missing else nullable(schema))}
+    required = [key for key, field in body.form.items() if field.missing]
+    own = {"type": "object", "required": required, "properties": properties, "additionalProperties": False}
+    return found | {body.name: own}
+
+
+def parameter(name: str, field: Field, place: str) -> Schema:
+    """A parameter in the `path` or the `query`."""
+    required = place == "path" or bool(field.missing)
+    return {
+        "name": name,
+        "in": place,
+        "required": required,
+        "description": field.description,
+        "schema": field.schema,
+    }
+
+
+def described(name: str, tag: str, operation: Operation) -> Schema:
+    """One operation."""
+    summary, _, more = operation.description.partition(". ")
+    answer = operation.answer
+    schema = schema_of([answer[1:-1]] if answer.startswith("[") else answer)
+    media, schema = (
+        ("text/plain", {"type": "string"}) if answer == "Metrics" else ("application/json", schema)
+    )
+    statuses = sorted({400, 401, 500, 503, *operation.refusals, *([413] if operation.body else [])})
+    found: Schema = {
+        "operationId": name,
+        "tags": [tag],
+        "summary": summary.removesuffix("."),
+        "description": (more + " Only the unix socket has this route." * operation.is_local).strip(),
+        "parameters": [
+            *(parameter(key, field, "path") for key, field in operation.variables.items()),
+            *(parameter(key, field, "query") for key, field in operation.query.items() if field.description),
+        ],
+        "responses": {
+            "200": {"description": "Success.", "content": {media: {"schema": schema}}},
+            **{str(status): {"$ref": f"#/components/responses/{ERRORS[status]}"} for status in statuses},
+        },
+        "x-internal": operation.is_internal,
+    }
+    if operation.is_public:
+        found["security"] = [{"token": []}, {}]
+        found["description"] = f"{more} With `--http-public` it needs no token.".strip()
+    if body := operation.body:
+        content = {"application/json": {"schema": ref(body.name)}}
+        found["requestBody"] = {"required": not body.is_optional, "content": content}
+    return {key: value for key, value in found.items() if value}
+
+
+def document() -> Schema:
+    """The description of the whole API."""
+    paths: dict[str, Schema] = {}
+    for tag, (_, group) in GROUPS.items():
+        for name, operation in group.items():
+            methods = paths.setdefault(operation.path.replace(":.+", ""), {})
+            methods[operation.method.lower()] = described(name, tag, operation)
+    report = {"description": "The report of `weaveipam routes`. Releases can change it.", "type": "object"}
+    schemas = {**ANSWERS, **pools.schemas(), "Refusal": REFUSAL, "NodeReport": report}
+    for operation in OPERATIONS.values():
+        if operation.body and operation.body.form:
+            schemas |= bodies(operation.body)
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "weaveipam", "version": "1", "description": ABOUT},
+        "security": [{"token": []}],
+        "tags": [{"name": tag, "description": about} for tag, (about, _) in GROUPS.items()],
+        "paths": paths,
+        "components": {
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": TOKEN}},
+            "responses": {name: error(status) for status, name in ERRORS.items()},
+            "schemas": dict(sorted(schemas.items())),
+        },
+    }
+
+
+if __name__ == "__main__":
+    text = json.dumps(document(), indent=2) + "\n"
+    if "--check" not in sys.argv[1:]:
+        FILE.write_text(text)
+    elif FILE.read_text() != text:
+        sys.exit(f"{FILE.name} is out of date. Run `make generate`")

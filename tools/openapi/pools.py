@@ -1,0 +1,92 @@
+"""The JSON Schemas of the settings of a pool, from their table."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from tools.openapi.records import by_name, nullable, ref
+from tools.pool_settings import ROUTE, SCHEMAS, TEXT, Words, one_line
+from weaveipam.config.pool_settings import DNS_SETTINGS, RANGE_SETTINGS, SETTINGS, Setting, Type
+from weaveipam.daemon.http.fields import Schema
+
+_TEXTS: Schema = {"type": "array", "items": TEXT}
+_ONE_OR_MORE: Schema = {"anyOf": [_TEXTS, TEXT]}
+_LISTS = (Type.TEXTS, Type.RANGES, Type.PREFIX_LENGTHS)
+_ANSWERED: Mapping[Type, Schema] = {
+    **dict.fromkeys(_LISTS, _TEXTS),
+    Type.GATEWAYS: _ONE_OR_MORE,
+    Type.DNS: ref("Dns"),
+    Type.ROUTES: {"type": "array", "items": ref("Route")},
+}
+_ASKED: Mapping[Type, Schema] = {
+    **dict.fromkeys((*_LISTS, Type.GATEWAYS), _ONE_OR_MORE),
+    Type.DNS: ref("DnsSettings"),
+    Type.ROUTES: {"type": "array", "items": ref("RouteSettings")},
+    Type.LABELS: by_name(nullable(TEXT)),
+    Type.ADDRESSES_BY_NAME: by_name(nullable(_ONE_OR_MORE)),
+}
+"""Requests can have one string in place of a list, and null for the default."""
+
+
+def _description(words: Words) -> str:
+    text = words.get("manual", words["explain"]) + (
+        f". Default: {words['default']}" if "default" in words else ""
+    )
+    text = re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", one_line(text)).replace("table", "object")
+    return text[0].upper() + text[1:].replace("a object", "an object").removesuffix(".") + "."
+
+
+def _properties(settings: Iterable[Setting], words: Words, *, asked: bool) -> Schema:
+    properties = {}
+    for setting in settings:
+        schema = {**SCHEMAS, **(_ASKED if asked else _ANSWERED)}[setting.type]
+        if setting.type is Type.NUMBER:
+            schema = {**schema, "minimum": setting.bounds[0], "maximum": setting.bounds[1]}
+        if setting.choices:
+            schema = {**schema, "enum": [*setting.choices, *([""] if asked and not setting.default else [])]}
+        if setting.key == "ranges":
+            entries = {
+                "type": "array",
+                "items": {"anyOf": [TEXT, ref("RangeSettings" if asked else "Range")]},
+            }
+            schema = {"anyOf": [entries, TEXT]} if asked else entries
+        schema = {"description": _description(words[setting.key]).replace("A object", "An object"), **schema}
+        properties[setting.key] = nullable(schema) if asked else schema
+    return properties
+
+
+def _object(about: str, properties: Schema, *required: str, asked: bool) -> Schema:
+    schema = {"description": about, "type": "object", "required": [*required], "properties": properties}
+    return schema | ({"additionalProperties": False} if asked else {})
+
+
+def schemas() -> dict[str, Schema]:
+    """The schemas of settings in requests and in answers, by name."""
+    words = tomllib.loads((Path(__file__).parents[1] / "pool_settings.toml").read_text())
+    found = {}
+    for asked, suffix in ((False, ""), (True, "Settings")):
+        dns = _properties(DNS_SETTINGS, words["dns"], asked=asked)
+        link = _properties(RANGE_SETTINGS, words, asked=asked)
+        link["range"] = {"description": "A CIDR, `FIRST-LAST`, or one address.", **TEXT}
+        route: Schema = {**ROUTE}["properties"]  # type: ignore[assignment] # a schema
+        found[f"Dns{suffix}"] = _object("Name servers for the users of a pool.", dns, asked=asked)
+        found[f"Range{suffix}"] = _object("A range with settings of its own.", link, "range", asked=asked)
+        route = {**route, "gw": nullable(route["gw"])} if asked else route
+        found[f"Route{suffix}"] = _object("A route for the users of a pool.", route, "dst", asked=asked)
+    shown, given = (_properties(SETTINGS.values(), words, asked=asked) for asked in (False, True))
+    sources = {
+        "parent": {"description": "The pool that gives a free block.", **nullable(TEXT)},
+        "selector": {"description": "Selects that pool by its labels.", **nullable(TEXT)},
+    }
+    new = _object("The settings of a new pool.", given | sources, "name", "ranges", asked=True)
+    return found | {
+        "PoolDefinition": _object(
+            "The settings of a pool, without defaults.", shown, "name", "ranges", asked=False
+        ),
+        "NewPool": {**new, "examples": [{"name": "vms", "ranges": ["10.40.0.0/24"]}]},
+        "PoolReplacement": _object("All settings of a pool.", given, "ranges", asked=True),
+        "PoolPatch": _object("The settings that change.", given, asked=True),
+    }

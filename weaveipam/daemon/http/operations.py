@@ -1,0 +1,427 @@
+"""
+The table of all routes of the HTTP API.
+
+The router, the checks of requests and `openapi.json` follow from it. A new route needs a row here, and
+a handler for `routes_of`. Then run `make generate`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import NamedTuple, TypeAlias
+
+from aiohttp import web
+
+from weaveipam.daemon.http import parameters, schema
+from weaveipam.daemon.http.fields import NO_FIELDS, Body, Fields, Form, flag, line, query_of, text
+
+Handler: TypeAlias = Callable[[web.Request, Fields], Awaitable[web.StreamResponse]]
+"""Takes a request and the parameters of its URL."""
+
+
+class Operation(NamedTuple):
+    """One method of one path."""
+
+    route: str
+    """The method and the path. A variable `{name:.+}` can contain slashes."""
+    answer: str
+    """The name of its schema in `tools/openapi/answers.py`. `[NAME]` is a list."""
+    description: str
+    """The first sentence is the summary."""
+    query: Form = NO_FIELDS
+    body: Body | None = None
+    variables: Form = NO_FIELDS
+    """Those in the path."""
+    refusals: tuple[int, ...] = ()
+    """Its statuses of errors, besides those that all routes have."""
+    is_public: bool = False
+    """Whether `--http-public` serves it without a token. Such a route ignores all parameters."""
+    is_local: bool = False
+    """Whether only the unix socket has it."""
+    is_internal: bool = False
+    """Whether only our own processes may use it."""
+
+    @property
+    def method(self) -> str:
+        """Such as `GET`."""
+        return self.route.partition(" ")[0]
+
+    @property
+    def path(self) -> str:
+        """The path, as aiohttp takes it."""
+        return self.route.partition(" ")[2]
+
+
+_SLASHES = "Write it percent-encoded. A slash can be `%2F` or `/`."
+_KEY = {"key": schema.KEY.about(f"The key of the allocation. {_SLASHES}")}
+_BY_KEY = {"address": schema.ADDRESS.about(""), "network": schema.NETWORK}
+_BY_ADDRESS = {"address": schema.ADDRESS.like("10.32.0.7").required(), "network": schema.NETWORK}
+_MEMBERS = {"wait": parameters.WAIT_FOR_MEMBERS}
+_AT_MEMBER = {
+    "node": text("The member that has the addresses.").required("name the member that has the addresses"),
+    **_MEMBERS,
+}
+_DECISION = {"wait": parameters.WAIT_FOR_DECISION}
+_POOL = {"name": text("The name of the pool.").like("vms")}
+_POOL_CHANGE = {**_DECISION, "drain": parameters.DRAIN}
+_POOL_KEEPS = {**_DECISION, "drain": parameters.DRAIN.about("It has no effect: the pool loses no address.")}
+
+_ALLOCATIONS = {
+    "allocate": Operation(
+        "POST /v1/allocations",
+        "Allocation",
+        "Allocate addresses. A key that has an allocation already gets the same answer, and its `ttl` begins"
+        " anew. So you can safely repeat the request.",
+        {"wait": parameters.WAIT_FOR_ADDRESSES},
+        schema.ALLOCATION,
+        refusals=(404, 409),
+    ),
+    "list_allocations": Operation(
+        "GET /v1/allocations",
+        "[Allocation]",
+        "List the allocations of this daemon.",
+        {"pool": schema.FILTERS["pool"]},
+        refusals=(404,),
+    ),
+    "release": Operation(
+        "DELETE /v1/allocations/{key:.+}",
+        "Released",
+        "Release the addresses of a key. It is no error if the key has none.",
+        _BY_KEY,
+        variables=_KEY,
+        refusals=(404, 409),
+    ),
+    "release_address": Operation(
+        "DELETE /v1/allocations",
+        "Released",
+        "Release the allocation that contains an address.",
+        _BY_ADDRESS,
+        refusals=(404, 409),
+    ),
+    "look_up": Operation(
+        "GET /v1/lookup/{subject:.+}",
+        "Finding",
+        "Look up a key or an address at this daemon.",
+        {"network": schema.NETWORK},
+        variables={"subject": schema.KEY.about(f"An address or a key. {_SLASHES}")},
+        refusals=(404,),
+    ),
+    "follow_allocations": Operation(
+        "GET /v1/changes",
+        "AllocationChanges",
+        "Follow the changes of this daemon's allocations. Without `after`, the answer only has the present"
+        " position. After a restart of the daemon, or if you are more than 10,000 changes behind, the answer"
+        " is `conflict`.",
+        {"after": parameters.POSITION, "wait": parameters.WAIT_FOR_NEWS},
+        refusals=(409,),
+    ),
+}
+_CLUSTER = {
+    "look_up_in_cluster": Operation(
+        "GET /v1/cluster/lookup/{subject:.+}",
+        "ClusterFinding",
+        "Look up an address, a key or a pod at all members.",
+        {"network": schema.NETWORK.about("The network. Default: all for a key, else `default`."), **_MEMBERS},
+        variables={"subject": schema.KEY.about(f"An address, a key, or `NAMESPACE/POD`. {_SLASHES}")},
+        refusals=(404,),
+    ),
+    "list_cluster_allocations": Operation(
+        "GET /v1/cluster/allocations",
+        "ClusterAllocations",
+        "List the allocations of all members. A long list arrives page by page, in one answer.",
+        {
+            **{name: schema.FILTERS[name] for name in ("pool", "network", "namespace", "label")},
+            "node": text("Only allocations of this member."),
+            "range": schema.FILTERS["range"],
+            **_MEMBERS,
+        },
+        refusals=(404,),
+    ),
+    "release_at_member": Operation(
+        "DELETE /v1/cluster/allocations/{key:.+}",
+        "ClusterReleased",
+        "Release the addresses of a key at any member.",
+        {**_BY_KEY, **_AT_MEMBER},
+        variables=_KEY,
+        refusals=(404, 409),
+    ),
+    "release_address_at_member": Operation(
+        "DELETE /v1/cluster/allocations",
+        "ClusterReleased",
+        "Release the allocation that contains an address at any member.",
+        {**_BY_ADDRESS, **_AT_MEMBER},
+        refusals=(404, 409),
+    ),
+    "list_cluster_pools": Operation(
+        "GET /v1/cluster/pools", "ClusterPools", "Count the addresses of each pool at all members.", _MEMBERS
+    ),
+    "check_cluster": Operation(
+        "GET /v1/cluster/check",
+        "ClusterCheck",
+        "List the state and the problems of all members. Each member first looks at its network again.",
+        {**_MEMBERS, "cached": flag("Whether the members answer with what they found last time.")},
+    ),
+    "probe_cluster": Operation(
+        "POST /v1/cluster/probe",
+        "ClusterCheck",
+        "Check all members, and the paths between them. Each member sends packets to some others, which it"
+        " chooses itself. It takes up to 20 seconds.",
+        _MEMBERS,
+    ),
+}
+_POOLS = {
+    "list_pools": Operation("GET /v1/pools", "[Pool]", "List the pools."),
+    "create_pool": Operation(
+        "POST /v1/pools",
+        "PoolChanged",
+        'Create a pool. It is no error to repeat the request. With `"ranges": "/26"` and `parent` or'
+        " `selector`, the pool is a free block of another pool.",
+        _POOL_KEEPS,
+        Body("NewPool"),
+        refusals=(404, 409),
+    ),
+    "replace_pool": Operation(
+        "PUT /v1/pools/{name}",
+        "PoolChanged",
+        "Replace all settings of a pool. `name`, `network`, `kind` and `disabled` stay if the body does not"
+        " have them.",
+        _POOL_CHANGE,
+        Body("PoolReplacement"),
+        _POOL,
+        refusals=(404, 409),
+    ),
+    "change_pool": Operation(
+        "PATCH /v1/pools/{name}",
+        "PoolChanged",
+        "Change some settings of a pool. They apply to all its ranges. `null` returns a setting to its"
+        " default. Entries of `labels`, `preallocate` and `dns` are changed one by one. If the body has"
+        " `ranges`, repeat the settings that belong to them, such as `gateway` and `exclude`.",
+        _POOL_CHANGE,
+        Body("PoolPatch"),
+        _POOL,
+        refusals=(404, 409),
+    ),
+    "delete_pool": Operation(
+        "DELETE /v1/pools/{name}",
+        "PoolChanged",
+        "Delete a pool. It is no error if it does not exist.",
+        _POOL_CHANGE,
+        variables=_POOL,
+        refusals=(404, 409),
+    ),
+    "disable_pool": Operation(
+        "POST /v1/pools/{name}/disable",
+        "PoolChanged",
+        "Stop allocating the addresses of a pool. Its allocations stay.",
+        _POOL_KEEPS,
+        variables=_POOL,
+        refusals=(404, 409),
+    ),
+    "enable_pool": Operation(
+        "POST /v1/pools/{name}/enable",
+        "PoolChanged",
+        "Allocate the addresses of a pool again.",
+        _POOL_KEEPS,
+        variables=_POOL,
+        refusals=(404, 409),
+    ),
+    "follow_pools": Operation(
+        "GET /v1/changes/pools",
+        "PoolChanges",
+        "List the pools that have changed. It costs the same with few and many pools, and does not wait.",
+        {"after": parameters.POSITION.about("`last` of the answer before. Begin with `0`.").like("0")},
+    ),
+    "list_networks": Operation("GET /v1/networks", "[Network]", "List the networks."),
+    "create_network": Operation(
+        "POST /v1/networks",
+        "NetworkChanged",
+        "Create a network. It is no error if it exists.",
+        _DECISION,
+        schema.NEW_NETWORK,
+        refusals=(409,),
+    ),
+    "delete_network": Operation(
+        "DELETE /v1/networks/{name}",
+        "NetworkChanged",
+        "Delete a network. It is no error if it does not exist. While it has pools, the answer is `in-use`.",
+        _DECISION,
+        variables={"name": text("The name of the network.")},
+        refusals=(404, 409),
+    ),
+}
+_STATE = {
+    "get_status": Operation("GET /v1/status", "Status", "Show the state of this daemon."),
+    "list_runs": Operation(
+        "GET /v1/ring",
+        "[Run]",
+        "List the owners of addresses.",
+        {"network": line("Only this network.", absent=None), "family": parameters.FAMILY},
+        refusals=(404,),
+    ),
+    "check": Operation(
+        "GET /v1/check", "[Problem]", "List the problems of this daemon. The list is empty if all is well."
+    ),
+    "list_conflicts": Operation(
+        "GET /v1/conflicts", "Conflicts", "List the conflicts that this daemon knows."
+    ),
+    "resolve_conflict": Operation(
+        "POST /v1/conflicts/resolve",
+        "Resolution",
+        "Say who owns a range. It changes nothing.",
+        body=schema.RESOLUTION,
+        refusals=(404, 409),
+    ),
+    "list_events": Operation(
+        "GET /v1/events",
+        "Events",
+        "List the latest events of this daemon, up to 1,000.",
+        {"after": parameters.EVENT_ID, "wait": parameters.WAIT_FOR_NEWS},
+    ),
+    "get_health": Operation(
+        "GET /healthz", "Health", "Ask whether the daemon works. It need not be ready.", is_public=True
+    ),
+    "get_readiness": Operation(
+        "GET /readyz",
+        "Readiness",
+        "Ask whether the daemon can allocate. If it cannot, the answer is 503 with the reason.",
+        is_public=True,
+    ),
+    "get_metrics": Operation("GET /metrics", "Metrics", "Read the metrics for Prometheus.", is_public=True),
+    "get_openapi": Operation("GET /v1/openapi.json", "OpenApi", "Read this description of the API."),
+}
+_ROUTING = {
+    "get_routes": Operation(
+        "GET /v1/routes",
+        "RoutingView",
+        "Show which member has which addresses, for programs that keep routes.",
+        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "pools": parameters.POOL_NAMES},
+    ),
+    "get_announcements": Operation(
+        "GET /v1/announcements",
+        "Announcements",
+        "Show which node announces each address of a Service. Each daemon answers for the whole cluster.",
+        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "links": parameters.LINKS},
+    ),
+}
+_MEMBERSHIP = {
+    "list_members": Operation("GET /v1/members", "[Member]", "List the members that this daemon knows."),
+    "remove_member": Operation(
+        "POST /v1/peers/{name}/remove",
+        "RollCall",
+        "Remove a daemon that is gone for good. Repeat the request until the daemon is in `removed`, and not"
+        " in `awaited`.",
+        body=schema.REMOVAL,
+        variables={"name": schema.DAEMON},
+        refusals=(404, 409),
+    ),
+    "get_decisions": Operation(
+        "GET /v1/decisions", "RollCall", "Show the progress of removals, and of changes of pools."
+    ),
+    "replace_electors": Operation(
+        "POST /v1/electors/replace",
+        "RollCall",
+        "Choose other electors, before most of the present ones go.",
+        body=schema.ELECTORS,
+        refusals=(404, 409),
+    ),
+    "get_departure": Operation(
+        "GET /v1/leave", "Departure", "Show which members would get the addresses, or what a leave waits for."
+    ),
+    "leave": Operation(
+        "POST /v1/leave",
+        "Departure",
+        "Begin to leave the cluster. If something is in the way, the answer is `conflict`.",
+        refusals=(409,),
+    ),
+    "cancel_leave": Operation("DELETE /v1/leave", "Departure", "Cancel a leave.", refusals=(409,)),
+    "join": Operation("POST /v1/join", "Status", "Join again after a leave on Kubernetes.", refusals=(409,)),
+}
+_CONFIGURATION = {
+    "get_configuration": Operation(
+        "GET /v1/config", "Configuration", "Show the options and the pools. Keys are never shown."
+    ),
+    "reload": Operation(
+        "POST /v1/reload",
+        "Reload",
+        "Read the configuration again. If it is wrong, the answer is `invalid` with a list of `errors`.",
+        {**_DECISION, "dry_run": flag("Whether to show the changes, and make none.")},
+        refusals=(409,),
+    ),
+    "list_keys": Operation(
+        "GET /v1/keyring", "[Key]", "List the keys that encrypt packets. The one in use is the first."
+    ),
+    "add_key": Operation(
+        "POST /v1/keyring/keys",
+        "[Key]",
+        "Accept one more key.",
+        body=schema.NEW_KEY,
+        refusals=(404, 409),
+        is_local=True,
+    ),
+    "use_key": Operation(
+        "PUT /v1/keyring/used",
+        "[Key]",
+        "Send with a key.",
+        body=schema.KEY_CHOICE,
+        refusals=(404, 409),
+        is_local=True,
+    ),
+    "remove_key": Operation(
+        "DELETE /v1/keyring/keys/{id}",
+        "[Key]",
+        "Stop accepting a key.",
+        variables={"id": text("The id of the key.")},
+        refusals=(404, 409),
+        is_local=True,
+    ),
+    "reload_keys": Operation(
+        "POST /v1/keyring/reload", "[Key]", "Read the key file again.", refusals=(404, 409), is_local=True
+    ),
+}
+_INTERNAL = {
+    "report_node": Operation(
+        "POST /v1/announcements",
+        "Announcements",
+        "Report the interfaces of the node, and what its probes have found. The daemon publishes this to all"
+        " members.",
+        body=Body("NodeReport"),
+        is_internal=True,
+    ),
+}
+
+GROUPS: Mapping[str, tuple[str, Mapping[str, Operation]]] = {
+    "allocations": ("The allocations of this daemon.", _ALLOCATIONS),
+    "cluster": (
+        "The daemon asks the other members for these. An answer is complete if `unanswered` is empty.",
+        _CLUSTER,
+    ),
+    "pools": (
+        (
+            "Pools and networks. A majority of the electors must agree to a change, and so must the owners"
+            " of addresses that a pool loses. Meanwhile `stalled` of the roll call names those that are dead."
+        ),
+        _POOLS,
+    ),
+    "state": ("The state of this daemon.", _STATE),
+    "routing": ("Where packets for the addresses must go.", _ROUTING),
+    "members": ("The members of the cluster.", _MEMBERSHIP),
+    "configuration": ("Options and keys.", _CONFIGURATION),
+    "internal": ("Only for the processes of weaveipam. Other clients must not send these.", _INTERNAL),
+}
+"""The description and the operations of each tag. Generated clients use the names of both."""
+OPERATIONS: Mapping[str, Operation] = {
+    name: operation for _, group in GROUPS.values() for name, operation in group.items()
+}
+
+
+def routes_of(**handlers: Handler) -> list[web.RouteDef]:
+    """The routes of the operations with these names. They refuse parameters that the table does not have."""
+    return [_route(OPERATIONS[name], handler) for name, handler in handlers.items()]
+
+
+def _route(operation: Operation, handler: Handler) -> web.RouteDef:
+    async def handle(request: web.Request) -> web.StreamResponse:
+        given = () if operation.is_public else request.query.items()
+        return await handler(request, query_of(given, operation.query))
+
+    return web.route(operation.method, operation.path, handle)

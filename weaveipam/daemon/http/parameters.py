@@ -1,0 +1,84 @@
+"""The parameters in the URLs of HTTP requests. `operations` says which route takes which."""
+
+from __future__ import annotations
+
+from ipaddress import ip_interface, ip_network
+
+from ring.address import Family
+from weaveipam.client.documents import MEMBERS_WAIT_S
+from weaveipam.core.protocol.abilities import Link
+from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
+from weaveipam.daemon.http.fields import Field, Fields, flag, line, seconds, text
+
+WAIT_S = 8.0
+"""How long a change waits for its decision if the request does not have a time."""
+WAIT_S_MAX = 86_400
+POLL_S_MAX = 3600
+"""The limit for requests that wait for changes, so that a client can notice a broken connection."""
+
+
+def _family(query: Fields, name: str) -> Family:
+    if query.get(name) not in {"4", "6"}:
+        query.expected(name, "4 or 6")
+    return Family(int(query.get(name)))
+
+
+def _event_id(query: Fields, name: str) -> int:
+    digits = query.text(name)
+    if not (digits.isascii() and digits.isdigit() and len(digits) <= len(str(2**63))):
+        query.wrong(name, f"expected the number in `last` of an earlier answer, not {digits!r}")
+    return int(digits)
+
+
+def _pool_names(query: Fields, name: str) -> tuple[str, ...]:
+    return tuple(
+        sorted({query.fitting(name, pool, NAME_CHARACTERS_MAX) for pool in query.text(name).split(",")})
+    )
+
+
+def _links(query: Fields, name: str) -> tuple[Link, ...]:
+    """The report of earlier releases, which has only the networks of each interface."""
+    if query.get(name) == "none":
+        return ()
+    try:
+        return tuple(
+            Link("", tuple(ip_interface(str(ip_network(cidr))) for cidr in link.split(",")))
+            for link in query.text(name).split(";")
+        )
+    except ValueError as error:
+        query.wrong(name, f"expected `none`, or CIDRs with `,` and `;` between them: {error}")
+
+
+WAIT_FOR_ADDRESSES = seconds(
+    "Seconds to wait for addresses of other daemons, or for the cluster to begin.", WAIT_S, WAIT_S_MAX
+)
+WAIT_FOR_DECISION = seconds(
+    "Seconds to wait until the members agree. After that, nothing is changed.", WAIT_S, WAIT_S_MAX
+)
+WAIT_FOR_MEMBERS = seconds("Seconds that the members have to answer.", MEMBERS_WAIT_S, WAIT_S_MAX)
+WAIT_FOR_NEWS = seconds("With `after`: seconds to wait for a change.", WAIT_S, POLL_S_MAX)
+DRAIN = flag(
+    "Whether to wait until the addresses that the pool loses are free. The daemons stop allocating them."
+    " Otherwise the change is refused while any is in use."
+)
+POSITION = line("`last` of the answer before.")
+VERSION = text("`version` of the answer before. The daemon waits while the answer has this version.")
+EVENT_ID = Field(
+    "`last` of the answer before. The answer has the events since then, also after a restart of the daemon.",
+    {"type": "integer", "minimum": 0},
+    _event_id,
+    absent=0,
+)
+FAMILY = Field("Only this family.", {"type": "integer", "enum": [*map(int, Family)]}, _family)
+POOL_NAMES = Field(
+    "Names of pools, with commas between them. Default: all pools that can be routed.",
+    {"type": "string", "minLength": 1},
+    _pool_names,
+    absent=(),
+)
+LINKS = Field(
+    "Only for `weaveipam routes` of earlier releases, which reports the interfaces of the node with it: CIDRs"
+    " with `,` between those of one interface and `;` between interfaces, or `none`.",
+    {"type": "string", "deprecated": True},
+    _links,
+)

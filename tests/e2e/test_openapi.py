@@ -31,6 +31,7 @@ status_code_conformance.enabled = true
 content_type_conformance.enabled = true
 response_headers_conformance.enabled = true
 response_schema_conformance.enabled = true
+negative_data_rejection.enabled = true
 """
 PROGRAM = """
 import sys
@@ -84,7 +85,7 @@ def test_the_file_is_current() -> None:
     [("examples,fuzzing", 8), pytest.param("examples,coverage,fuzzing", 25, marks=pytest.mark.nightly)],
 )
 def test_all_answers_are_described(served: Served, tmp_path: Path, phases: str, examples: int) -> None:
-    """Valid and invalid requests get no error 500, and no status or field that the document lacks."""
+    """No answer is an error 500 or outside the document, and requests outside it are refused."""
     (tmp_path / "openapi.json").write_text(json.dumps(closed(DOCUMENT)))
     (tmp_path / "schemathesis.toml").write_text(SETTINGS)
 

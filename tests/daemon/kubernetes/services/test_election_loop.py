@@ -23,7 +23,13 @@ from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberL
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Snapshot, read_snapshot, write_snapshot
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, DaemonPod
-from weaveipam.daemon.kubernetes.services.election_loop import SUSPECT_S, ElectionLoop, live_names
+from weaveipam.daemon.kubernetes.services.election_loop import (
+    ABANDON_S,
+    SUSPECT_S,
+    ElectionLoop,
+    abandoned_names,
+    live_names,
+)
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import Client
 from weaveipam.kube.service_status import LABEL, SERVICES, Announced
@@ -44,6 +50,17 @@ def test_a_suspect_has_time_to_refute(state: MemberState, seconds: float, *, is_
     member = MemberView(Peer("a", 1), Endpoint("10.0.0.1", 6783), state, seconds, 0, is_self=False)
 
     assert is_live == ("a" in live_names([member]))
+
+
+@pytest.mark.parametrize(
+    ("alive", "seconds", "names"), [(2, ABANDON_S, {"a"}), (2, ABANDON_S / 2, set()), (1, ABANDON_S, set())]
+)
+def test_only_a_majority_abandons_a_member(alive: int, seconds: float, names: set[str]) -> None:
+    """A node that is cut off sees all others as dead, and must not take their addresses."""
+    dead = MemberView(Peer("a", 1), Endpoint("10.0.0.1", 6783), MemberState.DEAD, seconds, 0, is_self=False)
+    others = [replace(dead, peer=Peer(f"n{number}", 1), state=MemberState.ALIVE) for number in range(alive)]
+
+    assert abandoned_names([dead, *others]) == names
 
 
 class BrokenClient:

@@ -123,6 +123,16 @@ def test_an_absent_node_that_answers_keeps_its_address(live: str, a: Abilities, 
     assert choice("b", web("a"), live, a=a._replace(is_excluded=True), b=b).here
 
 
+def test_no_node_waits_for_an_abandoned_one() -> None:
+    """It answers, but it is cut off from the others, and would keep the address for ever."""
+    cluster = ClusterView({}, ["b"], {"a": host(1), "b": host(2, conflicts=FOUND_AT_A)}, abandoned=["a"])
+    profiles = {name: without_own_conflicts(node, cluster) for name, node in cluster.profiles.items()}
+
+    (found,) = NodeElection("b", cluster._replace(profiles=profiles), PoolRules()).choices([web("a")])
+
+    assert found.here
+
+
 def test_a_node_that_stays_unready_gives_way() -> None:
     """The next one does not wait for it."""
     assert choice("b", web("a"), a=host(1, is_ready=False), b=host(2, conflicts=FOUND_AT_A)).here

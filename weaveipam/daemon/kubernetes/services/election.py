@@ -70,6 +70,8 @@ class ClusterView(NamedTuple):
     """Whether a live node has been without a profile for so long that it must run an earlier release."""
     gateways: Collection[Address] = ()
     """Those of this node, also before it has a profile."""
+    abandoned: Collection[str] = ()
+    """Members for which no node waits any more, even if they still answer for an address."""
 
 
 class NodeChoice(NamedTuple):
@@ -313,6 +315,7 @@ def _absent(cluster: ClusterView, silent: Collection[Address]) -> dict[str, str]
     return {
         link.hardware: name
         for name, node in cluster.profiles.items()
+        if name not in cluster.abandoned
         if name not in cluster.live
         or not node.is_running
         or (node.is_holding and not node.is_ready)

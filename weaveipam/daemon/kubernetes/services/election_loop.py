@@ -59,6 +59,8 @@ ABSENT_S = 7.0
 """The same after the last report. The process reports every 2 seconds."""
 UNREADY_S = 60.0
 """Seconds for which a node keeps its addresses while its pod is not ready, as in an upgrade."""
+ABANDON_S = 60.0
+"""Seconds after the death of a member when its addresses have ended, unless it is only cut off."""
 AGAIN_S = 10.0
 """Seconds until the Services are read again after a bug."""
 STORE_S = 5.0
@@ -76,6 +78,18 @@ def live_names(members: Iterable[MemberView]) -> frozenset[str]:
             or (member.state is MemberState.SUSPECT and member.seconds_in_state < SUSPECT_S)
         )
     )
+
+
+def abandoned_names(members: Collection[MemberView]) -> frozenset[str]:
+    """
+    The members that have been dead for long. None if this daemon may be the one that is cut off.
+
+    A node that still runs renews its addresses for ever, although it may reach no pod of another node.
+    """
+    if 2 * len(live_names(members)) <= len(members):
+        return frozenset()
+    dead = (member for member in members if member.state is MemberState.DEAD)
+    return frozenset(member.peer.name for member in dead if member.seconds_in_state >= ABANDON_S)
 
 
 def _is_earlier(member: MemberView) -> bool:
@@ -241,9 +255,9 @@ class ElectionLoop:
         ]
         gateways, reported = report.gateways if report else (), self._reported()
         given = (snapshot, own, gateways, why, members is None, live, views, self._pools, reported, strangers)
-        answer = self._answer
-        if given != self._input:
-            self._input = given
+        answer, abandoned = self._answer, abandoned_names(members or ())
+        if (given, abandoned) != self._input:
+            self._input = given, abandoned
             self._gateways, self._node_addresses = gateways, tuple(filter(None, map(_address, reported)))
             choose = partial(self._choose, snapshot, own, members, live, strangers, why)
             answer, self._profile = await asyncio.to_thread(choose)
@@ -312,6 +326,7 @@ class ElectionLoop:
         servers = [ip_address(text) for text in known.servers]
         is_mixed = any(_is_earlier(view) and view.peer.name in known.nodes for view in members or ())
         cluster = ClusterView(known.nodes, live, profiles, hosts, servers, self._node_addresses, is_mixed)
+        cluster = cluster._replace(abandoned=abandoned_names(members or ()))
         pools, others = self._pools, {entry for service in known.services for entry in service.announcers}
         rules = PoolRules(pools.pools, others)
         profile = b""

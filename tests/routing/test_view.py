@@ -28,7 +28,7 @@ DOCUMENT = """{
     {"name": "d", "host": null, "owned": ["10.0.0.3"], "lent": []}
   ]
 }"""
-"""An answer as in docs/reference/http.md. The daemon can be one release newer than the routes process."""
+"""An answer as in openapi.json. The daemon can be one release newer than the routes process."""
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""The client of our own processes with asyncio. `docs/reference/http.md` describes each request."""
+"""The client of our own processes with asyncio. The daemon's `openapi.json` describes each request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The answers of the daemon, with the fields that our processes read. `docs/reference/http.md` has all."""
+"""The answers of the daemon, with the fields that our processes read. `openapi.json` has all."""
 
 from __future__ import annotations
 

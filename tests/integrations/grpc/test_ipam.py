@@ -110,6 +110,7 @@ def test_the_request_has_every_field_of_http() -> None:
         ({}, "INVALID_ARGUMENT"),
         ({"key": "k", "ttl": 0}, "INVALID_ARGUMENT"),
         ({"key": "k", "family": 5}, "INVALID_ARGUMENT"),
+        ({"key": "k", "within": "10.32.0"}, "INVALID_ARGUMENT"),
         ({"key": "k", "index": 0, "address": "10.32.0.9"}, "INVALID_ARGUMENT"),
         ({"key": "k", "pools": ["vmß"], "subject": {"name": "web", "namespace": "shop"}}, "NOT_FOUND"),
         ({"key": "k", "address": "10.32.0.99"}, "FAILED_PRECONDITION"),

@@ -62,7 +62,8 @@ def remove(group: str) -> None:
     Otherwise the next kubelet with this name spends a minute on them.
     """
     deadline = time.monotonic() + _REMOVAL_S
-    for hierarchy in hierarchies():
+    # Beside version 1, a host can have version 2 without controllers. runc makes the group there too.
+    for hierarchy in (*hierarchies(), _UNIFIED / "unified"):
         while not _removed(hierarchy / group) and time.monotonic() < deadline:
             time.sleep(0.05)  # the kernel still counts processes that have just ended
 

@@ -192,7 +192,7 @@ $(INSTALLED)/runtime: $(wildcard dist/*.whl) requirements/runtime.lock
 
 $(INSTALLED)/tests: $(INSTALLED)/runtime requirements/dev.lock
 	@awk '/^[a-z]/ { wanted = !/^(grimp|import-linter|mypy|ruff|ziglang)==/ } wanted' $(word 2,$^) > $@.lock
-	$(INSTALLED)/bin/python -m pip install --quiet --require-hashes --requirement $@.lock --no-compile
+	$(INSTALLED)/bin/python -m pip install --quiet --require-hashes --requirement $@.lock --no-compile --no-deps
 	touch $@
 
 # --- Kubernetes for tests ----------------------------------------------------------------------

@@ -131,7 +131,7 @@ async def test_a_leader_resigns_when_its_daemon_hangs(clients: tuple[Client, Cli
     assert daemon.pid is not None
     os.kill(daemon.pid, signal.SIGSTOP)
     async with recording(daemon) as (socket, requests), managing(clients[1], nodes.register, socket) as run:
-        await until(lambda: "/v1/status" in requests)
+        await until(lambda: "/v1/changes/pools" in requests)
         with run.clock.stopped():
             run.clock.advance(nodes.RESIGN_S)
             daemon.kill()

@@ -90,7 +90,7 @@ async def test_the_keyboard_reaches_an_address(trio: Cluster, page: Page) -> Non
     trio.daemons["a"].ask("POST", "/v1/allocations", {"key": "k", "address": "10.32.0.18", "labels": labels})
     with serving_ui(trio.daemons["c"].socket) as url:
         await page.open(url)
-        await page.wait("document.querySelector('#map-box')?.hidden === false")
+        await page.wait("document.querySelector('#map')?.ariaLabel")  # it is drawn
         await page.evaluate("document.querySelector('#map').focus()")
         for key in ("ArrowDown", "ArrowDown", "ArrowRight", "ArrowRight"):
             await page.press(key)

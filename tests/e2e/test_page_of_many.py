@@ -65,9 +65,10 @@ async def test_the_keyboard_keeps_its_place(tmp_path: Path) -> None:
     """A range or a pool that is chosen by keyboard has the focus afterwards, although it is drawn anew."""
     focused = "document.activeElement.innerText"
     async with showing(MadeCluster(300), tmp_path) as page:
-        for key in ("Enter", "Enter"):
+        for shown in ("10.32.0.0/12", "10.32.0.0/16"):  # a key does nothing before the map is drawn
+            await page.wait(f"document.querySelector('#map').ariaLabel?.startsWith('{shown}')")
             await page.evaluate("document.querySelector('#map').focus()")
-            await page.press(key)
+            await page.press("Enter")
         await page.wait("document.querySelectorAll('#path button').length === 3")
         await page.evaluate("document.querySelector('#path button').focus()")
         await page.press("Enter")

@@ -13,7 +13,7 @@ from simulations.simulator.run import pools_of
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import clashes, request_for
-from weaveipam.core.protocol.decisions import ClusterConfig
+from weaveipam.core.protocol.decisions import ClusterConfig, with_changes
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.values import Allocation, Assigned, Order, Pool, RingId
 from weaveipam.core.state.nesting import nest
@@ -34,7 +34,7 @@ def lived(seed: int) -> tuple[Counter[str], tuple[Pool, ...]]:
             done["refused"] += 1
             continue
         others = tuple(pool for pool in pools if pool.name != change.name)
-        pools = others if wanted is None else (*others, wanted)
+        pools = others if wanted is None else with_changes(others, [wanted], ())
         done["nested"] += len(nest(pools).parents)
         if base is None or wanted is None:
             done["created" if base is None else "deleted"] += 1

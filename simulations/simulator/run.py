@@ -32,6 +32,7 @@ from simulations.simulator.world import Layout, World
 from simulations.sources import commit
 from weaveipam.config.pools import parse_pools
 from weaveipam.core.protocol.codec import WIRE
+from weaveipam.core.protocol.decisions import with_changes
 from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
 from weaveipam.core.state.settings import AllocationSettings
@@ -158,7 +159,7 @@ def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, 
         habits = replace(habits, choosy=rules.choice(CHOOSY))
     if Random(f"{seed}/names").random() < NAMING:
         if Random(f"{seed}/pool-for-names").random() < PREPARED:
-            pools = (*pools, *pools_of([("names", "100::/64")]))
+            pools = with_changes(pools, pools_of([("names", "100::/64")]), ())
         habits = replace(habits, sticky=STICKY)
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     nodes = nodes if plan.nodes is None else plan.nodes

@@ -116,10 +116,10 @@ def call(daemon: Daemon, verb: str, container: str) -> float:
     }
     request = encode_request(Call(environ, CONFIG))
     began = time.perf_counter()
-    with socket.socket(socket.AF_UNIX) as door:
-        door.connect(str(daemon.cni_socket))
-        door.sendall(request)
-        reply = b"".join(iter(lambda: door.recv(65536), b""))
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(str(daemon.cni_socket))
+        connection.sendall(request)
+        reply = b"".join(iter(lambda: connection.recv(65536), b""))
     took = time.perf_counter() - began
     _, status, _ = HEAD.unpack_from(reply)
     if status != 0:

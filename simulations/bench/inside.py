@@ -67,7 +67,7 @@ class Served:
 def measure(bench: Bench) -> list[Table]:
     """Measure few and many clients; then one through each socket; then new nodes in two clusters."""
     served, cold_s = uvloop.run(_serve(bench.directory, bench.rounds(REQUESTS), bench.rounds(ROUNDS)))
-    return [_requests(served, cold_s), _doors(bench, 2 * served[0].request_s), _merges()]
+    return [_requests(served, cold_s), _sockets(bench, 2 * served[0].request_s), _merges()]
 
 
 def _requests(served: Sequence[Served], cold_s: float) -> Table:
@@ -87,10 +87,10 @@ def _requests(served: Sequence[Served], cold_s: float) -> Table:
         " Requests that arrive together share a commit. Before each CNI call another program starts, which"
         " empties the processor's caches: the last row shows the effect."
     )
-    return Table(title="Requests without a door", text=text, columns=AT_ONCE, across="clients", rows=rows)
+    return Table(title="Requests without a socket", text=text, columns=AT_ONCE, across="clients", rows=rows)
 
 
-def _doors(bench: Bench, without_s: float) -> Table:
+def _sockets(bench: Bench, without_s: float) -> Table:
     with alone(bench.directory) as daemon:
         start(daemon)
 
@@ -105,7 +105,7 @@ def _doors(bench: Bench, without_s: float) -> Table:
         taken = {name: median(each) for name, each in in_turn(jobs, bench.rounds(ROUNDS)).items()}
     row = Row(text="an allocation and its release", unit="s", values=[without_s, *taken.values()])
     text = "One client, which opens a connection for each request."
-    return Table(title="Doors", text=text, columns=["none", *taken], rows=[row])
+    return Table(title="The CNI socket and HTTP", text=text, columns=["none", *taken], rows=[row])
 
 
 async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple[list[Served], float]:

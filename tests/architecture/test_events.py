@@ -12,7 +12,7 @@ import weaveipam
 from weaveipam.daemon.events import SENTENCES
 
 REFERENCE = Path(__file__).parents[2] / "docs" / "reference"
-PAGES = [REFERENCE / "events.md", REFERENCE / "routes.md", REFERENCE.parent / "netbox.md"]
+PAGES = [REFERENCE / "events.md", REFERENCE.parent / "routes.md", REFERENCE.parent / "netbox.md"]
 PACKAGES = [Path(package.__file__).parent for package in (weaveipam, cni) if package.__file__]
 NAME = re.compile(r"[a-z]+(-[a-z]+)*")
 

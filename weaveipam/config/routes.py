@@ -20,7 +20,7 @@ from weaveipam.errors import ConfigError
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoutesConfig:
-    """All settings of the process. docs/reference/routes.md describes them."""
+    """All settings of the process. docs/routes.md describes them."""
 
     pools: Annotated[tuple[str, ...], _names] = ()
     """Names of the pools to route, or `*`."""

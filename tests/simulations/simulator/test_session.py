@@ -151,7 +151,7 @@ def test_one_made_elsewhere(doubles: ModuleType, tmp_path: Path) -> None:
 
 def test_every_field_is_documented() -> None:
     """The table in the reference has each field of a run exactly once."""
-    text = (Path(__file__).parents[3] / "docs" / "reference" / "simulator.md").read_text()
+    text = (Path(__file__).parents[3] / "docs" / "simulator.md").read_text()
     rows = re.findall(r"^\| (`\w+`(?:, `\w+`)*) \|", text.partition("## JSON")[2], re.MULTILINE)
 
     assert sorted({field.name for field in fields(Outcome)} - {"chart"}) == sorted(

@@ -1,4 +1,4 @@
-"""The page through `kubectl port-forward`, with the commands of docs/page.md."""
+"""The page through `kubectl port-forward`, with the commands of docs/monitoring.md."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ for host in "localhost", "127.0.0.1":
 @contextmanager
 def forwarding(cluster: Cluster) -> Iterator[str]:
     """Runs the commands of the manual, and yields the token while the port is forwarded."""
-    (commands,) = re.findall(r"```sh\n(pod=.*?)```", (ROOT / "docs" / "page.md").read_text(), re.DOTALL)
+    (commands,) = re.findall(r"```sh\n(pod=.*?)```", (ROOT / "docs" / "monitoring.md").read_text(), re.DOTALL)
     environ = os.environ | {"PATH": f"{cluster.layout.directory}:{os.environ['PATH']}"}
     with subprocess.Popen(
         ["bash", "-euc", commands], env=environ, stdout=subprocess.PIPE, text=True, start_new_session=True

@@ -10,7 +10,8 @@ weaveipam: an IP address manager with no central store.
 The names in `__all__` are the only public Python API. All modules of this package are internal.
 """
 
-__version__ = "0.1.0"
+# After you change it, `make generate` copies it to the manifests and the manual.
+__version__ = "0.2.0"
 
 # Every process of weaveipam imports this module, so each name is loaded when it is first used.
 _MODULES = {

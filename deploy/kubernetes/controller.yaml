@@ -226,7 +226,7 @@ spec:
           type: spc_t
       containers:
         - name: controller
-          image: weaveipam:0.1.0
+          image: weaveipam:0.2.0
           args:
             - controller
             - --http=127.0.0.1:6786

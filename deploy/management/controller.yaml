@@ -93,7 +93,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: controller
-          image: weaveipam:0.1.0
+          image: weaveipam:0.2.0
           args:
             - controller
             - --only-claims
@@ -129,7 +129,7 @@ spec:
               mountPath: /run/weaveipam
         # It belongs to this pod alone, and talks to no other daemon.
         - name: daemon
-          image: weaveipam:0.1.0
+          image: weaveipam:0.2.0
           args:
             - agent
             - --name=$(POD_NAME)

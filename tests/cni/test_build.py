@@ -151,6 +151,7 @@ def test_a_wheel_is_tagged_for_the_program_in_it(checkout: Path, tmp_path: Path)
     for name in ("weaveipam", "ring", "simulations"):
         (checkout / name).mkdir()
         (checkout / name / "__init__.py").touch()
+    shutil.copy2(ROOT / "weaveipam" / "__init__.py", checkout / "weaveipam")  # it has the version
     (checkout / "cni" / "bin").mkdir()
     (checkout / "cni" / "bin" / "weaveipam-other").touch()
     code = f"from hatchling.build import *; print(build_wheel({str(tmp_path)!r}))"

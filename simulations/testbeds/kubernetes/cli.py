@@ -227,7 +227,7 @@ def down(*, name: str, everything: bool) -> None:
 )
 @kubernetes.command()
 @name_option
-@click.option("--image", metavar="IMAGE", help="Its full name. Default: docker.io/library/weaveipam:0.1.0.")
+@click.option("--image", metavar="IMAGE", help="Its full name. Default: the one in the manifests.")
 def load(*, name: str, image: str | None) -> None:
     """
     Build weaveipam's image from this installation, and load it into all nodes of a cluster.

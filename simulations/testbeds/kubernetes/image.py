@@ -15,9 +15,10 @@ from pathlib import Path, PurePosixPath
 
 from simulations.testbeds.kubernetes import archives, contents, layers
 from simulations.testbeds.kubernetes.layers import Layer
+from weaveipam import __version__
 
-NAME = "docker.io/library/weaveipam:0.1.0"
-"""The image's name if none is given: that of the released manifest."""
+NAME = f"docker.io/library/weaveipam:{__version__}"
+"""The image's name if none is given: that in the manifests of `deploy/`."""
 
 KEPT = Path("/var/tmp/weaveipam-image")  # noqa: S108 - a fixed place is how layers are found again
 """The directory of layers that were built before."""

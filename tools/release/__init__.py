@@ -1,0 +1,1 @@
+"""Writes the files of a release. CONTRIBUTING.md has the steps."""

@@ -16,7 +16,10 @@ INSTALLED := build/wheel
 CHECKOUT := $(INSTALLED)/checkout
 # What `make kubernetes` installs, and where. All targets use these programs, unless you name others.
 KUBERNETES_VERSION := 1.34.3
+HELM_VERSION := 4.2.0
+ACTIONLINT_VERSION := 1.7.12
 KUBERNETES := .cache/kubernetes-$(KUBERNETES_VERSION)
+TOOLS := $(KUBERNETES)/helm-$(HELM_VERSION)-actionlint-$(ACTIONLINT_VERSION)
 export KUBEBUILDER_ASSETS ?= $(CURDIR)/$(KUBERNETES)/bin
 
 SHELL := /bin/sh
@@ -56,7 +59,7 @@ test: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all tes
 	$(BIN)/python hatch_build.py
 	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(ARGS)
 
-kubernetes: $(KUBERNETES)/images/base.tar ## install Kubernetes into .cache, for the tests that need it
+kubernetes: $(KUBERNETES)/images/base.tar $(TOOLS) ## install Kubernetes, Helm and actionlint into .cache
 
 check: $(VENV)/dev $(VENV)/installed ## format, lint, types and import rules
 	@echo "ruff format"; $(BIN)/ruff format --check .
@@ -64,7 +67,10 @@ check: $(VENV)/dev $(VENV)/installed ## format, lint, types and import rules
 	echo "mypy"; $(BIN)/mypy
 	echo "lint-imports"; $(BIN)/lint-imports --no-logo
 
-bench: $(VENV)/compiler $(VENV)/installed ## docs/reference/benchmarks.md anew; ARGS="--only cni,ring"
+# Some parts need an API server. A whole run installs it first, unless you have named other programs.
+NAMED_PROGRAMS := $(filter-out file,$(origin KUBEBUILDER_ASSETS))
+bench: $(if $(findstring --only,$(ARGS))$(NAMED_PROGRAMS),,$(KUBERNETES)/installed)
+bench: $(VENV)/compiler $(VENV)/grpc $(VENV)/installed ## the page of benchmarks anew; ARGS="--only cni,ring"
 	@WEAVEIPAM_RELEASE=1 $(BIN)/python hatch_build.py
 	exec $(BIN)/python -m simulations bench $(ARGS)
 
@@ -89,8 +95,9 @@ wheel: $(VENV)/compiler $(VENV)/installed ## dist/weaveipam-*.whl, for Linux on 
 	WEAVEIPAM_RELEASE=1 $(BIN)/python -m build --wheel --no-isolation --outdir dist
 	ls -l dist
 
-generate: $(VENV)/installed ## the definition of WeavePool, the manual's tables, and openapi.json
+generate: $(VENV)/installed ## the definition of WeavePool, the manual's tables, openapi.json, the version
 	@$(BIN)/python tools/pool_settings.py
+	$(BIN)/python -m tools.release.version
 	exec $(BIN)/python -m tools.openapi
 
 lock: ## the files of requirements/ anew from pyproject.toml; ARGS=--upgrade takes newer releases
@@ -162,11 +169,17 @@ $(VENV)/dev: requirements/dev.lock
 	echo "Once: 150 MB to download, 600 MB on disk; most of it is ziglang, a C compiler for release wheels."
 	$(install) $< --no-compile
 	[ -e $(VENV)/locked ] || touch $(VENV)/locked
-	touch $(VENV)/compiler $@
+	touch $(VENV)/compiler $(VENV)/grpc $@
 
 $(VENV)/compiler: requirements/compiler.lock
 	@$(make_venv)
 	echo "Installing ziglang, a C compiler, into $(VENV): 97 MB to download, 410 MB on disk"
+	$(install) $<
+	touch $@
+
+$(VENV)/grpc: requirements/grpc.lock
+	@$(make_venv)
+	echo "Installing the packages for gRPC into $(VENV)"
 	$(install) $<
 	touch $@
 
@@ -197,17 +210,28 @@ $(INSTALLED)/tests: $(INSTALLED)/runtime requirements/dev.lock
 
 # --- Kubernetes for tests ----------------------------------------------------------------------
 
+define need_micromamba
+if ! command -v micromamba > /dev/null; then
+  echo "micromamba is not on PATH. It installs Kubernetes $(KUBERNETES_VERSION) from conda-forge." >&2
+  echo "Install micromamba, or set KUBEBUILDER_ASSETS to a directory with the programs of Kubernetes." >&2
+  exit 1
+fi
+endef
+
+from_conda_forge := --quiet --yes --prefix "$(CURDIR)/$(KUBERNETES)" --override-channels --channel conda-forge
+
 $(KUBERNETES)/installed:
-	@if ! command -v micromamba > /dev/null; then
-	  echo "micromamba is not on PATH. It installs Kubernetes $(KUBERNETES_VERSION) from conda-forge." >&2
-	  echo "Install micromamba, or set KUBEBUILDER_ASSETS to a directory with the programs of Kubernetes." >&2
-	  exit 1
-	fi
+	@$(need_micromamba)
 	echo "Installing Kubernetes $(KUBERNETES_VERSION) from conda-forge into $(KUBERNETES): 600 MB on disk"
 	rm -rf $(KUBERNETES)
-	micromamba create --quiet --yes --prefix "$(CURDIR)/$(KUBERNETES)" \
-	  --override-channels --channel conda-forge \
+	micromamba create $(from_conda_forge) \
 	  $(foreach part,server node client,kubernetes-$(part)=$(KUBERNETES_VERSION))
+	touch $@
+
+$(TOOLS): $(KUBERNETES)/installed
+	@$(need_micromamba)
+	echo "Installing Helm $(HELM_VERSION) and actionlint $(ACTIONLINT_VERSION) into $(KUBERNETES)"
+	micromamba install $(from_conda_forge) kubernetes-helm=$(HELM_VERSION) actionlint=$(ACTIONLINT_VERSION)
 	touch $@
 
 $(KUBERNETES)/images/base.tar: $(KUBERNETES)/installed | $(VENV)/installed

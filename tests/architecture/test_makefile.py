@@ -24,7 +24,7 @@ def make(
     shutil.copy(ROOT / "Makefile", directory)
     if not (directory / "requirements").exists():  # otherwise an earlier call has created them
         (directory / "requirements").mkdir()
-        for name in ("runtime", "build", "compiler", "dev"):
+        for name in ("runtime", "build", "compiler", "grpc", "dev"):
             (directory / "requirements" / f"{name}.lock").touch()
     program = shutil.which("make")
     assert program is not None
@@ -88,9 +88,10 @@ def test_old_python_is_one_sentence(tmp_path: Path, path: Path) -> None:
     assert "make PYTHON=" in outcome.stderr
 
 
-def test_kubernetes_needs_micromamba(tmp_path: Path, path: Path) -> None:
+@pytest.mark.parametrize("target", ["kubernetes", "bench"])
+def test_kubernetes_needs_micromamba(tmp_path: Path, path: Path, target: str) -> None:
     """Without it the target installs nothing, and the message has the other way to run the tests."""
-    outcome = make(tmp_path, "kubernetes", path)
+    outcome = make(tmp_path, target, path)
 
     assert outcome.returncode != 0
     assert outcome.stderr.startswith("micromamba is not on PATH.")
@@ -150,6 +151,8 @@ def installed(directory: Path) -> list[list[str]]:
         (["demo", "test"], [["runtime.lock", "build.lock"], ["--editable"], ["dev.lock"]]),
         (["test", "wheel", "demo"], [["dev.lock"], ["--editable"]]),
         (["wheel"], [["compiler.lock"], ["runtime.lock", "build.lock"], ["--editable"]]),
+        (["bench"], [["compiler.lock"], ["grpc.lock"], ["runtime.lock", "build.lock"], ["--editable"]]),
+        (["test", "bench"], [["dev.lock"], ["--editable"]]),
     ],
 )
 def test_each_target_installs_what_it_needs(
@@ -160,7 +163,7 @@ def test_each_target_installs_what_it_needs(
     for name in ("rm", "ls"):
         (path / name).symlink_to("/bin/true")
     for target in targets:
-        assert 0 == make(tmp_path, target, path).returncode
+        assert 0 == make(tmp_path, target, path, KUBEBUILDER_ASSETS=str(path)).returncode
 
     assert locks == installed(tmp_path)
 

@@ -27,7 +27,7 @@ from weaveipam.controller.pools.spec import address_set, table_of
 from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "other-networks.md").read_text().partition("## For users of Weave Net")[0]
+PAGE = (ROOT / "docs" / "other-networks.md").read_text().partition("\n## Weave Net\n")[0]
 OBJECTS = ROOT / "deploy" / "kubernetes" / "objects.yaml"
 SPAN = re.compile(r"`([^`]+)`")
 BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)

@@ -98,9 +98,9 @@ def snapshot() -> dict[Path, tuple[bytes, int]]:
 def test_the_example_of_the_manual_works(site: Site) -> None:
     """Each command prints what the page shows."""
     page = (Path(__file__).parents[2] / "docs" / "network-instances.md").read_text()
-    page = page.partition("## Write addresses into files")[2]
-    for name, text in re.findall(r"^`(\S+\.yaml)` .*?^```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
-        put(name, text)
+    files = dict(re.findall(r"^`(\S+\.yaml)` .*?^```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
+    for name in ("plan.yaml", "edge/n3.yaml"):
+        put(name, files[name])
     steps = page.partition("```console\n")[2].partition("```")[0].split("$ weaveipam fill ")[1:]
     assert len(steps) == 3
     for step in steps:

@@ -31,10 +31,10 @@ def rows(table: str) -> list[list[str]]:
 
 def test_example(kubeconfig: Path, tmp_path: Path) -> None:
     """The commands print what the page shows, and the objects can be deleted together."""
-    install, plan, commands, shown = (
-        text for _, text in BLOCK.findall((ROOT / "docs" / "network-instances.md").read_text())
-    )
+    page = (ROOT / "docs" / "network-instances.md").read_text().partition("## Rules")[0]
+    install, plan, claims, commands, shown = (text for _, text in BLOCK.findall(page))
     (tmp_path / "plan.yaml").write_text(plan)
+    (tmp_path / "claims.yaml").write_text(claims)
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     kubectl = Kubectl(kubeconfig, tmp_path)
     replicas = Replicas(kubectl, kubeconfig, tmp_path)
@@ -45,8 +45,8 @@ def test_example(kubeconfig: Path, tmp_path: Path) -> None:
         replica = replicas.start()
         outputs = [kubectl(*shlex.split(line)[1:]) for line in commands.splitlines()]
         assert rows(outputs[-1]) == rows(shown)
-        assert len(kubectl.items("ipam")) == plan.count("apiVersion")
-        kubectl("delete", "-f", "plan.yaml")
+        assert len(kubectl.items("ipam")) == (plan + claims).count("apiVersion")
+        kubectl("delete", "-f", "plan.yaml", "-f", "claims.yaml")
         assert not kubectl.items("ipam")
         replica.running["controller"].send_signal(signal.SIGTERM)
         assert replica.running["controller"].wait() == 0

@@ -270,8 +270,8 @@ async def test_reflection(ipam: Caller, version: str) -> None:
 @pytest.mark.parametrize("clean", [False, pytest.param(True, marks=pytest.mark.nightly)])
 async def test_the_example_of_the_manual(cluster: Cluster, ipam: Caller, tmp_path: Path, clean: bool) -> None:
     """A client that is generated from the schema prints what the manual says, also without weaveipam."""
-    blocks = re.findall(r"```(\w+)\n(.*?)```", (ROOT / "docs/grpc.md").read_text(), re.DOTALL)
-    (_, commands), (_, program), (_, printed) = blocks[1:4]
+    section = (ROOT / "docs/grpc.md").read_text().partition("## Write a client")[2]
+    commands, program, printed = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:3]
     install, generate = (line.split()[1:] for line in commands.splitlines())
     shutil.copy(Path(schemas.__file__).with_name("weaveipam.proto"), tmp_path)
 

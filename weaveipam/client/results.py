@@ -169,7 +169,7 @@ class SilentMember:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lookup:
     """
-    What the members know about an address, a key or a pod.
+    An address, a key or a pod, as the members know it.
 
     Attributes:
         pool: The pool of the address.

@@ -1,4 +1,4 @@
-"""What `Client` and `AsyncClient` have in common: their arguments, their retries, and their methods."""
+"""The common part of `Client` and `AsyncClient`: their arguments, their retries, and their methods."""
 
 from __future__ import annotations
 

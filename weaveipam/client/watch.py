@@ -45,7 +45,7 @@ class Watch:
         self._pool, self._network = pool, network
         self._node = self._position = ""
         self._told: _Copy | None = None
-        """What the caller knows. None: nothing yet."""
+        """The state that the caller has got. None: none yet."""
         self._listed: _Copy = {}
         self.next = self._begin()
 

@@ -173,7 +173,7 @@ def test_a_run_too_long_for_a_datagram_is_dropped() -> None:
 
 
 def test_a_late_daemon_sends_each_push_once_and_seldom() -> None:
-    """What comes during the longer pause shares one burst, and nothing is added to other packets."""
+    """Pushes that are added during the longer pause share one burst, and travel on no other packet."""
     push = queue()
     push.pause_s = 1.0
     push.add(ownership(1))

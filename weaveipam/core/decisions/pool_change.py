@@ -26,7 +26,7 @@ from weaveipam.core.state.nesting import prefix_of, prefixes
 from weaveipam.core.state.pools import Pools
 
 NETWORKS_MAX = 1_000
-"""Network instances of a cluster: every copy of the cluster's configuration lists all of them."""
+"""Networks of a cluster: every copy of the cluster's configuration lists all of them."""
 POOLS_MAX = 10_000
 """Pools of a cluster: a new member gets all of them in one packet, and lists of pools have no pages."""
 RANGES_MAX = 250_000

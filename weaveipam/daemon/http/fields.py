@@ -35,7 +35,7 @@ class Field(NamedTuple):
     read: Callable[[Fields, str], Any]
     """Checks and converts the value of a key that is present."""
     absent: Any = None
-    """What an absent one is read as."""
+    """The value if the key is absent."""
     missing: str = ""
     """The message if it is absent. Empty: it is optional."""
 

@@ -95,9 +95,10 @@ wheel: $(VENV)/compiler $(VENV)/installed ## dist/weaveipam-*.whl, for Linux on 
 	WEAVEIPAM_RELEASE=1 $(BIN)/python -m build --wheel --no-isolation --outdir dist
 	ls -l dist
 
-generate: $(VENV)/installed ## the definition of WeavePool, the manual's tables, openapi.json, the version
+generate: $(VENV)/installed ## the definition of WeavePool, tables, openapi.json, the version, the chart's files
 	@$(BIN)/python tools/pool_settings.py
 	$(BIN)/python -m tools.release.version
+	$(BIN)/python tools/chart_manifests.py
 	exec $(BIN)/python -m tools.openapi
 
 lock: ## the files of requirements/ anew from pyproject.toml; ARGS=--upgrade takes newer releases

@@ -1,0 +1,7 @@
+apiVersion: v2
+name: weaveipam
+description: A pod network, and addresses for Services and machines, with no central store
+type: application
+version: 0.2.0
+appVersion: "0.2.0"
+keywords: [ipam, cni, network, load-balancer, cluster-api]

@@ -1,0 +1,564 @@
+# Pools and reserved addresses as objects.  `kubectl explain weavepool.spec` describes the settings, and
+# docs/kubernetes.md the daily work.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: weavepools.weaveipam.io
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+spec:
+  group: weaveipam.io
+  scope: Cluster
+  names:
+    kind: WeavePool
+    listKind: WeavePoolList
+    singular: weavepool
+    plural: weavepools
+    shortNames: [wp]
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - name: Ranges
+          type: string
+          jsonPath: .status.ranges
+        - name: Size
+          type: string
+          description: Addresses that the cluster can give out, for IPv4 and IPv6.
+          jsonPath: .status.size
+        - name: Used
+          type: string
+          jsonPath: .status.used
+        - name: Free
+          type: string
+          jsonPath: .status.free
+        - name: State
+          type: string
+          description: Ready, Disabled, Deleting, ChangeWaits, or why the cluster refuses these settings.
+          jsonPath: .status.conditions[?(@.type=="Ready")].reason
+        - name: Age
+          type: date
+          jsonPath: .metadata.creationTimestamp
+        - name: Message
+          type: string
+          priority: 1
+          jsonPath: .status.conditions[?(@.type=="Ready")].message
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: A pool of addresses for pods. It is the same pool that `weaveipam pools` shows.
+            Deleting the object deletes the pool, once no pod has an address from it.
+          required: [spec]
+          properties:
+            apiVersion:
+              type: string
+            kind:
+              type: string
+            metadata:
+              type: object
+            spec:
+              type: object
+              description: The settings of the pool. A change replaces all settings of the pool, if all
+                members of the cluster agree. Settings that are not here have their defaults.
+              properties:
+                # `make generate` writes the following lines from the settings of pools.
+                name:
+                  description: The name of the pool, if it is not the name of the object. It cannot change.
+                  type: string
+                  maxLength: 63
+                  pattern: ^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$
+                ranges:
+                  description: CIDRs such as 10.32.0.0/16, ranges such as 10.32.0.5-10.32.0.9, or single
+                    addresses. IPv4 and IPv6 can be mixed.
+                  type: array
+                  items:
+                    type: string
+                    maxLength: 79
+                    pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                network:
+                  description: 'An address space of its own: pools of different networks can have the same
+                    addresses. It cannot change. Default: the network "default".'
+                  type: string
+                  maxLength: 63
+                  pattern: ^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$
+                gateway:
+                  description: 'The gateway that pods get. It is never given out. "none" means no gateway. A
+                    pool with several subnets can have several gateways, separated by commas. Default: the
+                    first usable address of each CIDR of a new pool.'
+                  type: string
+                  pattern: ^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$
+                prefixLength:
+                  description: 'The prefix length of the subnet that the addresses are in. Default: that of
+                    the CIDR.'
+                  type: integer
+                  minimum: 0
+                  maximum: 128
+                setAside:
+                  description: 'Whether network and broadcast addresses are never given out. Default: true for
+                    CIDRs.'
+                  type: boolean
+                exclude:
+                  description: Addresses and ranges that are never given out.
+                  type: array
+                  items:
+                    type: string
+                    maxLength: 79
+                    pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                reserve:
+                  description: Addresses and ranges that only a request for exactly that address gets. For
+                    addresses that you reserve one by one, create a WeaveReservation.
+                  type: array
+                  items:
+                    type: string
+                    maxLength: 79
+                    pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                preallocate:
+                  description: 'Addresses by the name of a pod, NAMESPACE/NAME. Only this pod gets them: one
+                    address, or one of each family.'
+                  type: object
+                  additionalProperties:
+                    type: array
+                    maxItems: 2
+                    items:
+                      type: string
+                dns:
+                  description: Name servers that pods get with their address.
+                  type: object
+                  properties:
+                    nameservers:
+                      description: Addresses of name servers.
+                      type: array
+                      items:
+                        type: string
+                    domain:
+                      description: The domain of the pods.
+                      type: string
+                    search:
+                      description: Domains in which names are looked up.
+                      type: array
+                      items:
+                        type: string
+                    options:
+                      description: Options as in resolv.conf.
+                      type: array
+                      items:
+                        type: string
+                routes:
+                  description: Routes that pods get with their address.
+                  type: array
+                  items:
+                    type: object
+                    required: [dst]
+                    properties:
+                      dst:
+                        type: string
+                        description: The destination, a CIDR.
+                      gw:
+                        type: string
+                        description: 'The gateway. Default: that of the pool.'
+                vlan:
+                  description: The VLAN that pods get with their address.
+                  type: integer
+                  minimum: 1
+                  maximum: 4094
+                labels:
+                  description: Labels of the pool, by which requests can select it.
+                  type: object
+                  additionalProperties:
+                    type: string
+                services:
+                  description: Makes this a pool for Services of type LoadBalancer, and not for pods. With
+                    "local", one node answers ARP and neighbour discovery for an address. With "remote", all
+                    nodes have it, for a BGP daemon. "auto" is "local" inside the networks of a node.
+                  type: string
+                  enum: [local, remote, auto]
+                serviceSelector:
+                  description: Which Services the pool serves, by their labels.
+                  type: string
+                announcerSelector:
+                  description: Which nodes announce the addresses of its Services, by their labels. By
+                    default, nodeSelector decides.
+                  type: string
+                announcerInterfaces:
+                  description: The interfaces on which nodes announce local addresses, as names or as regular
+                    expressions for whole names. By default, all.
+                  type: array
+                  items:
+                    type: string
+                masquerade:
+                  description: Whether packets of its pods to other networks get the address of the node. By
+                    default, "masquerade" in the table [routes] decides, and that is true.
+                  type: boolean
+                nodeSelector:
+                  description: Which nodes the pool serves, by the labels of their daemons. Selectors are
+                    written as for `kubectl -l`, for example "zone in (a, b), !gpu".
+                  type: string
+                namespaceSelector:
+                  description: Which namespaces the pool serves, by their labels.
+                  type: string
+                podSelector:
+                  description: Which pods the pool serves, by their labels.
+                  type: string
+                manual:
+                  description: Whether the pool only serves pods that name it, or select it by its labels.
+                  type: boolean
+                disabled:
+                  description: Whether the pool gives out no new addresses. Pods keep those that they have.
+                  type: boolean
+                limit:
+                  description: How many addresses of each family the pool gives out. Write numbers from 2^63
+                    as text.
+                  x-kubernetes-int-or-string: true
+                  pattern: ^[1-9][0-9]*$
+                  minimum: 1
+                nodeLimit:
+                  description: How many addresses of each family one node gives out. Write numbers from 2^63
+                    as text.
+                  x-kubernetes-int-or-string: true
+                  pattern: ^[1-9][0-9]*$
+                  minimum: 1
+                perNode:
+                  description: 'Gives each node one block: its prefix length, such as "/24", and a second one
+                    if the pool has both families.'
+                  type: array
+                  maxItems: 2
+                  items:
+                    type: string
+                    pattern: ^/?[0-9]{1,3}$
+                podCIDR:
+                  description: Whether the block of each node is the one that Kubernetes has assigned to it,
+                    in spec.podCIDRs of its Node.
+                  type: boolean
+                blockSize:
+                  description: 'Nodes own whole blocks of this size, so that routes stay few: a prefix length
+                    such as "/26", and a second one if the pool has both families. A busy node owns several
+                    blocks.'
+                  type: array
+                  maxItems: 2
+                  items:
+                    type: string
+                    pattern: ^/?[0-9]{1,3}$
+                order:
+                  description: 'Which free address comes next: any ("spread", the default), or the lowest one
+                    of the whole pool ("sequential").'
+                  type: string
+                  enum: [spread, sequential]
+                cooldown:
+                  description: 'Seconds for which a released address is given out only if no other is left.
+                    Default: 30.'
+                  type: integer
+                  minimum: 0
+                  maximum: 31536000
+                kind:
+                  description: Allows the pool to be inside another one. It cannot change.
+                  type: string
+                  enum: [aggregate, network, pool, loopback]
+                subnets:
+                  description: More ranges, each with settings of its own. They override the settings of the
+                    pool.
+                  type: array
+                  items:
+                    type: object
+                    required: [range]
+                    properties:
+                      range:
+                        description: A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.
+                        type: string
+                        maxLength: 79
+                        pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                      gateway:
+                        description: 'The gateway that pods get. It is never given out. "none" means no
+                          gateway. A pool with several subnets can have several gateways, separated by commas.
+                          Default: the first usable address of each CIDR of a new pool.'
+                        type: string
+                        pattern: ^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$
+                      prefixLength:
+                        description: 'The prefix length of the subnet that the addresses are in. Default: that
+                          of the CIDR.'
+                        type: integer
+                        minimum: 0
+                        maximum: 128
+                      setAside:
+                        description: 'Whether network and broadcast addresses are never given out. Default:
+                          true for CIDRs.'
+                        type: boolean
+                      exclude:
+                        description: Addresses and ranges that are never given out.
+                        type: array
+                        items:
+                          type: string
+                          maxLength: 79
+                          pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                      reserve:
+                        description: Addresses and ranges that only a request for exactly that address gets.
+                          For addresses that you reserve one by one, create a WeaveReservation.
+                        type: array
+                        items:
+                          type: string
+                          maxLength: 79
+                          pattern: ^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$
+                      dns:
+                        description: Name servers that pods get with their address.
+                        type: object
+                        properties:
+                          nameservers:
+                            description: Addresses of name servers.
+                            type: array
+                            items:
+                              type: string
+                          domain:
+                            description: The domain of the pods.
+                            type: string
+                          search:
+                            description: Domains in which names are looked up.
+                            type: array
+                            items:
+                              type: string
+                          options:
+                            description: Options as in resolv.conf.
+                            type: array
+                            items:
+                              type: string
+                      routes:
+                        description: Routes that pods get with their address.
+                        type: array
+                        items:
+                          type: object
+                          required: [dst]
+                          properties:
+                            dst:
+                              type: string
+                              description: The destination, a CIDR.
+                            gw:
+                              type: string
+                              description: 'The gateway. Default: that of the pool.'
+                      vlan:
+                        description: The VLAN that pods get with their address.
+                        type: integer
+                        minimum: 1
+                        maximum: 4094
+                # End of the generated lines.
+            status:
+              type: object
+              description: What the cluster has. The controller writes it.
+              properties:
+                observedGeneration:
+                  type: integer
+                  format: int64
+                  description: The `metadata.generation` of the last spec that the controller has seen.
+                cluster:
+                  type: string
+                  description: The id of the cluster that has the pool.
+                conditions:
+                  type: array
+                  description: Ready is true if the cluster has these settings. Otherwise its message
+                    says why not.
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status, reason, message, lastTransitionTime]
+                    properties:
+                      type:
+                        type: string
+                        description: The name of the condition.
+                      status:
+                        type: string
+                        description: Whether it holds.
+                        enum: ['True', 'False', Unknown]
+                      reason:
+                        type: string
+                        description: One word for programs.
+                      message:
+                        type: string
+                        description: A sentence for people.
+                      observedGeneration:
+                        type: integer
+                        format: int64
+                        description: The generation of the object that the condition is about.
+                      lastTransitionTime:
+                        type: string
+                        format: date-time
+                        description: When the condition began to hold, or stopped.
+                reserved:
+                  type: array
+                  description: Addresses of the pool that WeaveReservations reserve.
+                  items:
+                    type: string
+                ranges:
+                  type: string
+                  description: The first ranges, for people.
+                size:
+                  type: string
+                  description: How many addresses the cluster can give out, for people. Large numbers
+                    are rounded. Programs read `ipv4` and `ipv6`.
+                used:
+                  type: string
+                  description: As `size`, of addresses that pods have.
+                free:
+                  type: string
+                  description: As `size`, of addresses that any pod can get now.
+                ipv4:
+                  type: object
+                  description: Counts of IPv4 addresses in the whole cluster.
+                  properties:
+                    size:
+                      type: integer
+                      format: int64
+                      description: How many addresses the cluster can give out.
+                    used:
+                      type: integer
+                      format: int64
+                      description: How many are allocated.
+                    free:
+                      type: integer
+                      format: int64
+                      description: How many any pod can get now.
+                    cooling:
+                      type: integer
+                      format: int64
+                      description: How many were released a short time ago.
+                    unreachable:
+                      type: integer
+                      format: int64
+                      description: How many belong to nodes that do not answer.
+                ipv6:
+                  type: object
+                  description: Exact counts of IPv6 addresses. They are texts, because numbers can be
+                    too large.
+                  properties:
+                    size:
+                      type: string
+                      description: How many addresses the cluster can give out.
+                    used:
+                      type: string
+                      description: How many are allocated.
+                    free:
+                      type: string
+                      description: How many any pod can get now.
+                    cooling:
+                      type: string
+                      description: How many were released a short time ago.
+                    unreachable:
+                      type: string
+                      description: How many belong to nodes that do not answer.
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: weavereservations.weaveipam.io
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+spec:
+  group: weaveipam.io
+  scope: Cluster
+  names:
+    kind: WeaveReservation
+    listKind: WeaveReservationList
+    singular: weavereservation
+    plural: weavereservations
+    shortNames: [wr]
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - name: Addresses
+          type: string
+          jsonPath: .status.addresses
+        - name: Pools
+          type: string
+          jsonPath: .status.pools
+        - name: State
+          type: string
+          description: Reserved, or what is in the way.
+          jsonPath: .status.conditions[?(@.type=="Ready")].reason
+        - name: Age
+          type: date
+          jsonPath: .metadata.creationTimestamp
+        - name: Message
+          type: string
+          priority: 1
+          jsonPath: .status.conditions[?(@.type=="Ready")].message
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: Addresses that no pod gets, unless it asks for exactly that address. Pods that
+            have one keep it.
+          required: [spec]
+          properties:
+            apiVersion:
+              type: string
+            kind:
+              type: string
+            metadata:
+              type: object
+            spec:
+              type: object
+              description: The reserved addresses.
+              required: [addresses]
+              properties:
+                addresses:
+                  type: array
+                  description: Addresses, CIDRs, and ranges such as 10.32.0.5-10.32.0.9.
+                  minItems: 1
+                  maxItems: 1000
+                  items:
+                    type: string
+                    maxLength: 79
+                    pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
+                network:
+                  type: string
+                  description: 'The network of the addresses. Default: the network "default".'
+                  maxLength: 63
+                  pattern: '^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$'
+            status:
+              type: object
+              description: What the controller has done.
+              properties:
+                observedGeneration:
+                  type: integer
+                  format: int64
+                  description: The `metadata.generation` of the last spec that the controller has seen.
+                conditions:
+                  type: array
+                  description: Ready is true if the cluster has these settings. Otherwise its message
+                    says why not.
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status, reason, message, lastTransitionTime]
+                    properties:
+                      type:
+                        type: string
+                        description: The name of the condition.
+                      status:
+                        type: string
+                        description: Whether it holds.
+                        enum: ['True', 'False', Unknown]
+                      reason:
+                        type: string
+                        description: One word for programs.
+                      message:
+                        type: string
+                        description: A sentence for people.
+                      observedGeneration:
+                        type: integer
+                        format: int64
+                        description: The generation of the object that the condition is about.
+                      lastTransitionTime:
+                        type: string
+                        format: date-time
+                        description: When the condition began to hold, or stopped.
+                addresses:
+                  type: string
+                  description: The first addresses, for people.
+                pools:
+                  type: string
+                  description: The names of the pools that have the addresses, separated by commas.

@@ -1,0 +1,130 @@
+# The rights of the daemons at the API server.  They read it to find each other, and to learn the labels and
+# annotations of pods.  They allocate addresses without it.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: weaveipam
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: weaveipam
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam
+rules:
+  # To find the other daemons.
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list]
+  # To know how many daemons there will be, because the first cluster waits for all of them.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    resourceNames: [weaveipam]
+    verbs: [get]
+  # To choose the daemon that begins the cluster.  No daemon may create or delete the object.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [weaveipam-cluster]
+    verbs: [get, update]
+  # To share the key that seals packets between daemons.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [weaveipam-gossip]
+    verbs: [get, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: weaveipam
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: weaveipam
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam
+    namespace: kube-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: weaveipam
+  labels:
+    app.kubernetes.io/name: weaveipam
+rules:
+  # To know the labels of the node, and to let a daemon that has left join again when its node is created
+  # anew.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get, list, watch]
+  # To choose the addresses of pods by their labels and annotations.
+  - apiGroups: [""]
+    resources: [pods, namespaces]
+    verbs: [get, list, watch]
+  # To show in IPAMClaims which addresses virtual machines keep.
+  - apiGroups: [k8s.cni.cncf.io]
+    resources: [ipamclaims]
+    verbs: [get]
+  - apiGroups: [k8s.cni.cncf.io]
+    resources: [ipamclaims/status]
+    verbs: [patch]
+  # To notice when deploy/services is applied or deleted.
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterrolebindings]
+    resourceNames: [weaveipam-announce]
+    verbs: [list, watch]
+  # `weaveipam check` counts the policies that have no effect.
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: weaveipam
+  labels:
+    app.kubernetes.io/name: weaveipam
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: weaveipam
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam
+    namespace: kube-system
+---
+# To say in the events of a Node why it waits for its daemon.  These events are in the namespace `default`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: weaveipam-events
+  namespace: default
+  labels:
+    app.kubernetes.io/name: weaveipam
+rules:
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: weaveipam-events
+  namespace: default
+  labels:
+    app.kubernetes.io/name: weaveipam
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: weaveipam-events
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam
+    namespace: kube-system

@@ -1,0 +1,20 @@
+# Lists all daemons, also those that are not ready: they have to find each other before they can be.
+apiVersion: v1
+kind: Service
+metadata:
+  name: weaveipam-peers
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: weaveipam
+  ports:
+    - name: gossip-udp
+      port: 6783
+      protocol: UDP
+    - name: gossip-tcp
+      port: 6783
+      protocol: TCP

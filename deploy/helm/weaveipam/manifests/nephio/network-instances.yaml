@@ -1,0 +1,375 @@
+# Network instances, prefixes and claims (ipam.resource.nephio.org/v1alpha1), with the fields of k8s-ipam.
+#
+#   kubectl apply -f deploy/nephio/network-instances.yaml
+#
+# `kubectl delete -f` would delete all these objects with their definitions.  To uninstall, see
+# docs/network-instances.md.  No kustomization includes this file, so that `kubectl delete -k` keeps them.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: networkinstances.ipam.resource.nephio.org
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+spec:
+  group: ipam.resource.nephio.org
+  scope: Namespaced
+  names:
+    kind: NetworkInstance
+    listKind: NetworkInstanceList
+    singular: networkinstance
+    plural: networkinstances
+    categories: [ipam, nephio]
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - name: Ready
+          type: string
+          jsonPath: .status.conditions[?(@.type=="Ready")].status
+        - name: Prefixes
+          type: string
+          jsonPath: .status.prefixes[*].prefix
+        - name: Age
+          type: date
+          jsonPath: .metadata.creationTimestamp
+        - name: Message
+          type: string
+          priority: 1
+          jsonPath: .status.conditions[?(@.type=="Ready")].message
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: An address space of its own. Other instances can have the same addresses.
+          properties:
+            apiVersion: {type: string}
+            kind: {type: string}
+            metadata: {type: object}
+            spec:
+              type: object
+              properties:
+                prefixes:
+                  type: array
+                  description: The outermost aggregates.
+                  items:
+                    type: object
+                    required: [prefix]
+                    properties:
+                      prefix:
+                        type: string
+                        description: A CIDR without host bits, such as 10.0.0.0/8.
+                      labels:
+                        type: object
+                        description: Labels by which claims can select it.
+                        additionalProperties: {type: string}
+            status:
+              type: object
+              properties:
+                prefixes:
+                  type: array
+                  description: The aggregates that it has.
+                  items:
+                    type: object
+                    required: [prefix]
+                    properties:
+                      prefix:
+                        type: string
+                        description: A CIDR without host bits, such as 10.0.0.0/8.
+                      labels:
+                        type: object
+                        description: Labels by which claims can select it.
+                        additionalProperties: {type: string}
+                conditions:
+                  type: array
+                  description: Ready says whether it is served, Synced whether the daemons answer.
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string}
+                      status: {type: string}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ipprefixes.ipam.resource.nephio.org
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+spec:
+  group: ipam.resource.nephio.org
+  scope: Namespaced
+  names:
+    kind: IPPrefix
+    listKind: IPPrefixList
+    singular: ipprefix
+    plural: ipprefixes
+    categories: [ipam, nephio]
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - name: Ready
+          type: string
+          jsonPath: .status.conditions[?(@.type=="Ready")].status
+        - name: Instance
+          type: string
+          jsonPath: .spec.networkInstance.name
+        - name: Kind
+          type: string
+          jsonPath: .spec.kind
+        - name: Prefix
+          type: string
+          jsonPath: .status.prefix
+        - name: Age
+          type: date
+          jsonPath: .metadata.creationTimestamp
+        - name: Message
+          type: string
+          priority: 1
+          jsonPath: .status.conditions[?(@.type=="Ready")].message
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: A prefix in a network instance, in which others can claim.
+          required: [spec]
+          properties:
+            apiVersion: {type: string}
+            kind: {type: string}
+            metadata: {type: object}
+            spec:
+              type: object
+              required: [networkInstance, prefix]
+              properties:
+                kind:
+                  type: string
+                  description: What the addresses are for.
+                  enum: [network, loopback, pool, aggregate]
+                  default: network
+                networkInstance:
+                  type: object
+                  description: The NetworkInstance. Its namespace is `default` unless you name one.
+                  required: [name]
+                  properties:
+                    name: {type: string}
+                    namespace: {type: string}
+                    apiVersion: {type: string}
+                    kind: {type: string}
+                labels:
+                  type: object
+                  description: Labels by which claims can select it.
+                  additionalProperties: {type: string}
+                prefix:
+                  type: string
+                  description: A CIDR. That of a network can have a host part, such as 10.0.1.1/24.
+            status:
+              type: object
+              properties:
+                prefix:
+                  type: string
+                  description: What it has.
+                conditions:
+                  type: array
+                  description: Ready says whether it is served, Synced whether the daemons answer.
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string}
+                      status: {type: string}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ipclaims.ipam.resource.nephio.org
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+spec:
+  group: ipam.resource.nephio.org
+  scope: Namespaced
+  names:
+    kind: IPClaim
+    listKind: IPClaimList
+    singular: ipclaim
+    plural: ipclaims
+    categories: [ipam, nephio]
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - name: Ready
+          type: string
+          jsonPath: .status.conditions[?(@.type=="Ready")].status
+        - name: Instance
+          type: string
+          jsonPath: .spec.networkInstance.name
+        - name: Kind
+          type: string
+          jsonPath: .spec.kind
+        - name: Prefix
+          type: string
+          jsonPath: .status.prefix
+        - name: Gateway
+          type: string
+          jsonPath: .status.gateway
+        - name: Age
+          type: date
+          jsonPath: .metadata.creationTimestamp
+        - name: Message
+          type: string
+          priority: 1
+          jsonPath: .status.conditions[?(@.type=="Ready")].message
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: Asks for an address or a prefix of a network instance.
+          required: [spec]
+          properties:
+            apiVersion: {type: string}
+            kind: {type: string}
+            metadata: {type: object}
+            spec:
+              type: object
+              required: [networkInstance]
+              properties:
+                kind:
+                  type: string
+                  description: What the addresses are for.
+                  enum: [network, loopback, pool, aggregate]
+                  default: network
+                networkInstance:
+                  type: object
+                  description: The NetworkInstance. Its namespace is `default` unless you name one.
+                  required: [name]
+                  properties:
+                    name: {type: string}
+                    namespace: {type: string}
+                    apiVersion: {type: string}
+                    kind: {type: string}
+                labels:
+                  type: object
+                  description: Labels by which claims can select it.
+                  additionalProperties: {type: string}
+                prefix:
+                  type: string
+                  description: Exactly this address or prefix, such as 10.0.1.10/24. By default, any.
+                createPrefix:
+                  type: boolean
+                  description: Whether it claims a prefix, in which others can claim.
+                prefixLength:
+                  type: integer
+                  description: The length of the prefix, with createPrefix.
+                  minimum: 0
+                  maximum: 128
+                addressFamily:
+                  type: string
+                  description: By default IPv4, if a matching prefix has it.
+                  enum: [ipv4, ipv6]
+                index:
+                  type: integer
+                  description: The number of the address or prefix in its parent, from 0.
+                  format: int64
+                  minimum: 0
+                selector:
+                  type: object
+                  description: The labels of the prefix to claim from, or of a static address.
+                  properties:
+                    matchLabels:
+                      type: object
+                      additionalProperties: {type: string}
+                    matchExpressions:
+                      type: array
+                      items:
+                        type: object
+                        required: [key, operator]
+                        properties:
+                          key: {type: string}
+                          operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                          values: {type: array, items: {type: string}}
+            status:
+              type: object
+              properties:
+                prefix:
+                  type: string
+                  description: What it has.
+                gateway:
+                  type: string
+                  description: The gateway of its network, if that has one.
+                expiryTime:
+                  type: string
+                  description: Not used. The claim of an object never expires.
+                conditions:
+                  type: array
+                  description: Ready says whether it is served, Synced whether the daemons answer.
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string}
+                      status: {type: string}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+---
+# What the Deployment weaveipam-controller may do.  Without these rights, it leaves the objects alone.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: weaveipam-nephio
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+rules:
+  - apiGroups: [ipam.resource.nephio.org]
+    resources: [networkinstances, ipprefixes, ipclaims]
+    verbs: [list, watch, patch]
+  - apiGroups: [ipam.resource.nephio.org]
+    resources: [networkinstances/status, ipprefixes/status, ipclaims/status]
+    verbs: [patch]
+  # `kubectl describe` shows why a claim waits.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create, patch]
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames:
+      - networkinstances.ipam.resource.nephio.org
+      - ipprefixes.ipam.resource.nephio.org
+      - ipclaims.ipam.resource.nephio.org
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: weaveipam-nephio
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: weaveipam-nephio
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam-controller
+    namespace: kube-system

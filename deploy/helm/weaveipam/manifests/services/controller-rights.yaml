@@ -1,0 +1,97 @@
+# The controller serves Services while this ConfigMap exists.  It can have these settings, which stay if you
+# apply this file again:
+#
+#   without-class: ignore                     leave Services without loadBalancerClass to another controller
+#   group-namespaces: purelb, purelb-system   whose ServiceGroups count, beside those of kube-system
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: weaveipam-services
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: weaveipam-services
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [weaveipam-services]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: weaveipam-services
+  namespace: kube-system
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: weaveipam-services
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam-controller
+    namespace: kube-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: weaveipam-services
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+rules:
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch, patch]
+  - apiGroups: [""]
+    resources: [services/status]
+    verbs: [patch]
+  # Pools select namespaces by their labels.  The UID of kube-system marks this cluster's addresses in NetBox.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get, list, watch]
+  # `kubectl describe` shows why a Service has no address.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create, patch]
+  - apiGroups: [purelb.io]
+    resources: [servicegroups]
+    verbs: [list, watch]
+  - apiGroups: [purelb.io]
+    resources: [servicegroups/status]
+    verbs: [patch]
+  # They choose the nodes and interfaces for the addresses of groups.
+  - apiGroups: [purelb.io]
+    resources: [lbnodeagents]
+    verbs: [list]
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames: [servicegroups.purelb.io, lbnodeagents.purelb.io]
+    verbs: [get]
+  # The token of a NetBox group is in the namespace of the group.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [netbox-client]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: weaveipam-services
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: weaveipam-services
+subjects:
+  - kind: ServiceAccount
+    name: weaveipam-controller
+    namespace: kube-system

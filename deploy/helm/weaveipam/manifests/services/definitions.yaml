@@ -1,0 +1,218 @@
+# The ServiceGroups of PureLB, in the versions v1 and v2.
+#
+#   kubectl apply -f deploy/services/definitions.yaml
+#
+# You can apply it over PureLB's own definition: all groups stay.  `kubectl delete -f` would delete them.
+#
+# Both versions have the same fields, so none is lost between them.  They differ in one default: a `local`
+# group that was written or stored as v1 gets `announce: auto`.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: servicegroups.purelb.io
+  labels:
+    app.kubernetes.io/name: weaveipam-controller
+spec:
+  group: purelb.io
+  scope: Namespaced
+  names:
+    kind: ServiceGroup
+    listKind: ServiceGroupList
+    singular: servicegroup
+    plural: servicegroups
+    shortNames: [sg, sgs]
+  versions:
+    - name: v2
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns: &columns
+        - {name: Announce, type: string, jsonPath: .status.announce}
+        - {name: IPAM, type: string, jsonPath: .status.ipam}
+        - {name: Allocated-V4, type: integer, jsonPath: .status.allocatedIPv4}
+        - {name: Allocated-V6, type: integer, jsonPath: .status.allocatedIPv6}
+        - {name: State, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
+        - {name: Addresses, type: string, priority: 1, jsonPath: .status.addresses}
+        - {name: Available-V4, type: integer, priority: 1, jsonPath: .status.availableIPv4}
+        - {name: Available-V6, type: integer, priority: 1, jsonPath: .status.availableIPv6}
+        - {name: Namespaces, type: string, priority: 1, jsonPath: .spec.namespaces}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: Addresses for Services of type LoadBalancer.
+          required: [spec]
+          properties:
+            spec:
+              type: object
+              description: Write exactly one of local, remote, external and netbox.
+              properties:
+                local:
+                  type: object
+                  description: One node answers ARP and neighbour discovery for each address.
+                  properties:
+                    announce:
+                      type: string
+                      description: With "auto", addresses outside the networks of a node are remote.
+                      enum: [local, auto]
+                    pool: &pool
+                      type: string
+                      description: A CIDR, or a range such as 192.0.2.10-192.0.2.19. All addresses are used.
+                    subnet: &subnet
+                      type: string
+                      description: The network that the pool is in, as a CIDR.
+                    aggregation: &aggregation
+                      type: string
+                      description: The prefix length on the interface, such as /32, or "default".
+                    v4pool: &range
+                      type: object
+                      description: One range. It is used after those in the list of its family.
+                      required: [pool, subnet]
+                      properties:
+                        pool: *pool
+                        subnet: *subnet
+                        aggregation: *aggregation
+                    v6pool: *range
+                    v4pools: &ranges
+                      type: array
+                      description: Ranges, in the order in which they are used up.
+                      items: *range
+                    v6pools: *ranges
+                    skipIPv6DAD: &skip
+                      type: boolean
+                      description: Whether nodes use an IPv6 address without detecting duplicates first.
+                    multiPool: &multi
+                      type: boolean
+                      description: Whether each Service gets one address of every range.
+                    balancePools: &balance
+                      type: boolean
+                      description: Whether the range with the fewest Services is used first.
+                remote: &remote
+                  type: object
+                  description: All nodes have each address, for a BGP daemon to export.
+                  properties:
+                    v4pool: *range
+                    v6pool: *range
+                    v4pools: *ranges
+                    v6pools: *ranges
+                    multiPool: *multi
+                    balancePools: *balance
+                external: &external
+                  type: object
+                  description: A gRPC server in the controller's pod decides the addresses.
+                  required: [provider, announce]
+                  properties:
+                    provider:
+                      type: string
+                      description: The name of the other system, for people.
+                    socket:
+                      type: string
+                      description: 'The socket of the server. Default: /var/run/purelb/ipam.sock.'
+                    announce:
+                      type: string
+                      description: As in local groups, or as in remote groups.
+                      enum: [local, remote]
+                netbox: &netbox
+                  type: object
+                  description: The addresses of a tenant in NetBox that have the status reserved. The token
+                    is in the Secret netbox-client of this namespace, under the key user-token.
+                  required: [url, tenant]
+                  properties:
+                    url:
+                      type: string
+                      description: Of NetBox, such as https://netbox.example.com/.
+                    tenant:
+                      type: string
+                      description: The slug of the tenant.
+                    vrf:
+                      type: string
+                      description: The name of the only VRF whose addresses are given out. Empty means the
+                        global table. Without it, an address that is in several VRFs is given out once.
+                    customFields:
+                      type: object
+                      description: Values for the custom fields that an address lacks when it is changed.
+                      x-kubernetes-preserve-unknown-fields: true
+                    aggregation: *aggregation
+                namespaces: &namespaces
+                  type: array
+                  description: Namespaces whose Services use this group, unless they name another one.
+                  items:
+                    type: string
+                enforceNamespaces: &enforce
+                  type: boolean
+                  description: Whether these namespaces may only use groups that list them, and no other
+                    namespace may use those groups.
+                namespaceDefault: &default
+                  type: boolean
+                  description: Whether this group is chosen if several groups list a namespace.
+            status: &status
+              type: object
+              description: The controller writes it.
+              properties:
+                announce: {type: string, description: 'Local, Remote or Auto.'}
+                ipam: {type: string, description: Which system decides the addresses.}
+                addresses: {type: array, items: {type: string}, description: The ranges.}
+                boundNamespaces: {type: array, items: {type: string}, description: The namespaces in use.}
+                allocatedIPv4: &used {type: integer, format: int64, description: Addresses in use.}
+                allocatedIPv6: *used
+                availableIPv4: &free {type: integer, format: int64, description: 'Free addresses, if known.'}
+                availableIPv6: *free
+                pendingReleases:
+                  type: integer
+                  description: Services whose addresses the other system has not released yet.
+                conditions:
+                  type: array
+                  description: Ready is true if the group can be used. Otherwise its message says why not.
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string}
+                      status: {type: string}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+    - name: v1
+      served: true
+      storage: false
+      subresources:
+        status: {}
+      additionalPrinterColumns: *columns
+      schema:
+        openAPIV3Schema:
+          type: object
+          description: Addresses for Services of type LoadBalancer.
+          required: [spec]
+          properties:
+            spec:
+              type: object
+              description: Write exactly one of local, remote, external and netbox.
+              properties:
+                local:
+                  type: object
+                  description: Addresses are local inside the networks of a node, and otherwise remote.
+                  properties:
+                    announce:
+                      type: string
+                      description: With "local", addresses outside the networks of nodes are local too.
+                      enum: [local, auto]
+                      default: auto
+                    pool: *pool
+                    subnet: *subnet
+                    aggregation: *aggregation
+                    v4pool: *range
+                    v6pool: *range
+                    v4pools: *ranges
+                    v6pools: *ranges
+                    skipIPv6DAD: *skip
+                    multiPool: *multi
+                    balancePools: *balance
+                remote: *remote
+                external: *external
+                netbox: *netbox
+                namespaces: *namespaces
+                enforceNamespaces: *enforce
+                namespaceDefault: *default
+            status: *status

@@ -1,0 +1,140 @@
+{{/*
+The chart has no objects of its own. It reads those of manifests/, which `kubectl apply` installs too, and
+patches them as a kustomization does. Templates cannot return objects, so these change their arguments.
+*/}}
+
+{{/*
+Prints the objects of some files.
+
+  root      the context of the chart
+  on        whether the switch of these files is on
+  files     paths below manifests/
+  patches   optional: YAML texts, each with the kind and the name of the object that it changes
+*/}}
+{{- define "weaveipam.render" }}
+  {{- range $file := .files }}
+    {{- $text := $.root.Files.Get (print "manifests/" $file) | required (print "no manifest " $file) }}
+    {{- range $document := splitList "\n---\n" $text }}
+      {{- $object := fromYaml $document }}
+      {{- if $object }}
+        {{- range $.patches }}
+          {{- $patch := fromYaml . }}
+          {{- if and (eq $patch.kind $object.kind) (eq $patch.metadata.name $object.metadata.name) }}
+            {{- include "weaveipam.merge" (list $object $patch) }}
+          {{- end }}
+        {{- end }}
+        {{- include "weaveipam.object" (dict "root" $.root "on" $.on "object" $object) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{/* Prints `object` if the release has it. `root` and `on` are as above. */}}
+{{- define "weaveipam.object" }}
+  {{- $cleaning := .root.Values.cleanNodes }}
+  {{- $about := .object.metadata }}
+  {{- $wanted := and .on (or (not $cleaning) (eq $about.name "weaveipam-uninstall")) }}
+  {{- if eq .object.kind "CustomResourceDefinition" }}
+    {{- /* Deleting a definition would delete the objects of users. */}}
+    {{- $wanted = eq (include "weaveipam.definition" .) "install" }}
+    {{- include "weaveipam.keep" .object }}
+  {{- else if has $about.name (list "weaveipam-gossip" "weaveipam-cluster" "weaveipam-nodes") }}
+    {{- /* They describe the data on the nodes, so they stay as long as that does. */}}
+    {{- $wanted = .on }}
+    {{- if not $cleaning }}{{ include "weaveipam.keep" .object }}{{ end }}
+  {{- end }}
+  {{- if $wanted }}
+    {{- if has .object.kind (list "ConfigMap" "Deployment" "Service") }}
+      {{- $_ := set $about "namespace" "kube-system" }}
+    {{- end }}
+    {{- if has .object.kind (list "DaemonSet" "Deployment") }}
+      {{- include "weaveipam.pod" (list .root.Values .root.Chart .object.spec.template.spec) }}
+    {{- end }}
+    {{- include "weaveipam.checkAdoption" . }}
+    {{- print "\n---\n" (toYaml .object) "\n" }}
+  {{- end }}
+{{- end }}
+
+{{/*
+What the release does with the definition `object`: "install", "leave" to its owner, or nothing.
+
+A definition stays in the release after its switch is turned off, so that upgrades still reach it.
+*/}}
+{{- define "weaveipam.definition" }}
+  {{- $release := .root.Release }}
+  {{- $live := lookup .object.apiVersion .object.kind "" .object.metadata.name }}
+  {{- $owner := include "weaveipam.owner" $live }}
+  {{- $shared := ne .object.spec.group "weaveipam.io" }}
+  {{- if and $shared (not .root.Values.sharedDefinitions) }}
+  {{- else if eq $owner (print $release.Namespace "/" $release.Name) }}install
+  {{- else if not .on }}
+  {{- else if not (and $shared $live) }}install
+  {{- else }}
+    {{- $controller := lookup "apps/v1" "Deployment" "kube-system" "weaveipam-controller" }}
+    {{- $adopting := and $controller (not (include "weaveipam.owner" $controller)) }}
+    {{- $ours := hasPrefix "weaveipam" (dig "metadata" "labels" "app.kubernetes.io/name" "" $live) }}
+    {{- if and $adopting $ours (not $owner) }}install{{ else }}leave{{ end }}
+  {{- end }}
+{{- end }}
+
+{{/* The release that owns an object of the cluster, as NAMESPACE/NAME, or nothing. */}}
+{{- define "weaveipam.owner" }}
+  {{- $annotations := dig "metadata" "annotations" dict . }}
+  {{- with get $annotations "meta.helm.sh/release-name" }}
+    {{- get $annotations "meta.helm.sh/release-namespace" }}/{{ . }}
+  {{- end }}
+{{- end }}
+
+{{/* Makes Helm and Argo CD never delete an object. */}}
+{{- define "weaveipam.keep" }}
+  {{- $annotations := dict "helm.sh/resource-policy" "keep" }}
+  {{- $_ := set $annotations "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}
+  {{- include "weaveipam.merge" (list .metadata (dict "annotations" $annotations)) }}
+{{- end }}
+
+{{/* Sets image and resources in the spec of a pod: (list VALUES CHART SPEC). */}}
+{{- define "weaveipam.pod" }}
+  {{- $values := index . 0 }}
+  {{- $spec := index . 2 }}
+  {{- $image := print $values.image.repository ":" ($values.image.tag | default (index . 1).AppVersion) }}
+  {{- with $values.image.digest }}{{ $image = print $image "@" . }}{{ end }}
+  {{- with $values.imagePullSecrets }}{{ $_ := set $spec "imagePullSecrets" . }}{{ end }}
+  {{- range $container := concat ($spec.initContainers | default list) $spec.containers }}
+    {{- $_ := set $container "image" $image }}
+    {{- with $values.image.pullPolicy }}{{ $_ := set $container "imagePullPolicy" . }}{{ end }}
+    {{- with get $values.resources $container.name }}{{ $_ := set $container "resources" . }}{{ end }}
+  {{- end }}
+{{- end }}
+
+{{/*
+Merges a patch into an object: (list OBJECT PATCH).
+
+Items of lists are matched by their `name`. An option in `args` replaces all options of the same name.
+*/}}
+{{- define "weaveipam.merge" }}
+  {{- $object := first . }}
+  {{- range $key, $new := last . }}
+    {{- $old := get $object $key }}
+    {{- if kindIs "map" $old }}
+      {{- include "weaveipam.merge" (list $old $new) }}
+    {{- else if eq $key "args" }}
+      {{- range $option := $new }}
+        {{- $start := print (first (splitList "=" $option)) "=" }}
+        {{- range $old }}{{ if hasPrefix $start . }}{{ $old = without $old . }}{{ end }}{{ end }}
+      {{- end }}
+      {{- $_ := set $object $key (concat $old $new) }}
+    {{- else if kindIs "slice" $old }}
+      {{- $named := dict }}
+      {{- range $old }}{{ $_ := set $named .name . }}{{ end }}
+      {{- range $item := $new }}
+        {{- with get $named $item.name }}
+          {{- include "weaveipam.merge" (list . $item) }}
+        {{- else }}
+          {{- $_ := set $object $key (append (get $object $key) $item) }}
+        {{- end }}
+      {{- end }}
+    {{- else }}
+      {{- $_ := set $object $key $new }}
+    {{- end }}
+  {{- end }}
+{{- end }}

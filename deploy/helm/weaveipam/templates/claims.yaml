@@ -1,0 +1,23 @@
+{{- /* deploy/claims and deploy/claims-webhook. */}}
+{{- range $file, $on := dict
+  "claims/cluster-api.yaml" .Values.claims.clusterApi
+  "claims/metal3.yaml" .Values.claims.metal3
+  "claims-webhook/webhook.yaml" .Values.claims.webhook
+}}
+  {{- include "weaveipam.render" (dict "root" $ "on" $on "files" (list $file)) }}
+{{- end }}
+
+{{- define "weaveipam.controllerPatch" }}
+kind: Deployment
+metadata:
+  name: weaveipam-controller
+{{- if ne .Values.claims.addressSpaces "shared" }}
+spec:
+  template:
+    spec:
+      containers:
+        - name: controller
+          args:
+            - --address-spaces={{ .Values.claims.addressSpaces }}
+{{- end }}
+{{- end }}

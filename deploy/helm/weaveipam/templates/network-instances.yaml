@@ -1,0 +1,3 @@
+{{- /* deploy/nephio. */}}
+{{- include "weaveipam.render" (dict
+  "root" . "on" .Values.networkInstances.enabled "files" (list "nephio/network-instances.yaml")) }}

@@ -1,0 +1,140 @@
+"""The commands of docs/kubernetes.md, and a user who runs them on a real cluster."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import textwrap
+import time
+from pathlib import Path
+
+from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.node import Node
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGE = ROOT / "docs" / "kubernetes.md"
+HELM_SECTIONS = ("Install", "Choose addresses and settings", "Upgrade", "From kubectl to Helm", "Uninstall")
+DEFAULT = "10.3"
+"""The first digits of the addresses of pods, unless the user chooses others."""
+
+GOSSIP_PORT, KUBELET_PORT = 6783, 10250
+
+PATIENCE_S = 240.0
+
+WEAVEIPAM = "kubectl -n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam"
+PODS = """
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: pods}
+spec:
+  selector: {matchLabels: {app: pods}}
+  updateStrategy: {rollingUpdate: {maxUnavailable: 100%}}
+  template:
+    metadata: {labels: {app: pods}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      containers:
+        - {name: pod, image: "docker.io/library/busybox:1", imagePullPolicy: Never, command: [sleep, "9999"]}
+"""
+"""A DaemonSet with one pod on each node."""
+
+
+def sections() -> dict[str, list[str]]:
+    """The command blocks of the page, by the nearest heading."""
+    found = {}
+    for part in re.split(r"^###? ", PAGE.read_text(), flags=re.MULTILINE)[1:]:
+        blocks = re.findall(r"^( *)```sh\n(.*?)^ *```", part, flags=re.MULTILINE | re.DOTALL)
+        if blocks:
+            found[part.splitlines()[0]] = [textwrap.dedent(text) for _, text in blocks]
+    return found
+
+
+class User:
+    """A user with a checkout, kubectl, and a cluster without a network."""
+
+    def __init__(self, cluster: Cluster, checkout: Path) -> None:
+        self.cluster = cluster
+        self.checkout = checkout
+        self.environ = os.environ | {"PATH": f"{cluster.layout.directory}:{os.environ['PATH']}"}
+
+    def run(self, commands: str) -> str:
+        """The output of these commands, which must succeed."""
+        done = subprocess.run(
+            ["bash", "-euc", commands],
+            cwd=self.checkout,
+            env=self.environ,
+            capture_output=True,
+            text=True,
+            timeout=600,
+            check=False,
+        )
+        assert done.returncode == 0, f"{commands}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    @property
+    def nodes(self) -> list[Node]:
+        """The nodes that are up."""
+        return [node for node in self.cluster.nodes if node.is_up]
+
+    def repeat(self, commands: str) -> None:
+        """Repeats these commands until they succeed."""
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                self.run(commands)
+            except AssertionError:
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(1)
+            else:
+                return
+
+    def pods(self) -> dict[str, str]:
+        """The address of the pod on each node, when all pods run."""
+        # A node that has just become ready does not count as wanting a pod yet.
+        wanted = "kubectl get daemonset pods -o jsonpath={.status.desiredNumberScheduled}"
+        self.repeat(f"test $({wanted}) = {len(self.nodes)}")
+        self.run("kubectl rollout status daemonset/pods --timeout=5m")
+        columns = (
+            "{range .items[*]}{.spec.nodeName} {.status.podIP} {.metadata.deletionTimestamp}{'\\n'}{end}"
+        )
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            # Some counted pods may be terminating, while their replacements do not exist yet.
+            rows = self.run(f'kubectl get pod -l app=pods -o jsonpath="{columns}"').splitlines()
+            addresses = {row.split()[0]: row.split()[1] for row in rows if len(row.split()) == 2}
+            if len(addresses) == len(self.nodes) or time.monotonic() > deadline:
+                return addresses
+            time.sleep(1)
+
+
+def pods_reach_each_other(user: User, beginning: str) -> None:
+    """Each node has a pod with such an address, and all pods reach each other."""
+    user.run(f"kubectl apply -f - <<'END'\n{PODS}\nEND")
+    addresses = user.pods().values()
+    assert [address for address in addresses if address.startswith(beginning)] == [*addresses]
+    assert len(addresses) == len(user.nodes)
+    user.run(
+        "for pod in $(kubectl get pod -l app=pods -o name); do "
+        f"for address in {' '.join(addresses)}; do kubectl exec $pod -- ping -c1 -W5 $address; done; done"
+    )
+
+
+def cluster_is_closed(user: User) -> None:
+    """Pods reach each other and the kubelets, but no gossip port, and packets between daemons are sealed."""
+    pods_reach_each_other(user, DEFAULT)
+    assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
+    ports = [f"{node.address} {port}" for node in user.nodes for port in (KUBELET_PORT, GOSSIP_PORT)]
+    tries = "; ".join(f"nc -w 2 {port} -e true && echo {port}" for port in ports)
+    answered = user.run(f"kubectl exec daemonset/pods -- sh -c '{tries}; true'").splitlines()
+    assert [f"{node.address} {KUBELET_PORT}" for node in user.nodes] == answered
+
+
+def nodes_are_clean(user: User) -> None:
+    """The nodes have no files, routes and rules of weaveipam."""
+    look = "ls /etc/cni/net.d /opt/cni/bin /var/lib/weaveipam; ip route; iptables-save"
+    for node in user.nodes:
+        left = user.run(f"node {node.number} sh -c '{look}'")
+        assert re.findall("weaveipam(?:-veth)?$|proto 87|WEAVEIPAM", left, re.MULTILINE) == []

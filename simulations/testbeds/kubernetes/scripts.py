@@ -1,4 +1,4 @@
-"""Write the two scripts in a cluster's directory with which people and tests use it."""
+"""Write the scripts in a cluster's directory with which people and tests use it."""
 
 from __future__ import annotations
 
@@ -7,22 +7,24 @@ from pathlib import Path
 
 from simulations.testbeds.kubernetes.layout import Layout
 from simulations.testbeds.kubernetes.network import Network
-from simulations.testbeds.kubernetes.programs import program
+from simulations.testbeds.kubernetes.programs import find, program
 
-KUBECTL, NODE = "kubectl", "node"
+HELM, KUBECTL, NODE = "helm", "kubectl", "node"
 
 
 def write(layout: Layout, network: Network) -> None:
-    """Writes `kubectl`, and `node`, which runs a command on a node."""
-    command = [
+    """Writes `kubectl`, `helm` if it is installed, and `node`, which runs a command on a node."""
+    # Other clusters have the same address, so each has its own cache.
+    enter = [
+        "env",
+        f"KUBECACHEDIR={layout.directory / 'cache'}",
         program("nsenter"),
         f"--net={network.control}",
-        program("kubectl"),
-        f"--kubeconfig={layout.kubeconfig()}",
-        # Other clusters have the same address.
-        f"--cache-dir={layout.directory / 'cache'}",
     ]
-    _write(layout.directory / KUBECTL, f'exec {shlex.join(command)} "$@"\n')
+    for name, path in {KUBECTL: program("kubectl"), HELM: find("helm")}.items():
+        if path is not None:
+            command = [*enter, path, f"--kubeconfig={layout.kubeconfig()}"]
+            _write(layout.directory / name, f'exec {shlex.join(command)} "$@"\n')
     _write(
         layout.directory / NODE,
         "# node NUMBER [COMMAND...]: runs a command on a node, or a shell\n"

@@ -1,0 +1,285 @@
+"""The Helm chart renders the objects of the kustomizations, and refuses values that cannot work."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from simulations.testbeds.kubernetes.programs import program
+from support.chart import CHART, ROOT, needs_helm
+
+pytestmark = [needs_helm, pytest.mark.slow]
+
+DEPLOY = ROOT / "deploy"
+NETBOX = f"--set=netbox.enabled=true --set-file=netbox.config={DEPLOY}/netbox/netbox.toml"
+EVERYTHING = (
+    "--set=services.enabled=true,services.groups=true,networkInstances.enabled=true,grpc.enabled=true "
+    "--set=claims.clusterApi=true,claims.metal3=true,claims.webhook=true,podNetwork.ownKeys=true "
+    f"--set=monitoring.enabled=true,monitoring.operator=true {NETBOX}"
+)
+MANAGEMENT = "--set=podNetwork.enabled=false"
+STATE = {"weaveipam-gossip", "weaveipam-cluster", "weaveipam-nodes"}
+DISTRIBUTIONS = sorted({file.name for file in (DEPLOY / "presets").iterdir()} - {"keys", "monitoring", "own"})
+
+SWITCHES = {
+    "": ["kubernetes"],
+    **{f"--set=distribution={name}": [f"presets/{name}"] for name in DISTRIBUTIONS},
+    "--set=podNetwork.ownKeys=true": ["kubernetes", "presets/keys"],
+    "--set=services.enabled=true": ["kubernetes", "services"],
+    "--set=services.enabled=true,services.groups=true": [
+        "kubernetes",
+        "services",
+        "services/definitions.yaml",
+    ],
+    "--set=claims.clusterApi=true": ["kubernetes", "claims/cluster-api.yaml"],
+    "--set=claims.metal3=true,claims.webhook=true": ["kubernetes", "claims/metal3.yaml", "claims-webhook"],
+    "--set=networkInstances.enabled=true": ["kubernetes", "nephio/network-instances.yaml"],
+    "--set=grpc.enabled=true": ["kubernetes", "grpc"],
+    NETBOX: ["kubernetes", "netbox"],
+    "--set=monitoring.enabled=true": ["kubernetes", "presets/monitoring"],
+    "--set=monitoring.enabled=true,monitoring.operator=true": [
+        "kubernetes",
+        "presets/monitoring",
+        "monitoring",
+    ],
+    f"{MANAGEMENT},claims.clusterApi=true": ["management", "claims/cluster-api.yaml"],
+    f"{MANAGEMENT},networkInstances.enabled=true": ["management", "nephio/network-instances.yaml"],
+}
+"""Options of Helm, and the paths in deploy/ that a user of kubectl applies for the same result."""
+
+Objects = dict[tuple[str, str], dict[str, Any]]
+"""By kind and name."""
+
+
+def helm(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
+    """Runs Helm."""
+    return subprocess.run([program("helm"), *arguments], capture_output=True, text=True, check=False)
+
+
+def parse(text: str) -> Objects:
+    """The objects in a YAML stream, in which none may be twice."""
+    items = [item for item in yaml.load_all(text, yaml.CSafeLoader) if item]
+    found = {(item["kind"], item["metadata"]["name"]): item for item in items}
+    assert len(found) == len(items)
+    return found
+
+
+def template(options: str, chart: Path = CHART) -> Objects:
+    """The objects of the chart, for options that are separated by spaces."""
+    done = helm("template", "weaveipam", chart, *options.split())
+    assert (0, "") == (done.returncode, done.stderr)
+    return parse(done.stdout)
+
+
+def kustomize(paths: list[str], directory: Path) -> Objects:
+    """The objects of these files, kustomizations and components together."""
+    shutil.copytree(DEPLOY, directory / "deploy", ignore=shutil.ignore_patterns("helm"))
+    lists: dict[str, list[str]] = {"resources": [], "components": []}
+    for path in paths:
+        is_component = path in {"presets/keys", "presets/monitoring"}
+        lists["components" if is_component else "resources"].append(f"deploy/{path}")
+    (directory / "kustomization.yaml").write_text(yaml.safe_dump(lists))
+    text = subprocess.check_output([program("kubectl"), "kustomize", directory], text=True)
+    # A changed configuration restarts this pod: here by a hash in the name, and with Helm by an annotation.
+    return parse(re.sub(r"weaveipam-netbox-\w{10}\b", "weaveipam-netbox", text))
+
+
+def comparable(value: Any, key: str = "") -> Any:
+    """Leaves out the annotations that only the chart has, and sorts lists whose order has no meaning."""
+    if isinstance(value, list):
+        items = [comparable(item) for item in value]
+        is_set = key in {"env", "ports", "volumeMounts", "volumes"}
+        return sorted(items, key=lambda item: item["name"]) if is_set else items
+    if not isinstance(value, dict):
+        return value
+    added = {"checksum/config", "helm.sh/resource-policy", "argocd.argoproj.io/sync-options"}
+    fields = {name: comparable(field, name) for name, field in value.items() if name not in added}
+    return {name: field for name, field in fields.items() if (name, field) != ("annotations", {})}
+
+
+def pods(objects: Objects) -> dict[str, dict[str, Any]]:
+    """The templates of pods, by the name of their workload."""
+    kinds = {"DaemonSet", "Deployment"}
+    return {name: item["spec"]["template"] for (kind, name), item in objects.items() if kind in kinds}
+
+
+def containers(objects: Objects) -> dict[str, dict[str, Any]]:
+    """All containers, by name."""
+    specs = [pod["spec"] for pod in pods(objects).values()]
+    return {
+        item["name"]: item
+        for spec in specs
+        for item in (*spec.get("initContainers", ()), *spec["containers"])
+    }
+
+
+def kept(objects: Objects) -> set[tuple[str, str]]:
+    """The objects that Helm does not delete."""
+    annotations = {key: item["metadata"].get("annotations", {}) for key, item in objects.items()}
+    return {key for key in objects if annotations[key].get("helm.sh/resource-policy") == "keep"}
+
+
+def test_the_copies_of_the_manifests_are_up_to_date() -> None:
+    """The chart has the files of deploy/ as they are now."""
+    command = [sys.executable, str(ROOT / "tools" / "chart_manifests.py"), "--check"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert (0, "") == (done.returncode, done.stderr)
+
+
+def test_stale_copies_are_named_and_written_again(tmp_path: Path) -> None:
+    """This holds for a manifest that was changed, and for one that was deleted."""
+    deploy = shutil.copytree(DEPLOY, tmp_path / "deploy")
+    (tmp_path / "tools").mkdir()
+    command = [sys.executable, shutil.copy(ROOT / "tools" / "chart_manifests.py", tmp_path / "tools")]
+    (deploy / "grpc" / "server.yaml").write_text("changed")
+    (deploy / "claims" / "metal3.yaml").unlink()
+    copies = "deploy/helm/weaveipam/manifests"
+
+    done = subprocess.run([*command, "--check"], capture_output=True, text=True, check=False)
+    subprocess.run(command, check=True)
+
+    stale = f"{copies}/claims/metal3.yaml, {copies}/grpc/server.yaml"
+    assert (1, f"out of date: {stale}. Run `make generate`\n") == (done.returncode, done.stderr)
+    assert "changed" == (tmp_path / copies / "grpc" / "server.yaml").read_text()
+    assert not (tmp_path / copies / "claims" / "metal3.yaml").exists()
+
+
+@pytest.mark.parametrize("options", SWITCHES, ids=lambda options: " ".join(SWITCHES[options]))
+def test_a_switch_equals_its_kustomization(options: str, tmp_path: Path) -> None:
+    """Helm and kubectl install the same objects."""
+    assert comparable(kustomize(SWITCHES[options], tmp_path)) == comparable(template(options))
+
+
+def test_cleaning_leaves_only_the_cleaner_and_what_describes_the_data(tmp_path: Path) -> None:
+    """`helm uninstall` then deletes all but the definitions."""
+    before, cleaning = template(EVERYTHING), template(f"{EVERYTHING} --set=cleanNodes=true")
+    definitions = {key for key in before if key[0] == "CustomResourceDefinition"}
+    state = {key for key in before if key[1] in STATE}
+
+    assert (len(STATE), definitions | state, definitions) == (len(state), kept(before), kept(cleaning))
+    others = {key: item for key, item in cleaning.items() if key not in definitions | state}
+    assert kustomize(["kubernetes/uninstall"], tmp_path) == others
+
+
+def test_the_package_passes_the_linter_and_equals_the_directory(tmp_path: Path) -> None:
+    """The package needs no file outside the chart."""
+    assert 0 == helm("package", CHART, "--destination", tmp_path).returncode
+    (package,) = tmp_path.iterdir()
+
+    for options in ("", EVERYTHING, f"{MANAGEMENT},claims.metal3=true"):
+        done = helm("lint", "--strict", package, *options.split())
+        assert (0, "") == (done.returncode, done.stderr), done.stdout
+    assert template(EVERYTHING) == template(EVERYTHING, package)
+
+
+@pytest.mark.parametrize("options", [EVERYTHING, f"{MANAGEMENT},claims.metal3=true", "--set=cleanNodes=true"])
+def test_all_containers_use_the_image(options: str) -> None:
+    """They have its tag, digest, policy and secrets too."""
+    digest = f"sha256:{'0' * 64}"
+    image = f"image.repository=registry.example.org:5000/ipam,image.tag=test,image.digest={digest}"
+    objects = template(f"{options} --set={image},image.pullPolicy=Always,imagePullSecrets[0].name=login")
+
+    assert {(f"registry.example.org:5000/ipam:test@{digest}", "Always")} == {
+        (container["image"], container["imagePullPolicy"]) for container in containers(objects).values()
+    }
+    assert all(pod["spec"]["imagePullSecrets"] == [{"name": "login"}] for pod in pods(objects).values())
+
+
+def test_settings_reach_their_objects() -> None:
+    """Each value changes what values.yaml says."""
+    objects = template(
+        f"{EVERYTHING} --set=resources.routes.limits.memory=1Gi,claims.addressSpaces=pool "
+        "--set=grpc.namespaces={a,b},services.settings.without-class=ignore,monitoring.labels.release=mine "
+        "--set=netbox.dnsPolicy=ClusterFirstWithHostNet"
+    )
+    found = containers(objects)
+
+    assert {"limits": {"memory": "1Gi"}} == found["routes"]["resources"]
+    assert "--address-spaces=pool" in found["controller"]["args"]
+    assert ["--nephio-namespace=a", "--nephio-namespace=b"] == found["grpc"]["args"][2:]
+    assert {"without-class": "ignore"} == objects["ConfigMap", "weaveipam-services"]["data"]
+    assert "ClusterFirstWithHostNet" == pods(objects)["weaveipam-netbox"]["spec"]["dnsPolicy"]
+    assert {"PodMonitor", "PrometheusRule", "ConfigMap"} == {
+        kind for (kind, _), item in objects.items() if "release" in item["metadata"].get("labels", {})
+    }
+
+
+def test_each_container_can_have_resources() -> None:
+    """The schema knows the names of all containers that keep running, or run at each start."""
+    names = containers(template(EVERYTHING)) | containers(template(f"{MANAGEMENT},claims.metal3=true"))
+    schema = yaml.safe_load((CHART / "values.schema.json").read_text())
+
+    assert names.keys() == schema["properties"]["resources"]["properties"].keys()
+
+
+def test_a_changed_configuration_restarts_the_daemons(tmp_path: Path) -> None:
+    """Ranges replace those of the distribution, and a file replaces the whole configuration."""
+    file = tmp_path / "config.toml"
+    file.write_text('  # {{ no template }}\n[routes]\npools = ["a", "b"]')
+    ranges = "--set=distribution=k3s,podNetwork.ranges={10.8.0.0/16,fd00:8::/64}"
+    results = [template(options) for options in ("", ranges, f"--set-file=podNetwork.config={file}")]
+    default, chosen, own = (objects["ConfigMap", "weaveipam"]["data"]["config.toml"] for objects in results)
+
+    pool = {"name": "pods", "ranges": ["10.8.0.0/16", "fd00:8::/64"]}
+    assert tomllib.loads(default) | {"pool": [pool]} == tomllib.loads(chosen)
+    assert file.read_text() == own
+    assert 3 == len({str(pods(objects)["weaveipam"]) for objects in results})
+
+
+def test_shared_definitions_can_be_left_out() -> None:
+    """The definitions of weaveipam's own group stay."""
+    objects = template(f"{EVERYTHING} --set=sharedDefinitions=false")
+
+    assert {"weavepools.weaveipam.io", "weavereservations.weaveipam.io"} == {
+        name for kind, name in objects if kind == "CustomResourceDefinition"
+    }
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("service.enabled=true", "'service' not allowed"),
+        ("podNetwork.range=10.0.0.0/8", "'range' not allowed"),
+        ("services.enabled=yes", "want boolean"),
+        ("distribution=k8s", "'k3s', 'rke2'"),
+        ("image.repository=registry.example.org/weaveipam:1", "Move it to image.tag"),
+        ("podNetwork.ranges=10.0.0.0/8", "want array"),
+        ("podNetwork.ranges={10.0.0.0}", 'has "10.0.0.0". Write a network'),
+        ("podNetwork.ranges={10.300.0.0/16}", "Write a network"),
+        ("podNetwork.ranges={10.0.0.0/8},podNetwork.config=[routes]", "are both set"),
+        ("podNetwork.config=config.toml", "--set-file podNetwork.config=FILE"),
+        ("podNetwork.config=create_key = false", "with the table [routes]"),
+        ("netbox.enabled=true", "--set-file netbox.config="),
+        ("services.groups=true", "needs services.enabled"),
+        ("monitoring.operator=true", "needs monitoring.enabled"),
+        ("claims.webhook=true", "needs claims.clusterApi or claims.metal3"),
+        ("podNetwork.enabled=false", "nothing to serve"),
+        ("podNetwork.enabled=false,services.enabled=true", "services.enabled needs a daemon on each node"),
+    ],
+)
+def test_wrong_values_are_refused(values: str, message: str) -> None:
+    """The message names the value, or what to do."""
+    done = helm("template", "weaveipam", CHART, f"--set={values}")
+
+    assert 1 == done.returncode
+    assert message in done.stderr
+
+
+def test_the_readme_names_each_value() -> None:
+    """Its table has the keys of values.yaml, and no others."""
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    keys = set()
+    for name, value in values.items():
+        keys |= {f"{name}.{key}" for key in value} if value and isinstance(value, dict) else {name}
+    cells = re.findall(r"^\| (`.*?) \|", (CHART / "README.md").read_text(), re.MULTILINE)
+
+    assert keys == set(re.findall(r"`(.*?)`", " ".join(cells)))

@@ -1,0 +1,238 @@
+"""At a real API server, Helm keeps the objects of users and the data of daemons, and takes none of others."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.kubernetes.programs import program
+from support.chart import ROOT, check_out_previous, needs_helm
+from support.kubernetes_page import sections
+from weaveipam import __version__
+
+pytestmark = [needs_helm, pytest.mark.slow]
+
+CHART = "deploy/helm/weaveipam"
+INSTALL = f"helm install weaveipam {CHART} -n kube-system"
+UPGRADE = f"helm upgrade weaveipam {CHART} -n kube-system --reset-then-reuse-values"
+CLAIMS = "--set claims.metal3=true,claims.webhook=true"
+POOLS = "crd/weavepools.weaveipam.io"
+OBJECTS = """
+apiVersion: weaveipam.io/v1
+kind: WeavePool
+metadata: {name: fast}
+spec: {ranges: [10.60.0.0/16]}
+"""
+MACHINES = """
+apiVersion: ipam.metal3.io/v1alpha1
+kind: IPPool
+metadata: {name: machines}
+spec: {namePrefix: machines}
+"""
+WRITTEN: dict[str, dict[str, Any]] = {
+    "secret/weaveipam-gossip": {"data": {"keyring": "a2V5"}},
+    "configmap/weaveipam-cluster": {"data": {"cluster": "1234"}},
+    "configmap/weaveipam-nodes": {"data": {"node-1": "5678"}},
+}
+"""Data as the daemons and the controller write it."""
+
+
+class Administrator:
+    """A user with a checkout, and an API server without nodes."""
+
+    def __init__(self, server: ApiServer, checkout: Path) -> None:
+        self.checkout = checkout
+        self.environ = os.environ | {
+            "PATH": os.pathsep.join(
+                [*(str(Path(program(name)).parent) for name in ("helm", "kubectl")), os.environ["PATH"]]
+            ),
+            "KUBECONFIG": str(server.kubeconfig),
+            "KUBECACHEDIR": str(checkout / "cache"),
+        }
+
+    def run(self, commands: str, *, fails: bool = False) -> str:
+        """The output of some commands, or their errors if they must fail."""
+        done = subprocess.run(
+            ["bash", "-euc", commands],
+            cwd=self.checkout,
+            env=self.environ,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert fails == (done.returncode != 0), f"{commands}\n{done.stdout}{done.stderr}"
+        return done.stderr if fails else done.stdout
+
+    def follow(self, section: str, block: int = 0) -> str:
+        """Runs a block of docs/kubernetes.md, without the commands that need nodes."""
+        lines = sections()[section][block].splitlines()
+        return self.run("\n".join(line for line in lines if " wait " not in line and " rollout " not in line))
+
+    def get(self, name: str) -> Any:
+        """An object, such as `daemonset/weaveipam`."""
+        return json.loads(self.run(f"kubectl -n kube-system get {name} -o json"))
+
+    def create(self, definition: str, text: str) -> None:
+        """Creates objects as soon as their kind is served."""
+        self.run(f"kubectl wait --for=condition=Established {definition}; kubectl create -f - <<< '{text}'")
+
+    def write(self, patches: dict[str, dict[str, Any]]) -> None:
+        """Changes objects under the name of weaveipam's processes."""
+        for name, patch in patches.items():
+            self.run(
+                f"kubectl -n kube-system patch {name} --field-manager=weaveipam -p '{json.dumps(patch)}'"
+            )
+
+    def contents(self, *names: str) -> list[Any]:
+        """The identity and the content of some objects."""
+        items = self.get(" ".join(names))["items"]
+        return [(item["metadata"]["uid"], *map(item.get, ("data", "spec", "webhooks"))) for item in items]
+
+    def left(self) -> set[str]:
+        """The names of weaveipam's objects, except definitions."""
+        kinds = "daemonset,deployment,service,configmap,secret,lease,role,clusterrole,serviceaccount"
+        names = self.run(f"kubectl get {kinds} --all-namespaces -o name").split()
+        return {name for name in names if "/weaveipam" in name}
+
+
+@pytest.fixture
+def user(own_api_server: ApiServer, tmp_path: Path) -> Administrator:
+    """The administrator of an empty cluster."""
+    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
+    return Administrator(own_api_server, tmp_path)
+
+
+def change_the_chart(user: Administrator) -> None:
+    """Makes it the chart of a later release, with other definitions and another DaemonSet."""
+    for name, old, new in (
+        ("kubernetes/objects.yaml", "name: Ranges", "name: Networks"),
+        ("kubernetes/daemonset.yaml", "maxUnavailable: 10%", "maxUnavailable: 20%"),
+        ("claims/metal3.yaml", "    plural: ippools\n", "    plural: ippools\n    singular: later\n"),
+    ):
+        file = user.checkout / CHART / "manifests" / name
+        assert old in file.read_text()
+        file.write_text(file.read_text().replace("    singular: ippool\n", "").replace(old, new))
+
+
+def first_column(user: Administrator) -> str:
+    """The first column of WeavePools, which `change_the_chart` renames."""
+    return str(user.get(POOLS)["spec"]["versions"][0]["additionalPrinterColumns"][0]["name"])
+
+
+def test_objects_and_data_stay_through_the_life_of_a_release(user: Administrator) -> None:
+    """They stay through upgrades, rollbacks, a switch that is turned off, and a new installation."""
+    assert "weaveipam reload" in user.follow("Install")
+    user.run(f"{UPGRADE} {CLAIMS}")
+    user.create(POOLS, OBJECTS)
+    user.create("crd/ippools.ipam.metal3.io", MACHINES)
+    webhook = "validatingwebhookconfiguration/weaveipam-webhook"
+    passing = {
+        "lease/weaveipam-controller": {"spec": {"holderIdentity": "node-1"}},
+        "secret/weaveipam-webhook": {"data": {"tls.key": "a2V5"}},
+        webhook: {"webhooks": [{"name": "pools.claims.weaveipam.io", "clientConfig": {"caBundle": "a2V5"}}]},
+    }
+    user.write(WRITTEN | passing)
+    lasting = [*WRITTEN, "weavepool/fast"]
+    before, passing_before = user.contents(*lasting), user.contents(*passing)
+
+    user.follow("Choose addresses and settings")
+    assert "10.48.0.0/16" in user.get("configmap/weaveipam")["data"]["config.toml"]
+    user.follow("Upgrade", 1)
+    assert "10.48.0.0/16" not in user.get("configmap/weaveipam")["data"]["config.toml"]
+    assert passing_before == user.contents(*passing)
+
+    user.run(f"{UPGRADE} --set claims.metal3=false,claims.webhook=false")
+    change_the_chart(user)
+    user.follow("Upgrade")
+    assert "Networks" == first_column(user)
+    assert "later" == user.get("crd/ippools.ipam.metal3.io")["spec"]["names"]["singular"]
+
+    # The first revision has no definitions of Metal3, and the second one has them.
+    user.run("helm rollback weaveipam 1 -n kube-system; helm rollback weaveipam 2 -n kube-system")
+    user.run("helm uninstall weaveipam -n kube-system")
+    assert set(WRITTEN) == user.left()
+    user.follow("Install")
+    assert before == user.contents(*lasting)
+
+    user.follow("Uninstall")
+    assert {*WRITTEN, "daemonset.apps/weaveipam-uninstall"} == user.left()
+    user.follow("Uninstall", 2)
+    assert set() == user.left()
+    user.run("kubectl get ippools.ipam.metal3.io machines")
+
+
+def test_the_previous_release_is_adopted(user: Administrator) -> None:
+    """Configuration, data and objects stay, the rest is upgraded, and later upgrades have no conflicts."""
+    check_out_previous(user.checkout / "previous", "deploy")
+    user.run("sed -i s/10.32.0.0/10.64.0.0/ previous/deploy/presets/own/config.toml")
+    user.run("kubectl apply -k previous/deploy/presets/own")
+    user.create(POOLS, OBJECTS)
+    written = {name: patch for name, patch in WRITTEN.items() if "secret" not in name}
+    user.write(written)
+    lasting = [*written, "weavepool/fast", "configmap/weaveipam"]
+    before = user.contents(*lasting)
+
+    assert "--set-file podNetwork.config=" in user.run(f"{INSTALL} --take-ownership", fails=True)
+    user.follow("From kubectl to Helm")
+
+    assert before == user.contents(*lasting)
+    # kubectl would change nothing, so no object has kept a field of the previous release.
+    changes = user.run("helm get manifest weaveipam -n kube-system | kubectl diff -f - || true")
+    assert [] == [line for line in changes.splitlines() if re.match(r"[-+] (?! *generation:)", line)]
+    pod = user.get("daemonset/weaveipam")["spec"]["template"]["spec"]
+    assert f"registry.example.org/weaveipam:{__version__}" == pod["containers"][0]["image"]
+    change_the_chart(user)
+    user.follow("Upgrade")
+    assert "Networks" == first_column(user)
+
+
+def test_an_adoption_drops_no_setting(user: Administrator) -> None:
+    """The chart names what its values lack. With them, it adopts all parts, and their definitions."""
+    user.run(r"sed -i -E 's/^# (components:|  - ..\/keys)/\1/' deploy/presets/own/kustomization.yaml")
+    user.run("sed -i s,../../kubernetes,../microk8s, deploy/presets/own/kustomization.yaml")
+    user.run("kubectl apply -k deploy/presets/own; kubectl apply -f deploy/claims/metal3.yaml")
+    user.write(WRITTEN)
+    before = user.contents(*WRITTEN)
+    adopt = sections()["From kubectl to Helm"][0].partition("\nkubectl -n kube-system rollout")[0]
+
+    refusal = user.run(adopt, fails=True)
+    assert "volume keys\n" in refusal
+    assert "volume cni-bin at /var/snap/microk8s/current/opt/cni/bin\n" in refusal
+    only_claims = "--take-ownership --set podNetwork.enabled=false,claims.metal3=true"
+    assert "Set podNetwork.enabled=true" in user.run(f"{INSTALL} {only_claims}", fails=True)
+    user.run(f"{adopt} --set distribution=microk8s,podNetwork.ownKeys=true,claims.metal3=true")
+
+    assert before == user.contents(*WRITTEN)
+    change_the_chart(user)
+    user.follow("Upgrade")
+    assert "later" == user.get("crd/ippools.ipam.metal3.io")["spec"]["names"]["singular"]
+
+
+def test_what_others_own_is_left_alone(user: Administrator) -> None:
+    """This holds for the definitions of other programs, another release, and a network of the user's own."""
+    user.run("sed '/app.kubernetes.io.name/d' deploy/claims/metal3.yaml > theirs.yaml")
+    user.run("kubectl create -f theirs.yaml --selector clusterctl.cluster.x-k8s.io")
+    user.run("kubectl apply -f deploy/daemonset.yaml")
+    theirs = "crd/ippools.ipam.metal3.io"
+    user.run(f"kubectl wait --for=condition=Established {theirs}")
+    before = user.get(theirs)
+    assert "only gives out addresses" in user.run(f"{INSTALL} --take-ownership", fails=True)
+
+    values = f"{CLAIMS},claims.clusterApi=true,podNetwork.enabled=false"
+    notes = user.run(f"helm install ipam {CHART} --take-ownership {values}")
+
+    assert "ippools.ipam.metal3.io (deploy/claims/metal3.yaml)" in notes
+    assert "inclusterippools" not in notes
+    user.run("kubectl get crd/inclusterippools.ipam.cluster.x-k8s.io")
+    second = user.run(f"{INSTALL} --take-ownership {values}", fails=True)
+    assert "helm upgrade ipam --namespace default" in second
+    user.run(f"helm upgrade ipam {CHART} --reset-then-reuse-values; helm uninstall ipam")
+    assert before == user.get(theirs)

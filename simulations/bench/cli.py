@@ -23,7 +23,7 @@ def _parts() -> Collection[str]:
 
 
 @examples(
-    "bench                                   measures all parts; takes more than half an hour",
+    "bench                                   measures all parts; takes about an hour",
     "bench --only cni,ring                   measures these parts again",
     "bench --share 0.1 --out /tmp/b.md       measures roughly, and writes to another file",
 )

@@ -8,16 +8,17 @@ from simulations.bench.headlines import headlines
 from simulations.bench.results import Column, Results, Row, Table, Taken
 from simulations.report.markup import Markup
 from simulations.report.words import duration, reading
+from simulations.scale.markdown import markdown_table
 from simulations.scale.plot import Line, Plot, draw
 
 INTRODUCTION = """\
 # Benchmarks
 
-What weaveipam costs, compared with host-local.
-`make bench` measures everything and writes this page. That takes more than half an hour.
+What weaveipam costs, by itself and beside host-local, the standard CNI plugins and keepalived.
+`make bench` measures everything and writes this page. That takes about an hour, as root on an idle machine.
+[scale.md](scale.md) has the cost of gossip in large clusters.
 
 The programs that are compared take turns on the same machine, so ratios are more reliable than times.
-`bar` is the value to reach. Values that miss it are bold.
 [benchmarks.json](benchmarks.json) has all results.
 """
 
@@ -25,18 +26,18 @@ The programs that are compared take turns on the same machine, so ratios are mor
 def page(results: Results, titles: Mapping[str, str]) -> str:
     """The whole page: the parts that have a title, in the order of the titles."""
     taken = [entry for name in titles if (entry := results.get(name)) is not None]
-    parts = [INTRODUCTION, *_machines(taken)]
+    parts = [INTRODUCTION, *_origins(taken)]
     if said := [f"- {headline}" for headline in headlines(results)]:
         parts += [*said, ""]
     for entry in taken:
         parts.append(f"## {titles[entry.name]}\n")
         parts += [_section(entry, table) for table in entry.tables]
-        parts.append(f"{_origin(entry)}\n")
+        parts.append(f"{_command(entry)}\n")
     return "\n".join(parts)
 
 
 def missed(taken: Taken) -> list[str]:
-    """A line for each value beyond its limit."""
+    """A line for each value beyond its limit. The limits are for developers, and not on the page."""
     return [
         f"{table.title}: {row.text}, {_head(column)}: {reading(value, row.unit)},"
         f" bar {reading(bar, row.unit)}"
@@ -54,19 +55,19 @@ def plots(results: Results) -> dict[str, Markup]:
     }
 
 
-def _machines(taken: Sequence[Taken]) -> Iterator[str]:
-    """The machines on which the parts were measured; nearly always it is one."""
-    for machine in dict.fromkeys(entry.machine for entry in taken):
-        names = [entry.name for entry in taken if entry.machine == machine]
-        which = "" if len(names) == len(taken) else f" ({', '.join(names)})"
-        yield f"Measured on: {machine}{which}.\n"
+def _origins(taken: Sequence[Taken]) -> Iterator[str]:
+    """When, at which commit and on which machine the parts were measured; one line if all were together."""
+    parts: dict[str, list[str]] = {}
+    for entry in taken:
+        commit = f" at {entry.commit}" if entry.commit else ""
+        parts.setdefault(f"Measured on {entry.date}{commit}: {entry.machine}", []).append(entry.name)
+    for origin, names in parts.items():
+        yield f"{origin}.\n" if len(parts) == 1 else f"{origin} ({', '.join(names)}).\n"
 
 
-def _origin(taken: Taken) -> str:
+def _command(taken: Taken) -> str:
     share = "" if taken.share == 1 else f" --share {taken.share:g}"
-    commit = f" at {taken.commit}" if taken.commit else ""
-    command = f'make bench ARGS="--only {taken.name}{share}"'
-    return f"`{command}`, {taken.date}{commit}, took {duration(taken.wall_s)}."
+    return f'`make bench ARGS="--only {taken.name}{share}"` took {duration(taken.wall_s)}.'
 
 
 def _section(taken: Taken, table: Table) -> str:
@@ -75,27 +76,12 @@ def _section(taken: Taken, table: Table) -> str:
 
 
 def _lines(table: Table) -> Iterator[str]:
-    yield f"| {table.across} | " + " | ".join(map(_head, table.columns)) + " | bar |"
-    yield "| --- |" + " ---: |" * (len(table.columns) + 1)
-    for row in table.rows:
-        cells = [
-            f"**{reading(value, row.unit)}**" if wrong else reading(value, row.unit)
-            for value, wrong in zip(row.values, row.missed(), strict=True)
-        ]
-        yield f"| {row.text} | {' | '.join(cells)} | {_bar(row)} |"
+    rows = [(row.text, [reading(value, row.unit) for value in row.values]) for row in table.rows]
+    return markdown_table(table.across, [*map(_head, table.columns)], rows)
 
 
 def _head(column: Column) -> str:
     return column if isinstance(column, str) else f"{column:,}"
-
-
-def _bar(row: Row) -> str:
-    """The limit of a row: once if it is the same in all columns."""
-    bars = list(dict.fromkeys(row.bars())) if len(set(row.bars())) == 1 else row.bars()
-    if not any(bar is not None for bar in bars):
-        return ""
-    sign = "≥" if row.more_is_better else "≤"
-    return f"{sign} " + ", ".join(reading(bar, row.unit) or "-" for bar in bars)
 
 
 def _file(taken: Taken, table: Table) -> str:

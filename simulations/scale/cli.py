@@ -60,7 +60,7 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
     A file keeps the results of all runs. The page shows them with plots.
     """
     from simulations.scale.measures import ALL, SIZES  # noqa: PLC0415 - help must be quick
-    from simulations.scale.page import page, plots  # noqa: PLC0415 - as above
+    from simulations.scale.page import missed, page, plots  # noqa: PLC0415 - as above
     from simulations.scale.results import Results  # noqa: PLC0415 - as above
     from simulations.scale.taking import FailedError, take  # noqa: PLC0415 - as above
 
@@ -78,6 +78,8 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
         status = 1
     except KeyboardInterrupt:
         status = EXIT_INTERRUPTED
+    for line in missed(results):
+        _tell(f"misses its bar: {line}")
     out.write_text(page(results))
     for name, drawn in plots(results).items():
         out.with_name(name).write_text(drawn + "\n")

@@ -12,6 +12,7 @@ from math import inf
 
 from simulations.report.markup import Markup
 from simulations.report.words import reading
+from simulations.scale.markdown import markdown_table
 from simulations.scale.plot import Line, Plot, draw
 from simulations.scale.results import Results, Taken
 from simulations.scale.spreading import statements
@@ -39,38 +40,53 @@ What gossip costs, and how fast it is, in clusters of 10 to 5,000 nodes.
 - The network has a delay of 0.3 ms and an exponential 0.2 ms in each direction. The `preset` is `lan`.
 - Bytes are the payload of UDP and TCP, without headers.
 - p95 is the 95th percentile.
-- `bar` is the value to reach. Values that miss it are bold.
 - *never* means: not within the time of the measurement. An empty cell was not measured.
 """
 
 
 def page(results: Results) -> str:
-    """The whole page."""
+    """The whole page; it has the tables with at least one run."""
     sizes = results.sizes()
     parts = [INTRODUCTION]
     for title, (text, rows) in TABLES.items():
-        shown = [*_table(rows, results, sizes)]
+        names = {row.name for row in rows}
+        if not (runs := [taken for taken in results if taken.name in names]):
+            continue
+        cells = [(row.text, [reading(value, row.unit) for value in _values(row, results)]) for row in rows]
+        table = markdown_table("nodes", [f"{nodes:,}" for nodes in sizes], cells)
         plots = [f"![{title}]({_file(name)})\n" for name, drawing in PLOTS.items() if drawing.below == title]
-        parts.append("\n".join((f"## {title}\n", f"{text}\n", *plots, *shown)) + "\n")
-    commits = sorted({taken.commit for taken in results} - {""})
-    if commits:
-        parts.append(f"Measured at {', '.join(commits)}.\n")
+        parts.append("\n".join((f"## {title}\n", f"{text}\n", *plots, *table)) + "\n")
+        parts += _origin(runs)
     return "\n".join(parts)
 
 
-def _table(rows: Sequence[Row], results: Results, sizes: Sequence[int]) -> Iterator[str]:
-    yield "| | " + " | ".join(f"{nodes:,}" for nodes in sizes) + " | bar |"
-    yield "| --- |" + " ---: |" * (len(sizes) + 1)
-    for row in rows:
-        values = (value_of(row, results.of(row.name, nodes)) for nodes in sizes)
-        cells = " | ".join(_cell(row, value) for value in values)
-        yield f"| {row.text} | {cells} | {reading(row.bar, row.unit)} |"
+def missed(results: Results) -> list[str]:
+    """A line for each value beyond its limit. The limits are for developers, and not on the page."""
+    return [
+        f"{title}: {row.text}, {nodes:,}: {reading(value, row.unit)}, bar {reading(row.bar, row.unit)}"
+        for title, (_, rows) in TABLES.items()
+        for row in rows
+        for nodes, value in zip(results.sizes(), _values(row, results), strict=True)
+        if value is not None and row.bar is not None and value > row.bar
+    ]
 
 
-def _cell(row: Row, value: float | None) -> str:
-    text = reading(value, row.unit)
-    missed = value is not None and row.bar is not None and value > row.bar
-    return f"**{text}**" if missed else text
+def _values(row: Row, results: Results) -> list[float | None]:
+    return [value_of(row, results.of(row.name, nodes)) for nodes in results.sizes()]
+
+
+def _origin(runs: Sequence[Taken]) -> Iterator[str]:
+    """The commits of the runs of one table; if there are several, each with its sizes."""
+    sizes: dict[str, set[int]] = {}
+    for taken in sorted(runs, key=lambda taken: taken.nodes):
+        if taken.commit:
+            sizes.setdefault(taken.commit, set()).add(taken.nodes)
+    commits = [
+        commit if len(sizes) == 1 else f"{commit} ({' and '.join(f'{size:,}' for size in sorted(nodes))})"
+        for commit, nodes in sizes.items()
+    ]
+    if commits:
+        yield f"Measured at {', '.join(commits)}.\n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +99,6 @@ class _Drawing:
     unit: str
     rows: Sequence[tuple[str, int, bool, Row]]
     """Name of the line, its colour, whether it is dashed, and its values."""
-    bars: Sequence[tuple[str, float]] = ()
 
 
 def _spread_lines() -> list[tuple[str, int, bool, Row]]:
@@ -105,7 +120,6 @@ PLOTS: Mapping[str, _Drawing] = {
         title="A change of ownership reaches the last node, p95",
         unit="s",
         rows=_spread_lines(),
-        bars=(("bar: 0.5 s", 0.5),),
     ),
     "idle": _Drawing(
         below="Idle and in sync",
@@ -115,7 +129,6 @@ PLOTS: Mapping[str, _Drawing] = {
             ("ours", 0, False, _row("idle", "sent_bytes_per_s")),
             ("memberlist's parameters", 0, True, _row("memberlist-idle", "sent_bytes_per_s")),
         ),
-        bars=(("bar: 256 B/s", 256.0),),
     ),
     "deaths": _Drawing(
         below="Crash and return",
@@ -126,7 +139,6 @@ PLOTS: Mapping[str, _Drawing] = {
             ("a restart", 2, False, _row("crash", "alive_to_all_s")),
             ("90 % restart", 1, False, _row("mass-restart", "all_see_all_s")),
         ),
-        bars=(("bar: 15 s", 15.0),),
     ),
 }
 """By name."""
@@ -144,7 +156,7 @@ def plots(results: Results) -> dict[str, Markup]:
 def _plot(drawing: _Drawing, results: Results) -> Plot:
     lines = []
     for name, colour, dashed, row in drawing.rows:
-        values = ((nodes, value_of(row, results.of(row.name, nodes))) for nodes in results.sizes())
+        values = zip(results.sizes(), _values(row, results), strict=True)
         points = [(nodes, value) for nodes, value in values if value is not None and value != inf]
         lines.append(Line(name=name, points=points, dashed=dashed, colour=colour))
-    return Plot(title=drawing.title, unit=drawing.unit, lines=lines, bars=drawing.bars)
+    return Plot(title=drawing.title, unit=drawing.unit, lines=lines)

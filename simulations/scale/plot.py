@@ -20,7 +20,6 @@ _STYLE = """
 text { font: 12px system-ui, sans-serif; fill: #444 }
 .title { font-weight: 600; fill: #222 }
 .rule { stroke: #8884; stroke-width: 1 }
-.bar { stroke: #888; stroke-dasharray: 2 4 }
 path, .mark { fill: none; stroke-width: 2 }
 @media (prefers-color-scheme: dark) { text { fill: #bbb } .title { fill: #eee } }
 """
@@ -46,8 +45,6 @@ class Plot:
     title: str
     unit: str
     lines: Sequence[Line]
-    bars: Sequence[tuple[str, float]] = ()
-    """Limits: a text, and the value."""
     across: str = "nodes"
     """The name of the x axis."""
 
@@ -72,7 +69,6 @@ def draw(plot: Plot) -> Markup:
     """The SVG file's text; also without lines."""
     sizes = [nodes for line in plot.lines for nodes, _ in line.points] or [10, 100]
     values = [value for line in plot.lines for _, value in line.points if value > 0]
-    values += [value for _, value in plot.bars]
     low, high = _powers(values or [1.0])
     least = min((size for size in sizes if size > 0), default=1) * (0.1 if 0 in sizes else 0.8)
     x = _Axis(least, max(sizes) * 1.25, LEFT_PX, WIDTH_PX - RIGHT_PX)
@@ -83,7 +79,6 @@ def draw(plot: Plot) -> Markup:
         el("title", plot.title),
         el("text", f"{plot.title} ({plot.unit})", x=4, y=16, class_="title"),
         _grid(x, y, sorted(set(sizes)), plot.across),
-        many(_bar(name, value, x, y) for name, value in plot.bars),
         many(_drawn(line, x, y) for line in plot.lines),
         many(_legend(line, number) for number, line in enumerate(plot.lines)),
         xmlns="http://www.w3.org/2000/svg",
@@ -119,12 +114,6 @@ def _grid(x: _Axis, y: _Axis, sizes: Sequence[int], across: str) -> Markup:
     )
     middle = (LEFT_PX + WIDTH_PX - RIGHT_PX) // 2
     return many((rules, below, el("text", across, x=middle, y=HEIGHT_PX - 4, text_anchor="middle")))
-
-
-def _bar(name: str, value: float, x: _Axis, y: _Axis) -> Markup:
-    at = y.px(value)
-    line = el("line", x1=_n(x.start_px), x2=_n(x.stop_px), y1=_n(at), y2=_n(at), class_="bar")
-    return many((line, el("text", name, x=_n(x.stop_px - 2), y=_n(at - 4), text_anchor="end")))
 
 
 def _drawn(line: Line, x: _Axis, y: _Axis) -> Markup:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from dataclasses import replace
 from math import inf
 from pathlib import Path
 
 import pytest
 
-from simulations.scale.page import page, plots, value_of
+from simulations.scale.page import missed, page, plots, value_of
 from simulations.scale.results import Results, Taken
 from simulations.scale.spreading import STATEMENTS
 from simulations.scale.tables import Row
@@ -30,22 +32,30 @@ def results(tmp_path: Path) -> Results:
     return made
 
 
-def test_a_value_over_its_bar_is_bold(results: Results) -> None:
-    """Only the value above its bar is bold: that of a thousand nodes."""
-    assert "| the last node, 0 % loss (p95) | 2 ms | **700 ms** | 500 ms |" in page(results).splitlines()
+def test_bars_are_not_on_the_page(results: Results) -> None:
+    """`missed` names only the value above its bar: that of a thousand nodes."""
+    assert "| the last node, 0 % loss (p95) | 2 ms | 700 ms |" in page(results).splitlines()
+    assert missed(results) == [
+        "A change of ownership: the last node, 0 % loss (p95), 1,000: 700 ms, bar 500 ms"
+    ]
 
 
-def test_what_was_not_measured_is_empty(results: Results) -> None:
-    """The tables have all rows, and the page names the commit."""
+def test_the_page_has_only_what_was_measured(results: Results) -> None:
+    """Rows and tables without runs are left out, and a table names the commit of each size."""
     text = page(results)
-    assert "| until all nodes do (max) |  |  | 15 s |" in text
+    assert "5 % loss" not in text
+    assert "Crash and return" not in text
     assert text.endswith("Measured at abcdef.\n")
+
+    results.add(replace(results.of("spread-0", 10)[0], commit="fedcba"))
+    assert page(results).endswith("Measured at fedcba (10), abcdef (1,000).\n")
 
 
 def test_plots_stand_beside_it(results: Results) -> None:
     """Each plot that the page shows is a small file."""
     files = plots(results)
-    assert all(f"]({name})" in page(results) for name in files)
+    assert re.findall(r"]\((.*\.svg)\)", page(results)) == ["scale-spread.svg"]
+    assert "scale-spread.svg" in files
     assert all(name.endswith(".svg") and len(text) < 100_000 for name, text in files.items())
 
 

@@ -11,7 +11,7 @@ SVG = "{http://www.w3.org/2000/svg}"
 
 def drawn(*lines: Line) -> ET.Element:
     """The parsed SVG file."""
-    text = draw(Plot(title="A & B", unit="s", lines=lines, bars=(("bar", 0.5),)))
+    text = draw(Plot(title="A & B", unit="s", lines=lines))
     return ET.fromstring(text)  # noqa: S314 - our own text
 
 
@@ -29,11 +29,11 @@ def test_each_value_has_its_mark_higher_where_it_is_more() -> None:
 
 
 def test_names_and_sizes_are_written() -> None:
-    """A plot shows its title with the unit, the name of each line, each size, and the bar."""
+    """A plot shows its title with the unit, the name of each line, and each size."""
     texts = [
         text.text for text in drawn(Line(name="ours", points=[(10, 1.0), (1000, 2.0)])).iter(f"{SVG}text")
     ]
-    assert {"A & B (s)", "ours", "10", "1,000", "bar", "nodes"} <= set(texts)
+    assert {"A & B (s)", "ours", "10", "1,000", "nodes"} <= set(texts)
 
 
 def test_nothing_can_be_drawn() -> None:

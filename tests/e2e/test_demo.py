@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -20,13 +22,27 @@ def demonstrate(*options: str) -> subprocess.CompletedProcess[str]:
     return done
 
 
+def shapes(text: str) -> list[str]:
+    """The lines, without the numbers and owners that differ from run to run."""
+    return [re.sub(r"[abg]{64}|\d[\d.,]*( m?s\b)?", "#", line).strip() for line in text.splitlines()]
+
+
+def missing_from(output: str) -> list[str]:
+    """The lines of the README's excerpt that the output does not have, in that order."""
+    readme = (Path(__file__).parents[2] / "README.md").read_text()
+    (shown,) = re.findall(r"```text\n([^`]*✓[^`]*)```", readme)
+    printed = iter(shapes(output))
+    return [line for line in shapes(shown) if line not in printed]
+
+
 @pytest.mark.nightly
 def test_on_loopback_addresses_every_claim_holds() -> None:
-    """The demonstration needs no privileges. `.ci/run` calls this test directly."""
+    """The demonstration needs no privileges."""
     done = demonstrate("--loopback")
 
     assert (done.returncode, "✗" in done.stdout) == (0, False)
     assert "nothing was given twice" in done.stdout
+    assert missing_from(done.stdout) == []
 
 
 @pytest.mark.root
@@ -37,3 +53,4 @@ def test_in_namespaces_every_claim_holds() -> None:
 
     assert (done.returncode, "✗" in done.stdout) == (0, False)
     assert "pods ping each other across hosts" in done.stdout
+    assert missing_from(done.stdout) == []

@@ -24,7 +24,8 @@ class Kubectl:
     """An administrator of the API server."""
 
     def __init__(self, kubeconfig: Path, directory: Path | None = None) -> None:
-        program = shutil.which("kubectl")
+        places = os.pathsep.join([os.environ.get("KUBEBUILDER_ASSETS", ""), os.environ.get("PATH", "")])
+        program = shutil.which("kubectl", path=places)
         if program is None:
             pytest.skip("kubectl is not installed")
         self._directory = directory
@@ -69,8 +70,6 @@ class Replica:
         command = [sys.executable, "-m", "weaveipam", *arguments, f"--socket={self._directory}/api.sock"]
         if arguments[0] == "agent":
             command.append(f"--data-dir={self._directory}")
-        else:
-            command.append("--namespace=kube-system")
         for name, value in self._replace.items():
             command = [word.replace(name, value) for word in command]
         environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
@@ -115,8 +114,11 @@ def named(definition: dict[str, Any]) -> dict[str, Any]:
 class Replicas:
     """The Deployment `weaveipam-controller` of an API server."""
 
-    def __init__(self, kubectl: Kubectl, kubeconfig: Path, directory: Path) -> None:
+    def __init__(
+        self, kubectl: Kubectl, kubeconfig: Path, directory: Path, namespace: str = "kube-system"
+    ) -> None:
         self._kubectl = kubectl
+        self._namespace = namespace
         self._own = kubeconfig.with_name("management.kubeconfig")
         self._kubeconfig = kubeconfig
         self._directory = directory
@@ -127,13 +129,14 @@ class Replicas:
         token = self._kubectl(
             "create",
             "--filename=-",
-            "--raw=/api/v1/namespaces/kube-system/serviceaccounts/weaveipam-controller/token",
+            f"--raw=/api/v1/namespaces/{self._namespace}/serviceaccounts/weaveipam-controller/token",
             typed='{"kind": "TokenRequest", "apiVersion": "authentication.k8s.io/v1", "spec": {}}',
         )
         config = yaml.safe_load(self._kubeconfig.read_text())
         config["users"][0]["user"] = {"token": json.loads(token)["status"]["token"]}
+        config["contexts"][0]["context"]["namespace"] = self._namespace  # as for a pod
         self._own.write_text(yaml.safe_dump(config))
-        text = self._kubectl("-n", "kube-system", "get", "deployment", "weaveipam-controller", "-o", "json")
+        text = self._kubectl("-n", self._namespace, "get", "deployment", "weaveipam-controller", "-o", "json")
         template = json.loads(text)["spec"]["template"]["spec"]
         self._started.append(Replica(len(self._started), template, self._own, self._directory))
         return self._started[-1]

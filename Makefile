@@ -12,6 +12,8 @@ ARGS :=
 # make test WHEEL=1 and make demo WHEEL=1 run dist/*.whl, in an environment and a folder without the sources.
 WHEEL :=
 INSTALLED := build/wheel
+# The image that the files of a release name. Its default tag is the version.
+IMAGE :=
 # The folder in which the tests of the wheel run. Two runs at the same time need two.
 CHECKOUT := $(INSTALLED)/checkout
 # What `make kubernetes` installs, and where. All targets use these programs, unless you name others.
@@ -33,7 +35,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly
-.PHONY: wheel generate lock clean
+.PHONY: wheel release generate lock clean
 
 help: ## this list
 	@echo "make TARGET [ARGS=...]"
@@ -69,8 +71,8 @@ check: $(VENV)/dev $(VENV)/installed ## format, lint, types and import rules
 
 # Some parts need an API server. A whole run installs it first, unless you have named other programs.
 NAMED_PROGRAMS := $(filter-out file,$(origin KUBEBUILDER_ASSETS))
-bench: $(if $(findstring --only,$(ARGS))$(NAMED_PROGRAMS),,$(KUBERNETES)/installed)
-bench: $(VENV)/compiler $(VENV)/grpc $(VENV)/installed ## the page of benchmarks anew; ARGS="--only cni,ring"
+API_SERVER := $(if $(findstring --only,$(ARGS))$(NAMED_PROGRAMS),,$(KUBERNETES)/installed)
+bench: $(API_SERVER) $(VENV)/compiler $(VENV)/grpc $(VENV)/installed ## benchmarks.md anew; ARGS="--only cni"
 	@WEAVEIPAM_RELEASE=1 $(BIN)/python hatch_build.py
 	exec $(BIN)/python -m simulations bench $(ARGS)
 
@@ -95,7 +97,20 @@ wheel: $(VENV)/compiler $(VENV)/installed ## dist/weaveipam-*.whl, for Linux on 
 	WEAVEIPAM_RELEASE=1 $(BIN)/python -m build --wheel --no-isolation --outdir dist
 	ls -l dist
 
-generate: $(VENV)/installed ## the definition of WeavePool, tables, openapi.json, the version, the chart's files
+# A release that fails leaves dist/ as it was.
+release: $(if $(IMAGE),$(VENV)/compiler $(VENV)/installed) ## all files of a release, in dist/; IMAGE=NAME
+	@if [ -z "$(IMAGE)" ]; then
+	  echo "The files of a release name an image. Say which one:" >&2
+	  echo "  make release IMAGE=registry.example.org/weaveipam" >&2
+	  exit 1
+	fi
+	rm -rf build/release
+	WEAVEIPAM_RELEASE=1 $(BIN)/python -m tools.release "$(IMAGE)" build/release
+	rm -rf dist
+	mv build/release dist
+	ls -l dist
+
+generate: $(VENV)/installed ## what deploy/, docs/ and openapi.json repeat from the sources
 	@$(BIN)/python tools/pool_settings.py
 	$(BIN)/python -m tools.release.version
 	$(BIN)/python tools/chart_manifests.py

@@ -68,6 +68,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "sim",
         "sim-nightly",
         "wheel",
+        "release",
         "generate",
         "lock",
         "clean",
@@ -97,6 +98,15 @@ def test_kubernetes_needs_micromamba(tmp_path: Path, path: Path, target: str) ->
     assert outcome.stderr.startswith("micromamba is not on PATH.")
     assert "set KUBEBUILDER_ASSETS" in outcome.stderr
     assert not (tmp_path / ".cache").exists()
+
+
+def test_a_release_needs_an_image(tmp_path: Path, path: Path) -> None:
+    """Without one the target installs nothing, and the message has an example."""
+    outcome = make(tmp_path, "release", path)
+
+    assert outcome.returncode != 0
+    assert "make release IMAGE=registry.example.org/weaveipam" in outcome.stderr
+    assert not (tmp_path / ".venv").exists()
 
 
 def test_missing_ensurepip_is_mended_by_one_line(tmp_path: Path, path: Path) -> None:

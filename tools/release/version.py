@@ -13,6 +13,10 @@ from pathlib import Path
 from weaveipam import __version__
 
 ROOT = Path(__file__).resolve().parents[2]
+METADATA = "tools/release/metadata.yaml"
+"""It keeps the series of all earlier releases, because `clusterctl upgrade` looks up the installed one."""
+CONTRACT = "v1beta2"
+"""The contract of Cluster API that a new series follows."""
 
 _FILES = ("README.md", "CONTRIBUTING.md", "docs/**/*.md", "deploy/**/*")
 _BEFORE_THE_VERSION = (
@@ -28,11 +32,19 @@ def with_version(text: str, version: str) -> str:
     return _VERSION.sub(lambda match: match[1] + version, text)
 
 
+def with_series(text: str, version: str) -> str:
+    """Adds the series of a version to clusterctl's metadata, if it is new."""
+    major, minor, _ = version.split(".")
+    series = f"  - major: {major}\n    minor: {minor}\n"
+    return text if series in text else f"{text}{series}    contract: {CONTRACT}\n"
+
+
 def outdated(root: Path, version: str) -> dict[Path, str]:
     """The files that name another version, with their new text."""
     files = sorted(file for pattern in _FILES for file in root.glob(pattern) if file.is_file())
-    texts = {file: file.read_text(errors="surrogateescape") for file in files}
-    return {file: new for file, text in texts.items() if (new := with_version(text, version)) != text}
+    changes = dict.fromkeys(files, with_version) | {root / METADATA: with_series}
+    texts = {file: file.read_text(errors="surrogateescape") for file in changes}
+    return {file: new for file, text in texts.items() if (new := changes[file](text, version)) != text}
 
 
 def problem(root: Path, version: str) -> str | None:

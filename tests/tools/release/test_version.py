@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import yaml
+
 from weaveipam import __version__
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -43,5 +45,7 @@ def test_a_new_version_reaches_all_files(tmp_path: Path) -> None:
     assert refused.returncode == 1
     assert re.search(r"README\.md, .*deploy/kubernetes/daemonset\.yaml.* `make generate`", refused.stderr)
     assert page.format("7.10.3") == (tmp_path / "README.md").read_text()
+    series = yaml.safe_load((tmp_path / "tools" / "release" / "metadata.yaml").read_text())["releaseSeries"]
+    assert {(0, 2), (7, 10)} <= {(entry["major"], entry["minor"]) for entry in series}
     old = re.compile(rf"(?<![\d.]){re.escape(__version__)}(?!\.?\d)")
     assert [] == [file for file in (tmp_path / "deploy").rglob("*.yaml") if old.search(file.read_text())]

@@ -1,4 +1,4 @@
-"""`deploy/management` and its webhook run on real nodes, in a cluster with another pod network."""
+"""`deploy/management`, its webhook and the provider for clusterctl run on nodes with another pod network."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.kubernetes import installing, looking, reference
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from support.management import named, until
+from tools.release import provider
+from tools.release.images import Image
 
 DEPLOY = Path(__file__).resolve().parents[4] / "deploy"
 GROUP = "ipam.cluster.x-k8s.io"
@@ -134,3 +136,25 @@ def test_claims_are_served_through_failures_and_a_new_installation(management: M
 
     assert lost != management.leader()["spec"]["nodeName"]
     assert {name: f"10.20.0.{100 + number}" for number, name in enumerate("abcd")} == management.addresses()
+
+
+@pytest.mark.timeout(900)
+def test_the_provider_serves_claims_through_an_upgrade(management: Management) -> None:
+    """To upgrade, clusterctl deletes all components but the namespace and the definitions."""
+    objects = provider.components(Image.parse("weaveipam"))
+    kept = {"Namespace", "CustomResourceDefinition"}
+    replaced = yaml.safe_dump_all(item for item in objects if item["kind"] not in kept)
+    rollout = ("-n", provider.NAMESPACE, "rollout", "status", f"deployment/{CONTROLLER}", "--timeout=3m")
+
+    management.kubectl("create", "-f", "-", typed=yaml.safe_dump_all(objects))
+    management.kubectl(*rollout)
+    management.kubectl("apply", "-f", "-", typed=pool("10.20.0.100-10.20.0.199"))
+    management.claim("a")
+
+    management.kubectl("delete", "-f", "-", typed=replaced)
+    management.kubectl("create", "-f", "-", typed=replaced)
+    management.kubectl(*rollout)
+    management.claim("b")
+
+    assert {"a": "10.20.0.100", "b": "10.20.0.101"} == management.addresses()
+    until(lambda: "10.20.0.100 is in use" in management.try_pool("10.20.0.101-10.20.0.199"), SLOW_S)

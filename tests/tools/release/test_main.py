@@ -1,0 +1,133 @@
+"""`make release` writes all files. Here the wheel is only for this machine, which is much quicker."""
+
+from __future__ import annotations
+
+import email
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tools.release import chart
+from tools.release.images import Image
+from weaveipam import __version__
+
+ROOT = Path(__file__).resolve().parents[3]
+IMAGE = "registry.example.org:5000/team/ipam"
+DIGEST = "sha256:" + "5e" * 32
+
+pytestmark = [pytest.mark.slow, pytest.mark.sources]
+
+
+@pytest.fixture(scope="module")
+def helm() -> str:
+    """The program."""
+    program = shutil.which("helm", path=os.environ.get("KUBEBUILDER_ASSETS", "")) or shutil.which("helm")
+    return program or pytest.skip("helm is not installed; see `make kubernetes`")
+
+
+def run(*command: str | Path, cwd: Path = ROOT) -> str:
+    """The output of a command, which must succeed."""
+    ran = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=280, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    return ran.stdout
+
+
+def images(manifest: str) -> set[str]:
+    """The images of all containers."""
+    return set(re.findall(r"""^ +image: ["']?([^"'\s]+)""", manifest, re.MULTILINE))
+
+
+@pytest.fixture(scope="module")
+def dist(helm: str, tmp_path_factory: pytest.TempPathFactory) -> Path:  # noqa: ARG001 - it skips
+    """The files of a release."""
+    directory = tmp_path_factory.mktemp("release") / "dist"
+    run(sys.executable, "-m", "tools.release", IMAGE, directory)
+    return directory
+
+
+def test_the_checksums_cover_all_files(dist: Path) -> None:
+    """There is one wheel, as other targets of `make` expect, and `sha256sum` accepts each file."""
+    (wheel,) = dist.glob(f"weaveipam-{__version__}-*.whl")
+    names = {wheel.name, f"weaveipam-{__version__}.tar.gz", f"weaveipam-{__version__}.tgz"}
+    names |= {"weaveipam.yaml", "weaveipam-services.yaml", "weaveipam-uninstall.yaml"}
+    names |= {"metadata.yaml", "ipam-components.yaml"}
+
+    assert names | {"SHA256SUMS"} == {file.name for file in dist.iterdir()}
+    assert {f"{name}: OK" for name in names} == set(
+        run("sha256sum", "-c", "SHA256SUMS", cwd=dist).splitlines()
+    )
+
+
+def test_all_files_name_the_image(dist: Path, helm: str) -> None:
+    """The chart needs no value."""
+    texts = [(dist / name).read_text() for name in ("weaveipam.yaml", "weaveipam-uninstall.yaml")]
+    texts.append((dist / "ipam-components.yaml").read_text())
+    texts.append(run(helm, "template", "weaveipam", *dist.glob("*.tgz"), "--namespace=kube-system"))
+
+    assert [{f"{IMAGE}:{__version__}"}] * 4 == [images(text) for text in texts]
+
+
+def test_the_chart_keeps_its_comments_with_a_tag_and_a_digest(helm: str, tmp_path: Path) -> None:
+    """Only the three values differ from the sources."""
+    chart.package(helm, Image.parse(f"{IMAGE}:1.10@{DIGEST}"), tmp_path)
+    (package,) = tmp_path.iterdir()
+    before = (chart.CHART / "values.yaml").read_text().strip().splitlines()
+    after = run(helm, "show", "values", package).strip().splitlines()
+    (image,) = images(run(helm, "template", "weaveipam", package, "--namespace=kube-system"))
+
+    assert 3 == sum(old != new for old, new in zip(before, after, strict=True))
+    assert image in {f"{IMAGE}:1.10@{DIGEST}", f"{IMAGE}@{DIGEST}"}
+
+
+def test_the_wheel_of_the_source_archive_is_complete(dist: Path) -> None:
+    """It has the version, all modules, and the CNI program."""
+    (wheel,) = dist.glob("*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        names = set(archive.namelist())
+        metadata = email.message_from_bytes(archive.read(f"weaveipam-{__version__}.dist-info/METADATA"))
+    sources = {
+        str(file.relative_to(ROOT))
+        for package in ("weaveipam", "ring", "cni", "simulations")
+        for file in (ROOT / package).rglob("*")
+        if file.is_file() and file.suffix not in {".c", ".h", ".md", ".pyc"} and file.parent.name != "bin"
+    }
+
+    assert (__version__, "text/markdown") == (metadata["Version"], metadata["Description-Content-Type"])
+    assert sources <= names
+    assert any(name.startswith("cni/bin/weaveipam-") for name in names)
+
+
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="this is no checkout of Git")
+def test_the_source_archive_has_the_whole_project(dist: Path) -> None:
+    """Nobody has forgotten to list a new directory in pyproject.toml."""
+    with tarfile.open(dist / f"weaveipam-{__version__}.tar.gz") as archive:
+        packed = {name.split("/")[1] for name in archive.getnames()}
+
+    assert {name.split("/")[0] for name in run("git", "ls-files").splitlines()} == packed - {"PKG-INFO"}
+
+
+@pytest.mark.parametrize(
+    ("image", "message"),
+    [
+        ("Weaveipam", "'Weaveipam' is not the name of an image."),
+        (IMAGE, "helm is not in $KUBEBUILDER_ASSETS"),
+    ],
+)
+def test_a_mistake_is_one_line(image: str, message: str, tmp_path: Path) -> None:
+    """Nothing is written for a wrong name, or without Helm."""
+    command = [sys.executable, "-m", "tools.release", image, str(tmp_path / "dist")]
+    environ = {**os.environ, "PATH": str(tmp_path), "KUBEBUILDER_ASSETS": str(tmp_path)}
+    ran = subprocess.run(
+        command, cwd=ROOT, env=environ, capture_output=True, text=True, timeout=60, check=False
+    )
+
+    assert (1, 1) == (ran.returncode, ran.stderr.count("\n"))
+    assert ran.stderr.startswith(message)
+    assert [] == list(tmp_path.iterdir())

@@ -1,0 +1,61 @@
+"""`make release` runs this: `python -m tools.release IMAGE DIRECTORY`. It sends nothing anywhere."""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import subprocess
+import sys
+from pathlib import Path
+
+from tools.release import chart, manifests, provider, version
+from tools.release.images import Image, ReleaseError
+from weaveipam import __version__
+
+
+def write(image: Image, directory: Path) -> None:
+    """
+    Creates a directory with all files of the release.
+
+    Raises:
+        ReleaseError: something is missing or out of date. Nothing was written.
+        subprocess.CalledProcessError: a program has failed, and has printed why.
+    """
+    helm = chart.find_helm()
+    if problem := version.problem(version.ROOT, __version__):
+        raise ReleaseError(problem)
+    directory.mkdir(parents=True)
+    for name, text in (manifests.files(image) | provider.files(image)).items():
+        (directory / name).write_text(text)
+    chart.package(helm, image, directory)
+    # This builds the source archive, and the wheel from that archive. So the archive is known to be complete.
+    command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(directory), str(version.ROOT)]
+    subprocess.run(command, check=True)  # noqa: S603 - by an argument list
+    sums = [
+        f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n"
+        for file in sorted(directory.iterdir())
+    ]
+    (directory / "SHA256SUMS").write_text("".join(sums))
+
+
+def main() -> str | None:
+    """Returns an error message, or None."""
+    parser = argparse.ArgumentParser(prog="python -m tools.release")
+    parser.add_argument("image", help="the image that the files name; its default tag is the version")
+    parser.add_argument("directory", type=Path, help="a new directory for the files")
+    arguments = parser.parse_args()
+    try:
+        image = Image.parse(arguments.image)
+        write(image, arguments.directory)
+    except (ReleaseError, OSError, subprocess.CalledProcessError) as error:
+        return str(error)
+    sys.stdout.write(
+        f"The files name the image {image}. If it does not exist yet, build and push it:\n"
+        f"  docker build --file deploy/Dockerfile --tag {image.repository}:{image.tag} .\n"
+        f"  docker push {image.repository}:{image.tag}\n"
+    )
+    return None
+
+
+if __name__ == "__main__":
+    sys.exit(main())

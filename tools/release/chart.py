@@ -1,0 +1,64 @@
+"""The package of the Helm chart, with the image of the release as its default."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import yaml
+
+from tools.release.images import Image, ReleaseError
+from tools.release.manifests import DEPLOY
+from weaveipam import __version__
+
+CHART = DEPLOY / "helm" / "weaveipam"
+
+
+def find_helm() -> str:
+    """
+    The program that `make kubernetes` installs, or else the one on PATH.
+
+    Raises:
+        ReleaseError: there is none.
+    """
+    helm = shutil.which("helm", path=os.environ.get("KUBEBUILDER_ASSETS", "")) or shutil.which("helm")
+    if helm is None:
+        raise ReleaseError(
+            "helm is not in $KUBEBUILDER_ASSETS nor on PATH. Install it, or run `make kubernetes`"
+        )
+    return helm
+
+
+def package(helm: str, image: Image, directory: Path) -> None:
+    """
+    Writes `weaveipam-VERSION.tgz` into a directory.
+
+    Raises:
+        subprocess.CalledProcessError: Helm has failed, and has printed why.
+    """
+    with tempfile.TemporaryDirectory() as temporary:
+        copy = shutil.copytree(CHART, Path(temporary, CHART.name))
+        values = copy / "values.yaml"
+        values.write_text(_with_image(values.read_text(), image))
+        command = [helm, "package", str(copy), "--destination", str(directory)]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - by an argument list
+
+
+def _with_image(values: str, image: Image) -> str:
+    """Replaces the values of `image` in the text, so that `helm show values` still has the comments."""
+    # An empty tag stands for the version of the chart.
+    tag = "" if image.tag == __version__ else image.tag
+    wanted = {"repository": image.repository, "tag": tag, "digest": image.digest}
+    document = yaml.compose(values)
+    assert document is not None
+    (section,) = (node for key, node in document.value if key.value == "image")
+    for key, node in reversed(section.value):
+        if key.value in wanted:
+            value = json.dumps(wanted.pop(key.value))
+            values = values[: node.start_mark.index] + value + values[node.end_mark.index :]
+    assert not wanted, f"values.yaml lacks {list(wanted)} in image"
+    return values

@@ -1,0 +1,7 @@
+# Tells clusterctl which contract of Cluster API each series of weaveipam follows.
+apiVersion: clusterctl.cluster.x-k8s.io/v1alpha3
+kind: Metadata
+releaseSeries:
+  - major: 0
+    minor: 2
+    contract: v1beta2

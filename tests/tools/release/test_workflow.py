@@ -1,0 +1,63 @@
+"""The workflow that publishes a release on GitHub is valid, and does so only for the tag of the version."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from weaveipam import __version__
+
+ROOT = Path(__file__).resolve().parents[3]
+FILE = ROOT / ".github" / "workflows" / "release.yml"
+
+pytestmark = pytest.mark.sources
+
+
+def workflow() -> dict[str, Any]:
+    """The contents of the file."""
+    document: dict[str, Any] = yaml.safe_load(FILE.read_text())
+    return document
+
+
+def test_actionlint_accepts_it() -> None:
+    """It knows the syntax, the expressions, and the inputs of common actions."""
+    places = os.pathsep.join([os.environ.get("KUBEBUILDER_ASSETS", ""), os.environ["PATH"]])
+    program = shutil.which("actionlint", path=places)
+    if program is None:
+        pytest.skip("actionlint is not installed; see `make kubernetes`")
+    ran = subprocess.run([program, FILE], capture_output=True, text=True, timeout=60, check=False)
+
+    assert (0, "") == (ran.returncode, ran.stdout + ran.stderr)
+
+
+def test_each_job_has_the_least_rights() -> None:
+    """No job can write both images and releases, and the files appear only when their image exists."""
+    jobs = workflow()["jobs"]
+
+    assert {} == workflow()["permissions"]
+    assert {"contents": "read", "packages": "write"} == jobs["image"]["permissions"]
+    assert ({"contents": "write"}, "image") == (jobs["files"]["permissions"], jobs["files"]["needs"])
+
+
+@pytest.mark.parametrize("tag", [f"v{__version__}", __version__, f"v{__version__}-rc1", "v0.1.0"])
+def test_only_the_tag_of_the_version_is_released(tag: str, tmp_path: Path) -> None:
+    """This is checked before anything is pushed. The image has the name of the repository, in lower case."""
+    _checkout, step, *_ = workflow()["jobs"]["image"]["steps"]
+    output = tmp_path / "output"
+    environ = {"GITHUB_REF_NAME": tag, "GITHUB_REPOSITORY": "Example/WeaveIPAM", "GITHUB_OUTPUT": str(output)}
+    command = ["bash", "-e", "-c", step["run"]]
+    ran = subprocess.run(
+        command, cwd=ROOT, env=os.environ | environ, capture_output=True, text=True, timeout=60, check=False
+    )
+
+    if tag == f"v{__version__}":
+        assert (0, f"image=ghcr.io/example/weaveipam:{__version__}\n") == (ran.returncode, output.read_text())
+    else:
+        assert (1, False) == (ran.returncode, output.exists())
+        assert f"The tag is {tag}, but weaveipam/__init__.py has the version {__version__}." in ran.stdout

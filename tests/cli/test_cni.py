@@ -83,6 +83,23 @@ def test_an_upgrade_keeps_the_settings(place: Path) -> None:
     assert "blue" not in config.read_text()
 
 
+def test_one_option_changes_one_setting(place: Path) -> None:
+    """A new MTU or other pools do not turn a routed network into a bridge. --network begins anew."""
+    (place / "bin").mkdir()
+    for plugin in ("loopback", "portmap", "ptp"):
+        (place / "bin" / plugin).touch()
+
+    def installed(*options: str) -> tuple[str, int, list[str] | None]:
+        run(place, "install", *options)
+        main = json.loads((place / "net.d" / "10-weaveipam.conflist").read_text())["plugins"][0]
+        return main["type"], main["mtu"], main["ipam"].get("pools")
+
+    installed("--network", "veth", "--pool", "blue")
+    assert ("weaveipam-veth", 1300, ["blue"]) == installed("--mtu", "1300")
+    assert ("weaveipam-veth", 1300, ["red"]) == installed("--pool", "red")
+    assert ("ptp", 1400, None) == installed("--network", "routed", "--mtu", "1400")
+
+
 def test_a_directory_that_cannot_be_written(place: Path) -> None:
     """The error has the directory, the reason, and the option for another one."""
     (place / "file").touch()

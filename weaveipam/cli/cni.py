@@ -75,8 +75,9 @@ def install(
     connects them itself.
 
     The conflist names the CNI socket beside --socket. A conflist that was changed by hand is kept. To
-    upgrade, repeat the command: without --network, --pool and --mtu the conflist keeps these settings. If
-    there are several configurations, runtimes use the first one by name. The command prints its name.
+    upgrade, repeat the command: without --network and --force, the conflist keeps the settings that you do
+    not name. If there are several configurations, runtimes use the first one by name. The command prints its
+    name.
     """
     from cni import install as files  # noqa: PLC0415 - help is quick
 
@@ -84,9 +85,10 @@ def install(
     socket = Path(api or DEFAULT_SOCKET).absolute().with_name(CNI_SOCKET_NAME)
     example = files.Example(socket, pools, files.NetworkKind(network or "bridge"), mtu)
     with _explained(conf_dir, "--conf-dir"):
-        present = None if force or network or pools or mtu else files.installed_example(conf_dir)
+        present = None if force or network else files.installed_example(conf_dir)
     if present is not None:
-        example = present._replace(socket=socket) if api else present
+        socket = socket if api else present.socket
+        example = files.Example(socket, pools or present.pools, present.network, mtu or present.mtu)
     with _explained(bin_dir, "--bin-dir"):
         for path in files.install_programs(bin_dir, example.network):
             print(path)

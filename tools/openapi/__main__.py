@@ -60,12 +60,12 @@ REFUSAL = record(
     type=(str, "The kind of error. Each status lists its types."),
     title=(str, "The same for people."),
     status=(int, "The status of the answer."),
-    detail=(str, "What happened, and what to do."),
+    detail=(str, "A sentence with the cause and its remedy."),
     cause=(
         str,
         " ".join(f"`{cause}`: {CAUSES[cause]}." for cause in Cause) + " Later releases can have more.",
     ),
-    subject=(str, "What `cause` is about."),
+    subject=(str, "The subject of `cause`."),
     errors=([str], "After a reload: all errors of the configuration."),
 )
 

@@ -54,7 +54,7 @@ FINDING: Entries = {
 }
 READINESS: Entries = {
     "state": STATE,
-    "why_not_ready": (str, "What the daemon waits for, or empty."),
+    "why_not_ready": (str, "The reason for which the daemon waits, or empty."),
     "cluster_id": (str, "16 hexadecimal digits. Empty before there is a cluster."),
     "members_alive": (int, "Including this daemon."),
     "members_total": (int, "Including this daemon."),
@@ -113,7 +113,7 @@ ANSWERS: dict[str, Schema] = {
         vlan=(int, "If the pool has a VLAN."),
     ),
     "Released": record("The allocations that were released.", released=RELEASED),
-    "Finding": record("What this daemon knows of a key or an address.", **FINDING),
+    "Finding": record("A key or an address, as this daemon knows it.", **FINDING),
     "AllocationChanges": record(
         "Changes of this daemon's allocations.",
         changes=(["AllocationChange"], "Oldest first."),
@@ -137,7 +137,7 @@ ANSWERS: dict[str, Schema] = {
         advice=(str, "For a dead member: each way out, and a command at the end."),
     ),
     "ClusterFinding": record(
-        "What the members know of an address, a key or a pod.",
+        "An address, a key or a pod, as the members know it.",
         **FINDING,
         found=(["Allocation"], "Those of all members."),
         unanswered=UNANSWERED,
@@ -288,7 +288,7 @@ ANSWERS: dict[str, Schema] = {
         kind="`not-ready`, `ring-unsound`, `owner-away`, `identity-left-over`, `accounts-wrong`,"
         " `foreign-cluster`, `pod-gone`, `pod-unallocated`, `in-use-twice`, `foreign`, `foreign-unadopted`,"
         " or a finding about the network. Later releases can have more.",
-        detail="What is wrong, and what to do.",
+        detail="A sentence with the problem and its remedy.",
     ),
     "Conflicts": record(
         "Addresses that are in use away from their owner, or twice.",
@@ -308,7 +308,7 @@ ANSWERS: dict[str, Schema] = {
     "LentAddresses": record("Addresses that a key uses at another daemon.", **PLACE, **HOLDER),
     "AddressesUsedTwice": record("Addresses that two keys use.", **PLACE, holders=(["Holder"], "The two.")),
     "Holder": record("A key at a daemon.", **HOLDER),
-    "Resolution": record("Who owns a range.", Resolution, detail="A sentence."),
+    "Resolution": record("The owner of a range.", Resolution, detail="A sentence."),
     "Events": record("The latest events.", events=(["Event"], "Oldest first."), last=(int, LAST[1])),
     "Event": record(
         "An event of this daemon.",
@@ -328,7 +328,7 @@ ANSWERS: dict[str, Schema] = {
         busy="Whether this daemon has one under way.",
         awaited="Members that have not answered. An earlier identity is `NAME#INCARNATION`.",
         agreed="Whether enough members have promised to agree, and only the final answers are missing.",
-        detail="What is in the way, or empty.",
+        detail="The obstacle, or empty.",
         needs_survivors="Whether a removal waits until the request names all others in `survivors`.",
         electors="The members that decide.",
         fenced="Daemons whose removal is under way.",
@@ -336,7 +336,7 @@ ANSWERS: dict[str, Schema] = {
         absent="Members that do not answer, and have not left, and whose removal is not decided.",
         closed="Those in `fenced` whose removal is decided. Their addresses are freed when all in `awaited`"
         " have answered.",
-        advice="What to do about the dead members in `awaited`, or empty.",
+        advice="Advice about the dead members in `awaited`, or empty.",
         stalled="For which dead members a change waits, and what to do; or empty.",
     ),
     "Departure": record(
@@ -345,7 +345,7 @@ ANSWERS: dict[str, Schema] = {
         peer=None,
         **IDENTITY,
         state=(one_of("staying leaving left"), "How far it is."),
-        why="What is in the way, or what it waits for.",
+        why="The obstacle, or the reason for which it waits.",
         obstacles=(["Allocation"], "Allocations that prevent the leave."),
         addresses="How many it still owns.",
         ranges="How many ranges these are in.",
@@ -457,11 +457,11 @@ ANSWERS: dict[str, Schema] = {
     "Option": record(
         "An option of the daemon.",
         value=({}, "As in a file. Null: not set."),
-        source=(one_of("flag environment file default"), "What has set it."),
+        source=(one_of("flag environment file default"), "The origin of the value."),
         where=(str, "The flag, variable or file."),
     ),
     "Reload": record(
-        "What a reload has changed.",
+        "The changes of a reload.",
         None,
         "dry_run options",
         applied=([str], "Options that are in force now. `keyring`: the key file had other keys."),
@@ -475,7 +475,7 @@ ANSWERS: dict[str, Schema] = {
         None,
         "changes",
         name=POOL,
-        outcome=(one_of("created changed unchanged refused unlisted ignored"), "What happened."),
+        outcome=(one_of("created changed unchanged refused unlisted ignored"), "The result."),
         detail=(str, "Why it was refused or ignored."),
         changes=(["Difference"], "In a dry run: the settings that would change."),
     ),

@@ -134,7 +134,7 @@ ALLOCATION = Body(
             "Only from pools with these labels, such as `zone=a,!gpu`.", SELECTOR_CHARACTERS_MAX
         ),
         "fallback": switch("Whether other pools are used if the named ones are full. Default: false."),
-        "kind": line("What the address is for, in nested pools."),
+        "kind": line("The use of the address, in nested pools."),
         "family": Field(
             "`dual` is one address of each family, or none; leave out `address` and `prefix_length` then."
             " Default: 4 if the pools have IPv4, otherwise 6.",

@@ -20,7 +20,7 @@ FINDING = Event("RemovalWaits", "for n2")
 @pytest.mark.slow
 async def test_a_finding_is_one_event(api_server: ApiServer) -> None:
     """
-    Repeated findings update the event, even by another controller.
+    A repeated finding counts up its event, unless the same controller has just written it.
 
     Without the DaemonSet there is no event.
     """
@@ -34,7 +34,7 @@ async def test_a_finding_is_one_event(api_server: ApiServer) -> None:
         assert ["nodes", "api-server-failed"] == [report.event for report in reports]
 
         await client.create(DAEMON_SETS, {"metadata": {"name": "weaveipam"}, "spec": spec}, "default")
-        for name in ("first", "second"):
+        for name in ("first", "second", "third"):
             recorder = EventRecorder(client, "default", name, log, Clock())
             await recorder.record_for_nodes(FINDING)
             await recorder.record_for_nodes(FINDING)
@@ -45,8 +45,8 @@ async def test_a_finding_is_one_event(api_server: ApiServer) -> None:
         ]
         await client.delete(DAEMON_SETS, "weaveipam", "default")
 
-    assert ["for n2"] == [event["message"] for event in events]
-    assert ["nodes", "nodes"] == [report.event for report in reports[2:]]
+    assert [("for n2", 3)] == [(event["message"], event["count"]) for event in events]
+    assert ["nodes", "nodes", "nodes"] == [report.event for report in reports[2:]]
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ SUBJECT = "weaveipam"
 
 class EventRecorder:
     """
-    Writes events for one controller. A repeated event only gets a new time.
+    Writes events for one controller. A repeated event gets a new time and count.
 
     Args:
         client: Connected to the API server.

@@ -13,7 +13,7 @@ Its rights at the API server:
 | ConfigMap `weaveipam-nodes` | get, update | stores on which Node each daemon runs |
 | ConfigMap `weaveipam-cluster` | get, update | allows another cluster once all nodes were deleted |
 | DaemonSet `weaveipam` | get | its UID, so that `kubectl describe` shows the events |
-| Events | create, patch | messages for operators; a repeated one gets a new time |
+| Events | create, patch | messages for operators; a repeated one counts up |
 | NetworkPolicies | list, watch | each gets a warning that it has no effect |
 | WeavePools | list, watch, create, patch, delete; patch of their status | kept equal to the cluster's pools |
 | WeaveReservations | list, watch; patch of their status | their addresses are reserved in pools |

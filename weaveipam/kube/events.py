@@ -31,7 +31,7 @@ async def write_event(
     client: Client, kind: Kind, about: Object, event: Event, *, component: str, host: str
 ) -> None:
     """
-    Writes an event of the object with the metadata `about`. A repeated one only gets a new time.
+    Writes an event of the object with the metadata `about`. A repeated one gets a new time and count.
 
     `component` and `host` name the program that reports it.
 
@@ -60,4 +60,7 @@ async def write_event(
     try:
         await client.create(EVENTS, new, namespace)
     except ExistsError:
-        await client.patch(EVENTS, name, {"lastTimestamp": timestamp, "message": message}, namespace)
+        # With a count of 1, `kubectl describe` shows only the first time. No role may get events, so the
+        # answer to the first patch has to tell the count.
+        stored = await client.patch(EVENTS, name, {"lastTimestamp": timestamp, "message": message}, namespace)
+        await client.patch(EVENTS, name, {"count": stored.get("count", 1) + 1}, namespace)

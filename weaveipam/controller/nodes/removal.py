@@ -286,9 +286,9 @@ def _bind(
 def _doubt(strays: Sequence[str]) -> Event:
     return Event(
         "NodesMissing",
-        f"no daemon is removed, as {listed(strays)} run and have no Node objects. If the API server was "
-        "restored from a backup, restart the kubelets there: they register their nodes again. If these hosts "
-        "are not nodes of this cluster, name them with --outside",
+        f"no daemon is removed, because running daemons have no Node object: {listed(strays)}. If the API "
+        "server was restored from a backup, restart the kubelets there: they register their nodes again. If "
+        "these hosts are not nodes of this cluster, name them with --outside",
     )
 
 

@@ -1,0 +1,201 @@
+"""The Helm commands of docs/kubernetes.md work on real nodes, while pods ping each other."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from threading import Event
+
+import pytest
+
+from simulations.testbeds.kubernetes import looking, probing, workload
+from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from support.chart import ROOT, check_out_previous, needs_helm
+from support.kubernetes_page import (
+    WEAVEIPAM,
+    User,
+    cluster_is_closed,
+    nodes_are_clean,
+    pods_reach_each_other,
+    sections,
+)
+from support.management import until
+from weaveipam import __version__
+
+pytestmark = [
+    needs_helm,
+    pytest.mark.cluster,
+    pytest.mark.root,
+    pytest.mark.nightly,
+    pytest.mark.timeout(1800),
+    pytest.mark.usefixtures("kubernetes_machine"),
+]
+
+ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=10m"
+OBJECTS = """
+apiVersion: weaveipam.io/v1
+kind: WeavePool
+metadata: {name: fast}
+spec: {ranges: [10.60.0.0/16], manual: true}
+---
+apiVersion: weaveipam.io/v1
+kind: WeaveReservation
+metadata: {name: printers}
+spec: {addresses: [10.60.0.8/29]}
+"""
+_SAVE_IMAGE = """
+import pathlib, sys
+from simulations.kubernetes.image import Image
+Image().save(pathlib.Path(sys.argv[1]))
+"""
+"""Builds the image of the previous release, in its checkout."""
+
+
+@pytest.fixture
+def user(tmp_path: Path) -> Iterator[User]:
+    """A user of three nodes, which have the image of these sources only under the name in the page."""
+    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
+    remove_leftovers()
+    cluster = Cluster(f"helm-{os.getpid()}")
+    try:
+        cluster.start(3, print)
+        cluster.load(f"registry.example.org/weaveipam:{__version__}")
+        yield User(cluster, tmp_path)
+    finally:
+        cluster.stop()
+
+
+@contextlib.contextmanager
+def pinging(user: User) -> Iterator[None]:
+    """The pod of each running node pings that of the next one meanwhile, and no ping may be lost."""
+    nodes = {node.name: node for node in user.nodes}
+    pods = [pod for pod in looking.pods(user.cluster) if "/pods-" in pod.name and pod.node in nodes]
+    assert len(pods) == len(nodes)
+    stop = Event()
+    with ThreadPoolExecutor(len(pods)) as threads:
+        counts = [
+            threads.submit(
+                probing.count_lost, looking.network_namespace(nodes[pod.node], pod), to.address, stop
+            )
+            for pod, to in zip(pods, [*pods[1:], pods[0]], strict=True)
+        ]
+        try:
+            yield
+        finally:
+            stop.set()
+    sent, lost = map(sum, zip(*(count.result() for count in counts), strict=True))
+    sys.stdout.write(f"{lost} of {sent} pings were lost\n")
+    assert (True, 0) == (sent > 0, lost)
+
+
+def create_objects(user: User) -> None:
+    """Creates a pool and a reservation, and waits until the daemons have the pool."""
+    user.run(f"kubectl create -f - <<< '{OBJECTS}'")
+    user.run("kubectl wait --for=condition=Ready weavepool/fast --timeout=4m")
+
+
+def belongings(user: User) -> dict[str, object]:
+    """What no step may change: objects of the user, the cluster's identity, and the addresses of pods."""
+    objects = user.run("kubectl get weavepool/fast weavereservation/printers -o json")
+    return {
+        "objects": [(item["metadata"]["uid"], item["spec"]) for item in json.loads(objects)["items"]],
+        "cluster": user.run("kubectl -n kube-system get configmap weaveipam-cluster -o jsonpath={.data}"),
+        "pods": user.pods(),
+        "allocations": [looking.allocated(node) for node in user.nodes],
+    }
+
+
+def key(user: User) -> str:
+    """The key of the cluster."""
+    return user.run("kubectl -n kube-system get secret weaveipam-gossip -o jsonpath={.data.keyring}")
+
+
+def new_pod_starts(user: User, node: str) -> None:
+    """A new pod on this node gets an address. It is deleted again."""
+    pod = workload.sticky_pod("new", node)
+    del pod["metadata"]["annotations"]
+    workload.apply(user.cluster, [pod])
+    user.run("kubectl wait --for=condition=Ready pod/new --timeout=4m; kubectl delete pod/new")
+    (runs_on,) = (each for each in user.nodes if each.name == node)
+    until(lambda: len(looking.allocated(runs_on)) == 1)
+
+
+def test_a_release_is_installed_changed_and_removed(user: User) -> None:
+    """Pods lose no ping and no address, also while a node is off, and the nodes are clean in the end."""
+    page = sections()
+    user.run(f"{page['Install'][0]}{ROLLOUT}")
+    cluster_is_closed(user)
+    create_objects(user)
+    before = belongings(user), key(user)
+
+    with pinging(user):
+        user.run("".join(page["Choose addresses and settings"]))
+        user.repeat("kubectl get weavepool pods | grep 10.48.0.0/16")
+        user.run(page["Upgrade"][1])
+        user.run(page["Upgrade"][0])
+        assert before == (belongings(user), key(user))
+
+        user.run("helm uninstall weaveipam -n kube-system")
+        user.run("kubectl -n kube-system wait --for=delete pod --all --timeout=4m")
+        user.run(f"{page['Install'][0]}{ROLLOUT}")
+    assert before == (belongings(user), key(user))
+
+    off = user.cluster.node(3)
+    off.halt()
+    with pinging(user):
+        user.run(page["Choose addresses and settings"][0].partition("\nkubectl")[0])
+        new_pod_starts(user, "node-1")
+        user.cluster.resume(off)
+        user.run(ROLLOUT)
+    user.repeat("kubectl wait --for=condition=Ready pod -l app=pods")
+    pods_reach_each_other(user, "10.")
+    assert (before[0]["objects"], before[1]) == (belongings(user)["objects"], key(user))
+
+    clean, log, delete = page["Uninstall"]
+    with pinging(user):
+        user.run(clean)
+        user.repeat(f"{log.strip()} | grep 'pods have addresses'")
+    user.run(f"kubectl delete daemonset pods\n{delete}")
+    nodes_are_clean(user)
+    user.run(f"{page['Install'][0]}{ROLLOUT}")
+    cluster_is_closed(user)
+    assert before[1] != key(user)
+
+
+def test_the_previous_release_is_adopted(user: User) -> None:
+    """Its daemons are upgraded with no ping lost, and the cluster can be sealed afterwards."""
+    previous = check_out_previous(user.checkout / "previous")
+    archive = user.checkout / "previous.tar"
+    subprocess.run([sys.executable, "-c", _SAVE_IMAGE, archive], cwd=previous, check=True)
+    for node in user.nodes:
+        node.import_images(archive)
+    user.run("sed -i s/10.32.0.0.13/10.244.0.0\\\\/16/ previous/deploy/presets/own/config.toml")
+    user.run(f"kubectl apply -k previous/deploy/presets/own; {ROLLOUT}")
+    pods_reach_each_other(user, "10.244.")
+    create_objects(user)
+    assert "0.1.0" in user.run(f"{WEAVEIPAM} --version")
+    before = belongings(user)
+
+    with pinging(user):
+        user.run(sections()["From kubectl to Helm"][0])
+        assert __version__ in user.run(f"{WEAVEIPAM} --version")
+        assert before == belongings(user)
+        new_pod_starts(user, "node-2")
+        user.run(f"{WEAVEIPAM} keyring rotate")
+        sealed = key(user)
+        user.run(sections()["Upgrade"][0])
+        user.run("helm uninstall weaveipam -n kube-system")
+        user.run("kubectl -n kube-system wait --for=delete pod --all --timeout=4m")
+        user.run(
+            sections()["Install"][0].replace("\n", " --set-file podNetwork.config=config.toml\n", 1) + ROLLOUT
+        )
+    assert (before, sealed) == (belongings(user), key(user))
+    assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
+    user.repeat(f"{WEAVEIPAM} check --all")

@@ -12,7 +12,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool
-from weaveipam.daemon.events import CHARACTERS_MAX, EVENTS_MAX, SENTENCES, RecentEvents, sentences
+from weaveipam.daemon.events import CHARACTERS_MAX, EVENTS_MAX, ROUTINE, SENTENCES, RecentEvents, sentences
 
 
 @pytest.fixture
@@ -102,6 +102,32 @@ def test_only_the_latest_are_kept() -> None:
     kept = recent.after(0)
     assert len(kept) == EVENTS_MAX
     assert kept[0].text == "n1 does not answer. It keeps its addresses."
+
+
+@pytest.mark.parametrize("routine", sorted(ROUTINE))
+def test_routine_events_displace_only_each_other(routine: str) -> None:
+    """A dead member is still listed after any number of transfers, and all events stay in their order."""
+    recent = RecentEvents()
+    recent.add(Report.warning("member-dead", peer="c"))
+    for _ in range(2 * EVENTS_MAX):
+        recent.add(Report.info(routine))
+    recent.add(Report.info("member-alive", peer="c"))
+    recent.add(Report.info(routine))
+
+    kept = [event.event for event in recent.after(0)]
+    assert kept == ["member-dead", *[routine] * (EVENTS_MAX - 3), "member-alive", routine]
+    assert routine in SENTENCES
+
+
+def test_a_transfer_is_kept_after_many_other_events() -> None:
+    """Each group can use half of the places, so a client that follows the events still gets transfers."""
+    recent = RecentEvents()
+    for event in ("member-dead", "space-granted"):
+        for _ in range(EVENTS_MAX):
+            recent.add(Report.info(event))
+
+    half = EVENTS_MAX // 2
+    assert [event.event for event in recent.after(0)] == ["member-dead"] * half + ["space-granted"] * half
 
 
 async def test_waiting_ends_with_the_next_event() -> None:

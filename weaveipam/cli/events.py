@@ -32,8 +32,8 @@ def events(*, follow: bool) -> None:
     """
     Show what happened to members, pools and addresses, as this daemon saw it.
 
-    The daemon keeps the last 1,000 events since it started. With --follow, the command goes on while the
-    daemon restarts, and JSON has one event on each line.
+    The daemon keeps 1,000 events since it started. Transfers and expiries do not displace the last 500
+    others. With --follow, the command goes on while the daemon restarts, and JSON has one event on each line.
     """
     if follow:
         with contextlib.suppress(KeyboardInterrupt):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 import re
 import time
 from collections import defaultdict, deque
@@ -61,6 +62,8 @@ SENTENCES: Mapping[str, str] = MappingProxyType(
     }
 )
 """The sentence for each event that operators see. `decided` has several."""
+ROUTINE = frozenset({"space-granted", "space-bequeathed", "name-moved", "lease-expired"})
+"""Events of which a healthy cluster can have thousands. `ui/events.js` folds the same ones."""
 _DECISIONS = (
     ("closed", "The removal of {} is decided. It ends when all other members have answered."),
     ("removed", "{} was removed from the cluster."),
@@ -89,12 +92,18 @@ class RecentEvent:
 
 
 class RecentEvents:
-    """The latest events, oldest first. If there are more than EVENTS_MAX, the oldest are dropped."""
+    """
+    The latest events, oldest first.
+
+    If there are more than EVENTS_MAX, the oldest of the larger group are dropped: routine events, or others.
+    So the last EVENTS_MAX / 2 others stay, however many transfers follow them.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         """`clock` returns seconds since 1970."""
         self._clock = clock
-        self._events: deque[RecentEvent] = deque(maxlen=EVENTS_MAX)
+        self._routine: deque[RecentEvent] = deque()
+        self._notable: deque[RecentEvent] = deque()
         self._arrived = asyncio.Event()
         self.last_id = 0
         """The id of the last event."""
@@ -104,7 +113,7 @@ class RecentEvents:
     @property
     def ended(self) -> bool:
         """Whether the daemon is stopping, so that no other event will come."""
-        return bool(self._events) and self._events[-1].event == "stopping"
+        return bool(self._notable) and self._notable[-1].event == "stopping"
 
     def add(self, report: Report) -> None:
         """Keeps a report if operators need to see it. Call it in the event loop's thread."""
@@ -112,10 +121,13 @@ class RecentEvents:
         if report.event == "member-joined" and not self._is_ready:
             return
         found, now = sentences(report), self._clock()
+        kept = self._routine if report.event in ROUTINE else self._notable
         for text in found:
             # Milliseconds, so that ids go on growing after a restart.
             self.last_id = max(self.last_id + 1, int(now * 1000))
-            self._events.append(RecentEvent(self.last_id, now, report.level, report.event, text))
+            kept.append(RecentEvent(self.last_id, now, report.level, report.event, text))
+            if len(self._routine) + len(self._notable) > EVENTS_MAX:
+                max(self._routine, self._notable, key=len).popleft()
         if found:
             self._arrived.set()
             self._arrived.clear()  # all tasks that wait will run
@@ -128,7 +140,8 @@ class RecentEvents:
         """
         if event_id > self.last_id:
             event_id = 0
-        return [event for event in self._events if event.id > event_id]
+        events = heapq.merge(self._routine, self._notable, key=lambda event: event.id)
+        return [event for event in events if event.id > event_id]
 
     async def arrival(self) -> None:
         """Returns after the next event."""

@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 import re
 import socket
-import subprocess
-import sys
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, closing, contextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +17,7 @@ from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
 from support.browser import WAIT_S, Page, browsing, chromium
+from support.real_page import running, serving_ui
 
 pytestmark = [
     pytest.mark.slow,
@@ -27,19 +26,6 @@ pytestmark = [
 
 HOSTILE = "<img src=x onerror=alert(1)>"
 HTTP_PORT = 18479
-
-
-@contextmanager
-def serving_ui(path: Path) -> Iterator[str]:
-    """Runs `weaveipam ui` for a daemon's socket, and yields the address that it prints."""
-    command = [sys.executable, "-m", "weaveipam", "--socket", str(path), "ui"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        assert process.stdout is not None
-        try:
-            yield process.stdout.readline().strip()
-        finally:
-            process.terminate()
-    assert process.returncode == 0
 
 
 @pytest.fixture
@@ -116,6 +102,52 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
         relay.heal("c")
         await page.wait_text("c answers again.", "#events")
         await page.wait_text("all is well", "#verdict")
+
+
+@pytest.mark.usefixtures("program")
+async def test_the_map_and_the_members_fit_the_window(tmp_path: Path, page: Page) -> None:
+    """At 1400 by 900, the map and ten members need no scrolling, also below the notice of a dead member."""
+    names = [f"worker-{number}" for number in range(10)]
+    pools = ("pods=10.32.0.0/16,fd00:32::/64", "storage=10.40.0.0/24,fd00:40::/64", "vms=10.50.0.0/20")
+    await page.look(1400, 900)
+    with running(names, pools, tmp_path) as cluster, serving_ui(cluster.daemons["worker-0"].socket) as url:
+        cluster.daemons["worker-7"].kill()
+        await page.open(url)
+        await page.wait_text("weaveipam peer remove worker-7", "#story")
+        for pool, shown in (("pods", "10.32.0.0/16"), ("storage", "10.40.0.0/24"), ("vms", "10.50.0.0/20")):
+            await page.evaluate(f"location.hash = 'pool={pool}'")
+            await page.wait(f"document.querySelector('#map').ariaLabel?.startsWith('{shown}')")
+            assert await page.in_sight("#map"), pool
+            assert names == sorted(text.split()[0] for text in await page.in_sight("td.name")), pool
+
+
+async def test_transfers_do_not_crowd_out_other_events(
+    build_cluster: Callable[..., Cluster], page: Page
+) -> None:
+    """A dead member and a full pool stay in sight. Hundreds of transfers are one line, which a key opens."""
+    cluster = build_cluster("a", "b", "c", pool="10.32.0.0/22")
+    a, b, c = cluster.daemons.values()
+    a.ask("POST", "/v1/pools", {"name": "small", "ranges": ["10.40.0.0/30"]})  # a gateway, and one more
+    await page.look(1400, 900)
+    with serving_ui(a.socket) as url:
+        await page.open(url)
+        await page.wait_text("small", "#pools")
+        a.ask("POST", "/v1/allocations", {"key": "last", "pools": ["small"]})
+        c.kill()
+        await page.wait_text("c does not answer", "#events")
+        for last in range(2, 252):  # a owns them
+            b.ask("POST", "/v1/allocations", {"key": f"k{last}", "address": f"10.32.0.{last}"})
+        await page.wait("parseInt(document.querySelector('#routine summary').innerText) >= 250")
+        await page.wait_text("Pool small is full.", "#events")
+
+        seen = "\n".join(await page.in_sight("#events li"))
+        assert "c does not answer." in seen
+        assert "Pool small is full." in seen
+        assert "transferred" not in await page.text()
+        await page.evaluate("document.querySelector('#routine summary').focus()")
+        await page.press("Enter")
+        for last in (2, 251):
+            await page.wait_text(f"10.32.0.{last} was transferred to b", "#routine")
 
 
 async def test_a_drain_is_told(trio: Cluster, relay: Relay, page: Page) -> None:

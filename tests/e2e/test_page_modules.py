@@ -13,6 +13,7 @@ import pytest
 from support.browser import Page, chromium
 from support.made_cluster import MadeCluster
 from support.made_page import showing
+from weaveipam.daemon.events import EVENTS_MAX, ROUTINE
 
 pytestmark = [
     pytest.mark.slow,
@@ -227,3 +228,29 @@ async def test_equal_events_are_one(tmp_path: Path) -> None:
         "a is away.",
         "c is away.",
     ]
+
+
+async def test_routine_events_displace_no_others(tmp_path: Path) -> None:
+    """The page folds the daemon's routine events. However many arrive, an earlier event stays."""
+    adding = """(() => { const events = new m.Events(), at = "2026-01-01T00:00:00Z";
+      events.add([{at, event: "member-dead", text: "c is away."}]);
+      for (const event of x.routine) events.add(Array.from({length: x.each}, (_, id) => ({id, at, event})));
+      return [...document.querySelectorAll("#events span, #routine summary")].map(line => line.innerText);
+    })()"""
+    async with showing(MadeCluster(3), tmp_path) as page:
+        folded = await call(page, "events", "m.ROUTINE.flatMap(kind => kind.events)", None)
+        lines = await call(page, "events", adding, {"routine": folded, "each": 2 * EVENTS_MAX})
+    assert set(folded) == ROUTINE
+    expected = ["1,000 transfers", "1,000 expired allocations", "c is away."]
+    assert expected == [line.partition(" since ")[0] for line in lines]
+
+
+async def test_a_busy_pool_is_few_events(tmp_path: Path) -> None:
+    """Addresses in transfer are not reported as unreachable, and a mark that is passed often is one line."""
+    counts = [{**POOL, "used": 79}, {**POOL, "used": 80, "unreachable": 1}] * 3
+    counting = """(() => { const events = new m.Events();
+      for (const pool of x) events.count([pool], []);
+      return events.filled.map(event => event.text);
+    })()"""
+    async with showing(MadeCluster(3), tmp_path) as page:
+        assert await call(page, "events", counting, counts) == ["Pool p is 80% full."]

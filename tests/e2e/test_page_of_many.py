@@ -37,6 +37,19 @@ async def test_a_cut_through_300_members(tmp_path: Path) -> None:
         assert "members=node-29" in await page.evaluate("location.hash")
 
 
+@pytest.mark.parametrize("nodes", [50, 300])
+async def test_many_members_fit_the_window(tmp_path: Path, nodes: int) -> None:
+    """At 1400 by 900, the map, a tile of each member, and the first silent ones need no scrolling."""
+    async with showing(MadeCluster(nodes, "cut"), tmp_path) as page:
+        await page.look(1400, 900)
+        await page.wait_text("stopped answering together", "#story")
+        await page.wait_text("node-002", "#members")
+        assert await page.in_sight("#map")
+        assert len(await page.in_sight(".tile")) == nodes
+        assert (await page.in_sight("td.name"))[:3] == ["node-002", "node-005", "node-008"]
+        assert await page.in_sight("#events li")
+
+
 async def test_the_map_zooms_to_an_address(tmp_path: Path) -> None:
     """Three clicks lead from a /12 to single addresses, and one more to a pod. Back returns one step."""
     async with showing(MadeCluster(300), tmp_path) as page:

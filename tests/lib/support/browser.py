@@ -110,6 +110,18 @@ class Page:
         shown = f"(document.querySelector({json.dumps(selector)})?.innerText ?? '')"
         await self.wait(f"{shown}.includes({json.dumps(wanted)})")
 
+    async def in_sight(self, selector: str) -> list[str]:
+        """The texts of those elements that are whole in the window, and not scrolled out of a box."""
+        texts: list[str] = await self.evaluate(
+            f"[...document.querySelectorAll({json.dumps(selector)})].filter(e => {{"
+            " const b = e.getBoundingClientRect(), x = b.x + b.width / 2;"
+            " const edges = [[b.left + 3, b.y + b.height / 2], [b.right - 3, b.y + b.height / 2],"
+            " [x, b.top + 1], [x, b.bottom - 2]];"
+            " return edges.every(at => e.contains(document.elementFromPoint(...at)));"
+            " }).map(e => e.innerText.trim())"
+        )
+        return texts
+
     async def click(self, selector: str) -> None:
         """Clicks the middle of an element with the mouse."""
         x, y = await self.point(selector)
@@ -185,6 +197,7 @@ async def browsing(profile: Path) -> AsyncIterator[Page]:
             *("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-dev-shm-usage"),
             *("--disable-background-networking", "--disable-component-update", "--disable-sync"),
             *("--remote-debugging-port=0", f"--user-data-dir={profile}", "--hide-scrollbars", *root),
+            "--disable-lcd-text",  # coloured edges make screenshots much larger
             "about:blank",
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,

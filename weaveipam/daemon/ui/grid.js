@@ -19,7 +19,8 @@ export class Grid {
     this.rows = 1 << Number(rows);
     this.columns = this.single ? 1 << Number(bits - rows) : 32;
     this.rowBits = bits - rows;
-    this.rowHeight = !this.single || bits <= 8n ? 24 : bits <= 10n ? 20 : narrow ? 7 : 12;
+    if (this.single && bits > 10n) this.rowHeight = narrow ? 7 : 11;
+    else this.rowHeight = narrow && (!this.single || bits <= 8n) ? 24 : 20; // fingers need more room
     this.gutter = narrow ? 60 : 92;
     this.width = Math.max(width - this.gutter, 1);
     this.height = this.rows * this.rowHeight;

@@ -2,8 +2,8 @@
 
 import {blockAt, familyOf, formatRange, parseAddress} from "./addresses.js";
 import {AddressMap} from "./addressmap.js";
-import {Rows, el, get} from "./dom.js";
-import {daemonEvents, fillEvents} from "./events.js";
+import {get} from "./dom.js";
+import {Events} from "./events.js";
 import {Feed, trouble} from "./feed.js";
 import {History} from "./history.js";
 import {Members, tick} from "./members.js";
@@ -11,14 +11,8 @@ import {Model, isSingle} from "./model.js";
 import {Pools} from "./pools.js";
 import {Search} from "./search.js";
 import {Summary} from "./summary.js";
-import {clock} from "./words.js";
 
-const EVENTS_SHOWN = 200,
-  EVENTS_MAX = 1000;
-
-const model = new Model(),
-  happened = [],
-  filled = [];
+const model = new Model();
 let answered = 0,
   last = 0; // event of the daemon
 
@@ -79,17 +73,7 @@ const search = new Search(
   },
 );
 const summary = new Summary();
-const log = new Rows(get("events"), event => el("li", {}, el("time", {}, clock(event.at)), " ", event.text));
-
-function showEvents() {
-  const events = [...filled, ...daemonEvents(happened)].reverse().sort((a, b) => b.at - a.at);
-  log.show(
-    events.slice(0, EVENTS_SHOWN),
-    event => `${event.at} ${event.text}`,
-    () => "",
-  );
-  get("no-events").hidden = events.length > 0;
-}
+const events = new Events();
 
 // What the daemon is asked
 
@@ -121,15 +105,12 @@ const feeds = {
     2,
     answer => {
       last = answer.last;
-      happened.push(...answer.events);
-      happened.splice(0, happened.length - EVENTS_MAX);
-      if (answer.events.length) showEvents();
+      events.add(answer.events);
     },
   ),
   counts: feed("cluster/pools?wait=1", 5, answer => {
     const counts = answer.pools.filter(counted => !model.isForNames(counted));
-    filled.push(...fillEvents(model.counts, counts).map(text => ({at: Date.now(), text})));
-    showEvents();
+    events.count(counts, answer.unanswered);
     const first = !model.counts.length;
     model.counts = counts;
     model.unanswered = answer.unanswered;
@@ -200,7 +181,7 @@ function show() {
   if (isNew("members", model.members, model.check, pool, view.members, view.sort))
     members.show(model, pool, view.members, view.sort);
   get("map-name").textContent = pool ? `Addresses of ${pool.name}` : "Addresses";
-  get("map-box").hidden = !data;
+  get("map-box").hidden = get("history-box").hidden = !data;
   const {ring, counts, pools: ranges, used, silent, colours} = model,
     place = [view.pool, view.family, view.range, map.wanted];
   if (isNew("map", ring, counts, ranges, used, silent, colours, ...place)) map.show(data);

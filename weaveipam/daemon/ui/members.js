@@ -5,7 +5,7 @@ import {isSilent} from "./story.js";
 import {age, count, noun, percent} from "./words.js";
 
 const SHOWN = 50,
-  TILES_FROM = 12;
+  TILES_FROM = 8; // the rows of more members may end below the window
 const LETTERS = {suspect: "?", dead: "×", left: "–", closed: "–", removed: "–", leaving: "→", syncing: "…"};
 const ORDER = "dead suspect closed leaving syncing joining forming alive left removed".split(" ");
 
@@ -150,7 +150,7 @@ export function tick() {
   }
 }
 
-// For the mouse. By keyboard, the filter below is quicker than hundreds of tiles.
+// For the mouse. By keyboard, the filter is quicker than hundreds of tiles.
 function tile(member, choose) {
   const made = el(
     "button",

@@ -5,7 +5,7 @@ import {formatAddress, meeting} from "./addresses.js";
 const FONT = "system-ui,-apple-system,'Segoe UI',Roboto,'Helvetica Neue',Arial,sans-serif";
 const TEXT_PX = 11;
 const ROOM_FOR_TEXT = 30,
-  ROOM_FOR_POD = 58;
+  ROOM_FOR_POD = 54;
 
 export function paint(canvas, grid, data) {
   const scale = devicePixelRatio || 1,
@@ -128,7 +128,8 @@ function addresses(tools, row) {
       }
       if (wide >= ROOM_FOR_TEXT) {
         // The owner's name once a row is enough.
-        write(tools, address, address === first ? part.owner : null, used, x, top, wide, high, part.owner);
+        const named = address === first && !never ? part.owner : null;
+        write(tools, address, named, used, x, top, wide, high, part.owner);
       }
     }
     if (grid.cell < ROOM_FOR_TEXT && part.owner) {
@@ -152,7 +153,7 @@ function write({pen, grid, data, ink}, address, name_, used, x, top, wide, high,
     const room = wide - 12 - pen.measureText(end).width;
     let text = used ? used.name.split("/").at(-1) : `on ${data.shortOf(name_)}`;
     while (text.length > 1 && pen.measureText(text).width > room) text = "…" + text.slice(2);
-    if (text.length > 1 || !used) {
+    if (used ? text.length > 1 : !text.startsWith("…")) {
       pen.textAlign = "right";
       pen.fillText(text, x + wide - 4, y);
       pen.textAlign = "left";

@@ -12,7 +12,7 @@ const WORDS = {
   set_apart: "set apart",
   unreachable: "unreachable",
 };
-const SHOWN = 6;
+const SHOWN = 4;
 
 export class Pools {
   // `choose` is called with the name and the family of a pool.

@@ -134,7 +134,7 @@ def test_objects_and_data_stay_through_the_life_of_a_release(user: Administrator
     user.create(POOLS, OBJECTS)
     user.create("crd/ippools.ipam.metal3.io", MACHINES)
     webhook = "validatingwebhookconfiguration/weaveipam-webhook"
-    passing = {
+    passing: dict[str, dict[str, Any]] = {
         "lease/weaveipam-controller": {"spec": {"holderIdentity": "node-1"}},
         "secret/weaveipam-webhook": {"data": {"tls.key": "a2V5"}},
         webhook: {"webhooks": [{"name": "pools.claims.weaveipam.io", "clientConfig": {"caBundle": "a2V5"}}]},

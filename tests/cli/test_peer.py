@@ -200,6 +200,8 @@ def test_a_later_identity_that_has_stopped_is_a_failure(daemon: Callable[..., Da
         ({"awaited": ["b#0000000000000001", "d"]}, "name it too"),
         ({"awaited": [], "agreed": True}, "the removal goes on by itself"),
         ({"awaited": [], "detail": "a has heard from c just now"}, "just now; repeat the command to go on"),
+        ({"awaited": ["c"], "fenced": []}, "waiting for c; repeat the command to go on"),
+        ({"awaited": ["c"], "needs_survivors": True}, "with all remaining daemons in --survivors"),
     ],
 )
 def test_a_timeout_says_what_to_do(

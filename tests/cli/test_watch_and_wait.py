@@ -77,6 +77,15 @@ def test_attempts_are_repeated_until_one_succeeds(capsys: pytest.CaptureFixture[
     assert ["weaveipam: waiting: a", "weaveipam: waiting: b"] == capsys.readouterr().err.splitlines()
 
 
+def test_a_countdown_is_shown_once(capsys: pytest.CaptureFixture[str]) -> None:
+    """A reason in which only the seconds change is no new reason."""
+    reasons = iter(["serves alone in 5.6 s", "serves alone in 5.1 s", ""])
+
+    repeat_until(lambda: next(reasons), 60)
+
+    assert ["weaveipam: waiting: serves alone in 5.6 s"] == capsys.readouterr().err.splitlines()
+
+
 def test_the_last_error_ends_the_wait() -> None:
     """A result without an error is left to the caller."""
 

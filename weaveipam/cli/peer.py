@@ -197,7 +197,11 @@ def _identity(member: Mapping[str, Any]) -> str:
 
 
 def _what_next(view: Mapping[str, Any], names: Sequence[str]) -> str:
-    later = ", ".join(name for name in names if name in view["awaited"])
+    if view.get("needs_survivors"):
+        return "repeat the command with all remaining daemons in --survivors"
+    # A change of pools may also wait for a daemon whose removal has not begun.
+    has_earlier = _named([*view["fenced"], *view["removed"]])
+    later = ", ".join(name for name in names if name in view["awaited"] and name in has_earlier)
     if later:
         return f"{later} has a newer identity, which is not removed. If it is gone too, repeat the command"
     if any("#" in name for name in view["awaited"]):
@@ -205,7 +209,8 @@ def _what_next(view: Mapping[str, Any], names: Sequence[str]) -> str:
             "NAME#NUMBER is an earlier identity, which cannot answer. When no pod has an address from it any "
             "more, name it too"
         )
-    return GOES_ON if view["awaited"] or view["agreed"] else "repeat the command to go on"
+    others = set(view["awaited"]).difference(names)
+    return GOES_ON if others or view["agreed"] else "repeat the command to go on"
 
 
 def _closed_progress(view: Mapping[str, Any], names: Sequence[str]) -> str:

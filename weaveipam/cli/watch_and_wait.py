@@ -15,6 +15,7 @@ import click
 from weaveipam.cli.common import Failure
 from weaveipam.cli.flags import Decorator, F, combined, timeout_option
 from weaveipam.cli.output import print_progress
+from weaveipam.core.forming.waiting_reasons import same_reason
 
 WATCH_S = 2.0
 """Seconds between two answers with `--watch`."""
@@ -75,7 +76,8 @@ def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:
             if failure is not None:
                 raise failure
             return
-        last = print_progress(f"weaveipam: waiting: {missing}", last)
+        if not same_reason(line := f"weaveipam: waiting: {missing}", last):
+            last = print_progress(line, last)
         time.sleep(WAIT_S)
 
 

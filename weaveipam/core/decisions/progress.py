@@ -47,7 +47,7 @@ class Progress:
         """All reasons why the members cannot decide, in one text; empty if there is none."""
         objections = (self.objections[member] for member in sorted(self.objections))
         owners = owners_away(self._awaited_owners(now), self._neighbours)
-        return "; ".join(filter(None, (survivors_problem(proposal), *objections, owners)))
+        return "; ".join(filter(None, dict.fromkeys((survivors_problem(proposal), *objections, owners))))
 
     def awaited(self, proposal: Proposal | None, now: float) -> tuple[str, ...]:
         """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""

@@ -238,7 +238,7 @@ class Queries:
             return view
         detail = (
             f"{', '.join(map(str, left))} was not removed: it runs, or has stopped just now. "
-            "It is removed once it no longer answers."
+            "It is removed once it no longer answers"
         )
         awaited = {*view.awaited, *(peer.name for peer in left)}
         return replace(

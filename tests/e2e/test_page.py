@@ -118,7 +118,10 @@ async def test_the_map_and_the_members_fit_the_window(tmp_path: Path, page: Page
             await page.evaluate(f"location.hash = 'pool={pool}'")
             await page.wait(f"document.querySelector('#map').ariaLabel?.startsWith('{shown}')")
             assert await page.in_sight("#map"), pool
-            assert names == sorted(text.split()[0] for text in await page.in_sight("td.name")), pool
+            async with asyncio.timeout(WAIT_S):  # a slow member adds a notice for a moment
+                while len(seen := await page.in_sight("td.name")) < len(names):
+                    await page.evaluate("new Promise(requestAnimationFrame)")
+            assert names == sorted(text.split()[0] for text in seen), pool
 
 
 async def test_transfers_do_not_crowd_out_other_events(

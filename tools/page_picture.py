@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from random import Random
 
@@ -79,11 +80,11 @@ async def play(cluster: Cluster, page: Page) -> None:
 
 
 async def point_at_pod(page: Page) -> None:
-    """Moves the mouse from the middle of the map to the right, until the page names a pod."""
+    """Moves the mouse from the middle of the map to the right and down, until the page names a pod."""
     x, y = await page.point("#map")
     await page.evaluate("scrollTo(0, 0)")
-    for right in range(0, 480, 12):
-        await page.call("Input.dispatchMouseEvent", type="mouseMoved", x=x + right, y=y)
+    for down, right in product(range(5, 100, 20), range(40, 320, 14)):
+        await page.call("Input.dispatchMouseEvent", type="mouseMoved", x=x + right, y=y + down)
         if "/eth0" in await page.text("#tip"):
             return
 

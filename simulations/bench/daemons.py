@@ -28,7 +28,8 @@ CONFIG = b'{"cniVersion": "1.0.0", "name": "bench", "type": "bridge", "ipam": {"
 """The configuration that a runtime passes on."""
 SEEDS = 3
 """Number of daemons that form a cluster; the others join."""
-_POLL_S = 0.002
+POLL_S = 0.002
+"""Seconds between two questions whether a daemon that starts is ready."""
 _READY_S_MAX = 60.0
 
 
@@ -96,7 +97,7 @@ def start(daemon: Daemon) -> float:
             daemon.ask("GET", "/readyz")
             return time.perf_counter() - began
         daemon.demand_running()
-        time.sleep(_POLL_S)
+        time.sleep(POLL_S)
     raise DaemonError(f"{daemon.name} is not ready after {_READY_S_MAX:g} s:\n{daemon.log_tail()}")
 
 

@@ -9,7 +9,7 @@ from functools import partial
 from statistics import median
 
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import alone, give, start
+from simulations.bench.daemons import POLL_S, alone, give, start
 from simulations.bench.peers import install
 from simulations.bench.results import Row, Table
 from simulations.scale import live
@@ -98,7 +98,11 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
         Row(text="processor time", unit="s", values=cpu_s),
         Row(text="resident memory", unit="B", values=rss_bytes),
     ]
-    text = "A real daemon that is alone in its cluster, from the start of its process; medians."
+    text = (
+        "A real daemon that is alone in its cluster, from the start of its process; medians. The times"
+        " include [six seconds](config.md#after-a-restart) in which such a daemon listens for others, and"
+        f" its answers to a probe every {POLL_S * 1000:g} ms."
+    )
     return Table(title="A daemon starts", text=text, columns=[*taken], rows=rows)
 
 

@@ -8,7 +8,6 @@ them, the port is closed.
 from __future__ import annotations
 
 import asyncio
-import os
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
@@ -20,6 +19,7 @@ from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.webhook.certificates import Certificate
 from weaveipam.controller.webhook.rotation import SharedCertificate
 from weaveipam.system.http_server import listening
+from weaveipam.system.memory_file import memory_file
 
 PORT = 6787
 REFRESH_S = 60.0
@@ -122,9 +122,6 @@ def _answer(uid: str, decision: Decision) -> dict[str, Any]:
 
 def _load(context: ssl.SSLContext, certificate: Certificate) -> None:
     """Uses another certificate. OpenSSL reads it from a file, and a pod may have no writable directory."""
-    file = os.memfd_create("certificate")
-    try:
-        os.write(file, f"{certificate.public}{certificate.key}".encode())
-        context.load_cert_chain(f"/proc/self/fd/{file}")
-    finally:
-        os.close(file)
+    with memory_file("certificate") as file:
+        file.write_text(f"{certificate.public}{certificate.key}")
+        context.load_cert_chain(file)

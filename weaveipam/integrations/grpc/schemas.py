@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from importlib import resources
@@ -12,6 +11,8 @@ from typing import Any, TypeAlias
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message, message_factory
 from grpc_tools import protoc
+
+from weaveipam.system.memory_file import memory_file
 
 Message: TypeAlias = Any
 """A message of protobuf. Its fields are known only at run time."""
@@ -91,18 +92,17 @@ def described(file: str) -> list[bytes]:
 @functools.cache
 def _compile(file: str) -> descriptor_pb2.FileDescriptorSet:
     """The descriptors of a file, after those of the files that it imports."""
-    # A file in memory, because a container may have no directory that it can write to.
-    with os.fdopen(os.memfd_create("descriptors"), "rb") as output:
+    with memory_file("descriptors") as output:
         status = protoc.main(
             [
                 "protoc",
                 f"--proto_path={Path(__file__).parent}",
                 f"--proto_path={resources.files('grpc_tools') / '_proto'}",
-                f"--descriptor_set_out=/proc/self/fd/{output.fileno()}",
+                f"--descriptor_set_out={output}",
                 "--include_imports",
                 "--include_source_info",
                 file,
             ]
         )
         assert status == 0, f"{file} does not compile"
-        return descriptor_pb2.FileDescriptorSet.FromString(output.read())
+        return descriptor_pb2.FileDescriptorSet.FromString(output.read_bytes())

@@ -35,7 +35,8 @@ def test_a_file_without_settings(text: bytes) -> None:
         (b"a b", r"not valid TOML: Expected '=' after a key .*line 1, column 3"),
         (b"a = 1\na = 2", "not valid TOML: Cannot overwrite a value"),
         (b'{"a": 1,\n"a": 2}', "not valid JSON: 'a' appears twice"),
-        (b'{"a": 1,\n}', "not valid JSON: .*line 2 column 1"),
+        (b'{"a": 1,\n]', "not valid JSON: .*line 2 column 1"),
+        (b'{"a": 1,\n}', "not valid JSON: .*line (2 column 1|1 column 8)"),  # the comma, from Python 3.13 on
         (b'// ours\n{"a": 1}', "not valid JSON: .*line 1 column 1"),
         (b'a: "x"\nb = 3', "not valid YAML: line 2"),
         (b"a: " + b"[" * 100_000, "not valid YAML: line 1: nested too deeply"),

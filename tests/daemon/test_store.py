@@ -784,13 +784,17 @@ def test_a_log_that_is_damaged_is_said_to_be_cut(tmp_path: Path, where: float) -
     for number in range(20):
         store.write([put(Identity(Peer("node-1", number)))])
     shutil.copytree(path.parent, copy)
-    assert not Store.open(copy / NAME).cut
+    whole = Store.open(copy / NAME)
+    whole.store.close()
+    assert not whole.cut
     shutil.rmtree(copy)
     shutil.copytree(path.parent, copy)
+    store.close()
     log = bytearray((copy / f"{NAME}-wal").read_bytes())
     log[32 + int(where * len(log)) + 100] ^= 1
     (copy / f"{NAME}-wal").write_bytes(log)
 
     opened = Store.open(copy / NAME)
+    opened.store.close()
     assert opened.cut
     assert opened.records != (Identity(Peer("node-1", 19)),)

@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION
 
-SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51", 3: "3306fdfa9645584f"}
+SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51", 3: "e54d3197e4d425d9"}
 """
 Digests of the messages' shapes, by version.
 
@@ -23,7 +23,8 @@ def shape(hint: Any) -> str:
     """How a value of a type is encoded. Names of classes and fields do not matter."""
     arguments = ", ".join(shape(argument) for argument in get_args(hint))
     if arguments:
-        return f"{get_origin(hint).__name__}[{arguments}]"
+        # Before Python 3.14, a union has one of two names.
+        return f"{get_origin(hint).__name__.replace('UnionType', 'Union')}[{arguments}]"
     if not isinstance(hint, type) or hint.__module__ in {"builtins", "types"}:
         return str(hint)
     if issubclass(hint, Enum):

@@ -1,5 +1,5 @@
 """
-Hosts with a real dockerd, a daemon and the driver for Docker.
+Hosts with a real dockerd: alone, or with a daemon and the driver for Docker.
 
 Each host has its own network, mount and pid namespaces, its own /run and /var/lib, and its own containerd.
 No program here uses a socket of the machine's Docker.
@@ -40,6 +40,7 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 """The programs of the distribution come first, because a newer client may refuse its dockerd."""
 DOCKERD, CONTAINERD = "dockerd", "containerd"
 _INIT = "init"
+_COMMAND_TIMEOUT_S = 2 * READY_TIMEOUT_S
 _CONTAINERD_CONFIG = """
 version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]
@@ -107,15 +108,14 @@ class DriverProcess(Closable):
             self._process = None
 
 
-class DockerHost(Closable):
-    """The host of a daemon that runs in a network namespace. It has no power at first."""
+class Engine(Closable):
+    """A host for dockerd in a network namespace, by its name. It has no power at first."""
 
-    def __init__(self, daemon: Daemon) -> None:
-        assert daemon.plan.place.namespace is not None
-        self.daemon = daemon
-        self.directory = daemon.plan.directory
-        self.driver = DriverProcess(daemon, self.directory / "run")
-        self._namespace = daemon.plan.place.namespace
+    def __init__(self, namespace: str, directory: Path) -> None:
+        self.directory = directory
+        self.environ: dict[str, str] = {}
+        """Further variables of its commands."""
+        self._namespace = namespace
         self._url = f"unix://{self.directory}/run/docker.sock"
         self._records = Records(self.directory / "processes")
         self._log = self.directory / "dockerd.log"
@@ -132,16 +132,81 @@ class DockerHost(Closable):
         )
         _wait((self.directory / "run" / "booted").exists, "no boot", self._log)
 
-    def start_dockerd(self, *options: str) -> None:
+    def start_dockerd(self, *options: str, storage: str = "vfs") -> None:
         """Starts containerd and dockerd unless they run, and waits until dockerd answers."""
         config, runtime = self.directory / "containerd.toml", self.directory / "run" / "containerd.sock"
         config.write_text(_CONTAINERD_CONFIG)
         self._launch(CONTAINERD, [program(CONTAINERD), f"--config={config}", f"--address={runtime}"])
         command = [program("dockerd"), f"--host={self._url}", f"--cgroup-parent=/{self._namespace}", *options]
-        command += ["--storage-driver=vfs", "--bridge=none", "--iptables=false", "--ip-forward=false"]
+        command += [f"--storage-driver={storage}", "--bridge=none", "--iptables=false", "--ip-forward=false"]
         command += ["--exec-opt=native.cgroupdriver=cgroupfs", f"--containerd={runtime}"]
         self._launch(DOCKERD, command)
         _wait(lambda: self._run(["docker", "version"]).returncode == 0, "no answer of dockerd", self._log)
+
+    def end(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
+        """Sends a signal to `DOCKERD` or `CONTAINERD`, and waits for its end."""
+        self._records.end([name], number, READY_TIMEOUT_S)
+
+    def docker(self, arguments: str, timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
+        """The output of `docker`, whose arguments are written as for a shell. Raises DockerError."""
+        return self.run(["docker", *shlex.split(arguments)], timeout_s)
+
+    def run(self, command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
+        """The output of a command on the host, in its directory. Raises DockerError."""
+        done = self._run(command, timeout_s)
+        if done.returncode != 0:
+            raise DockerError(f"{shlex.join(command)}: {done.stdout}{done.stderr}")
+        return done.stdout.strip()
+
+    def close(self) -> None:
+        """Cuts the power: all processes end at once, /run is lost, and the disk stays."""
+        # The first process ends last: the kernel waits until all others have been reaped.
+        self._records.end([DOCKERD, CONTAINERD], signal.SIGKILL)
+        self._records.end([_INIT], signal.SIGKILL)
+        controlgroups.remove(self._namespace)
+        shutil.rmtree(self.directory / "run", ignore_errors=True)
+
+    def _launch(self, name: str, command: list[str]) -> None:
+        if self._records.pid(name) is None:
+            self._records.add(name, in_node(self._init(), lambda: spawn(command, self._log)))
+
+    def _init(self) -> int:
+        pid = self._records.pid(_INIT)
+        assert pid is not None, f"{self._namespace} has no power"
+        return pid
+
+    def _run(
+        self, command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S
+    ) -> subprocess.CompletedProcess[str]:
+        environ = {
+            "PATH": f"{_PATH}:{os.environ['PATH']}",
+            "HOME": str(self.directory),
+            "DOCKER_HOST": self._url,
+            **self.environ,
+        }
+        return in_node(
+            self._init(),
+            lambda: subprocess.run(
+                command,
+                check=False,
+                capture_output=True,
+                text=True,
+                env=environ,
+                cwd=self.directory,
+                timeout=timeout_s,
+            ),
+        )
+
+
+class DockerHost(Engine):
+    """The host of a daemon that runs in a network namespace. It has no power at first."""
+
+    def __init__(self, daemon: Daemon) -> None:
+        assert daemon.plan.place.namespace is not None
+        super().__init__(daemon.plan.place.namespace, daemon.plan.directory)
+        self.environ["WEAVEIPAM_SOCKET"] = str(daemon.socket)
+        self.daemon = daemon
+        self.driver = DriverProcess(daemon, self.directory / "run")
 
     def import_image(self) -> None:
         """Makes `IMAGE` from the machine's static busybox. Its containers sleep."""
@@ -156,21 +221,6 @@ class DockerHost(Closable):
         file.write_bytes(archive.getvalue())
         self.docker(f"""import -c 'CMD ["sleep", "86400"]' {file} {IMAGE}""")
 
-    def end(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
-        """Sends a signal to `DOCKERD` or `CONTAINERD`, and waits for its end."""
-        self._records.end([name], number, READY_TIMEOUT_S)
-
-    def docker(self, arguments: str) -> str:
-        """The output of `docker`, whose arguments are written as for a shell. Raises DockerError."""
-        return self.run(["docker", *shlex.split(arguments)])
-
-    def run(self, command: Sequence[str]) -> str:
-        """The output of a command on the host, in its directory. Raises DockerError."""
-        done = self._run(command)
-        if done.returncode != 0:
-            raise DockerError(f"{shlex.join(command)}: {done.stdout}{done.stderr}")
-        return done.stdout.strip()
-
     def addresses(self, network: str) -> dict[str, list[str]]:
         """The addresses of each running container in a network, by its name. IPv4 comes first."""
         (document,) = json.loads(self.docker(f"network inspect {network}"))
@@ -182,44 +232,11 @@ class DockerHost(Closable):
         }
 
     def close(self) -> None:
-        """Cuts the power: all processes end at once, /run is lost, and the disk stays."""
+        """Cuts the power of the daemon and the driver too."""
         self.driver.close()
         if self.daemon.pid is not None:
             self.daemon.kill()
-        # The first process ends last: the kernel waits until all others have been reaped.
-        self._records.end([DOCKERD, CONTAINERD], signal.SIGKILL)
-        self._records.end([_INIT], signal.SIGKILL)
-        controlgroups.remove(self._namespace)
-        shutil.rmtree(self.directory / "run", ignore_errors=True)
-
-    def _launch(self, name: str, command: list[str]) -> None:
-        if self._records.pid(name) is None:
-            self._records.add(name, in_node(self._init(), lambda: spawn(command, self._log)))
-
-    def _init(self) -> int:
-        pid = self._records.pid(_INIT)
-        assert pid is not None, f"{self.daemon.name} has no power"
-        return pid
-
-    def _run(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
-        environ = {
-            "PATH": f"{_PATH}:{os.environ['PATH']}",
-            "HOME": str(self.directory),
-            "DOCKER_HOST": self._url,
-            "WEAVEIPAM_SOCKET": str(self.daemon.socket),
-        }
-        return in_node(
-            self._init(),
-            lambda: subprocess.run(
-                command,
-                check=False,
-                capture_output=True,
-                text=True,
-                env=environ,
-                cwd=self.directory,
-                timeout=2 * READY_TIMEOUT_S,
-            ),
-        )
+        super().close()
 
 
 def _wait(holds: Callable[[], bool], what: str, log: Path) -> None:

@@ -35,7 +35,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly
-.PHONY: wheel release generate lock clean
+.PHONY: wheel image release generate lock clean
 
 help: ## this list
 	@echo "make TARGET [ARGS=...]"
@@ -63,6 +63,9 @@ test: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all tes
 
 kubernetes: $(KUBERNETES)/images/base.tar $(TOOLS) ## install Kubernetes, Helm and actionlint into .cache
 
+image: $(VENV)/installed ## build deploy/Dockerfile into .cache, for the tests that need it; takes minutes
+	@exec $(BIN)/python -m simulations.testbeds.kubernetes.dockerfile $(ARGS)
+
 check: $(VENV)/dev $(VENV)/installed ## format, lint, types and import rules
 	@echo "ruff format"; $(BIN)/ruff format --check .
 	echo "ruff check"; $(BIN)/ruff check .
@@ -89,6 +92,7 @@ sim: $(VENV)/installed ## a simulated cluster and drawn faults; ARGS="run --seed
 sim-nightly: $(VENV)/dev $(VENV)/installed ## a thousand seeds, and all long tests; takes hours
 	@first=$$(($$(date +%s) / 86400 * 1000))
 	$(BIN)/python -m simulations run --seeds "$$first-$$((first + 999))"
+	$(MAKE) image ARGS=--if-possible
 	$(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly
 	PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200
 

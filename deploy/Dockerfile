@@ -2,57 +2,109 @@
 #
 #   docker build --file deploy/Dockerfile --tag weaveipam:0.2.0 .
 #
-# Only the last stage becomes the image. The others have the compilers.
+# Only the last stage becomes the image. The others have the compilers, and collect its files below /image.
 
-FROM python:3.12-slim AS build
+# Any image of Debian 13 will do, such as a copy in your own registry.
+ARG BASE=debian:trixie-slim
+
+# The standard plugins that connect pods, for nodes without them.  They are built from Debian's sources and
+# linked statically, because Debian's own binaries need a recent C library on the node.
+FROM $BASE AS plugins
+RUN sed --in-place 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources \
+ && apt-get update \
+ && apt-get install --yes --no-install-recommends dpkg-dev golang-go \
+      golang-github-containernetworking-plugins-dev golang-github-mattn-go-shellwords-dev
+WORKDIR /go/src/github.com/containernetworking
+RUN apt-get source --only-source golang-github-containernetworking-plugins \
+ && mv golang-github-containernetworking-plugins-*/ plugins \
+ && cd plugins \
+ && CGO_ENABLED=0 GO111MODULE=off GOPATH=/go:/usr/share/gocode \
+      go build -trimpath -ldflags="-s -w" -o /image/usr/lib/cni/ \
+      ./plugins/main/ptp ./plugins/main/loopback ./plugins/meta/portmap \
+ && cp --parents /usr/share/doc/golang-*/copyright /image
+
+FROM $BASE AS python
+RUN apt-get update \
+ && apt-get install --yes --no-install-recommends binutils ca-certificates python3-venv
+
+# The files of these Debian packages and their dependencies, except for the programs that install packages.
+#  - dash, coreutils and grep are for probes and `kubectl exec`, and tar is for `kubectl cp`.
+#  - `weaveipam routes` uses the variant of iptables that the node uses, legacy or nf_tables. The package has
+#    both.
+#  - gRPC needs libstdc++6.
+# Scanners for vulnerabilities find the versions in status.d.
+FROM python AS system
+WORKDIR /packages
+RUN apt-get update \
+ && apt-get install --yes --no-install-recommends --download-only \
+      --option Dir::State::status=/dev/null --option Dir::Cache::archives=/packages \
+      base-files ca-certificates coreutils dash grep iptables libstdc++6 python3 tar \
+ && rm --force debconf_*.deb dpkg_*.deb *awk_*.deb \
+ && mkdir --parents /image/var/lib/dpkg/status.d \
+ && for package in *.deb; do \
+      dpkg-deb --extract "$package" /image \
+      && dpkg-deb --field "$package" > "/image/var/lib/dpkg/status.d/${package%%_*}" || exit; \
+    done
+# What the scripts of the packages would do, and what no container needs.
+WORKDIR /image
+RUN cp /etc/passwd /etc/group /etc/nsswitch.conf etc \
+ && cat usr/share/ca-certificates/mozilla/*.crt > etc/ssl/certs/ca-certificates.crt \
+ && for command in tables tables-save tables-restore; do \
+      ln --symbolic xtables-nft-multi "usr/sbin/ip$command" \
+      && ln --symbolic xtables-nft-multi "usr/sbin/ip6$command" || exit; \
+    done \
+ && rm --recursive --force var/run usr/lib/*/gconv usr/lib/python3.*/pydoc_data usr/lib/python3.*/test \
+      usr/share/gcc usr/share/gdb usr/share/info usr/share/lintian usr/share/locale usr/share/man \
+      usr/share/python3 usr/bin/py3* \
+ && ln --symbolic /run var/run \
+ && find usr/share/doc -mindepth 2 ! -type d ! -name copyright -delete \
+ && python3 -m compileall -q -j0 --invalidation-mode unchecked-hash -s /image -p / /image/usr/lib/python3.*
+
+# A virtual environment of its own, because PyPI has another package called `ring`.
+FROM python AS build
 WORKDIR /source
 COPY requirements requirements
-RUN python -m venv /build \
- && /build/bin/pip install --no-cache-dir --require-hashes --requirement requirements/build.lock \
-      --requirement requirements/compiler.lock \
- && python -m venv /opt/weaveipam \
- && /opt/weaveipam/bin/pip install --no-cache-dir --require-hashes --requirement requirements/runtime.lock \
-      --requirement requirements/grpc.lock
+RUN python3 -m venv /build \
+ && /build/bin/pip install --no-cache-dir --no-compile --require-hashes \
+      --requirement requirements/build.lock --requirement requirements/compiler.lock \
+ && python3 -m venv --without-pip /opt/weaveipam \
+ && /build/bin/pip --python /opt/weaveipam install --no-cache-dir --no-compile --require-hashes \
+      --requirement requirements/runtime.lock --requirement requirements/grpc.lock
 COPY pyproject.toml hatch_build.py README.md LICENSE ./
 COPY ring ring
 COPY weaveipam weaveipam
 COPY cni cni
 COPY simulations simulations
-# The release build makes static CNI programs, which run on every node.
+# The release build makes static CNI programs, which run on every node. They contain the C library musl.
 RUN WEAVEIPAM_RELEASE=1 /build/bin/python -m build --wheel --no-isolation --outdir /dist \
- && /opt/weaveipam/bin/pip install --no-cache-dir --no-deps /dist/*.whl \
- && /opt/weaveipam/bin/pip uninstall --yes pip
+ && /build/bin/pip --python /opt/weaveipam install --no-cache-dir --no-compile --no-deps /dist/*.whl \
+ && install -D --mode=0644 /build/lib/*/site-packages/ziglang/lib/libc/musl/COPYRIGHT \
+      /opt/weaveipam/share/doc/musl/copyright
+# No container needs the CNI program of another architecture, the simulations except for `weaveipam demo`,
+# tests, sources in C, symbols for debuggers, and netaddr's lists of hardware vendors.
+# Modules are compiled here, because containers cannot write to their root file system.
+RUN cd /opt/weaveipam/lib/*/site-packages \
+ && find cni/bin -type f ! -name "weaveipam-$(uname -m)" -delete \
+ && find simulations simulations/testbeds -mindepth 1 -maxdepth 1 \
+      ! -name __init__.py ! -name demo.py ! -name testbeds ! -name hosts -exec rm --recursive {} + \
+ && find . -type d \( -name tests -o -name __pycache__ \) -prune -exec rm --recursive {} + \
+ && find . -type f -regextype egrep -regex '.*\.(c|cc|cpp|h|pxd|pxi|pyi|pyx)' -delete \
+ && find . -type f -name '*.so' -exec strip --strip-unneeded {} + \
+ && rm netaddr/eui/*.txt \
+ && python3 -m compileall -q -j0 --invalidation-mode unchecked-hash "$PWD"
 
-# The standard plugins that connect pods, for nodes without them.  They are built from Debian's sources and
-# linked statically, because Debian's own binaries need a recent C library on the node.
-FROM python:3.12-slim AS plugins
-WORKDIR /go/src/github.com/containernetworking/plugins
-RUN sed --in-place 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources \
- && apt-get update \
- && apt-get install --yes --no-install-recommends dpkg-dev golang-go \
-      golang-github-containernetworking-plugins-dev golang-github-mattn-go-shellwords-dev \
- && cd /tmp \
- && apt-get source --only-source golang-github-containernetworking-plugins \
- && cp --recursive /tmp/golang-github-containernetworking-plugins-*/. "$OLDPWD" \
- && cd "$OLDPWD" \
- && CGO_ENABLED=0 GO111MODULE=off GOPATH=/go:/usr/share/gocode \
-      go build -trimpath -ldflags="-s -w" -o /usr/lib/cni/ \
-      ./plugins/main/ptp ./plugins/main/loopback ./plugins/meta/portmap
-
-FROM python:3.12-slim
-# `weaveipam routes` uses the variant of iptables that the node uses, legacy or nf_tables. The package has
-# both.
-RUN apt-get update \
- && apt-get install --yes --no-install-recommends iptables \
- && rm --recursive /var/lib/apt/lists/*
-COPY --from=plugins /usr/lib/cni /usr/lib/cni
-# A virtual environment of its own, because PyPI has another package called `ring`.
+FROM scratch
+LABEL org.opencontainers.image.title="weaveipam" \
+      org.opencontainers.image.description="An IP address manager with no central store"
+COPY --from=system /image /
+COPY --from=plugins /image /
 COPY --from=build /opt/weaveipam /opt/weaveipam
-ENV PATH=/opt/weaveipam/bin:$PATH \
+ENV PATH=/opt/weaveipam/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     PYTHONUNBUFFERED=1
 # This user is enough for commands, the demo, and a daemon that only serves HTTP. On a Kubernetes node the
 # manifests run the image as root, because the directories that it shares with the node belong to root.
-RUN install --directory --owner=65532 --group=65532 --mode=0700 /run/weaveipam /var/lib/weaveipam
+RUN install --directory --owner=65532 --group=65532 --mode=0700 /run/weaveipam /var/lib/weaveipam \
+ && weaveipam --version
 USER 65532:65532
 ENTRYPOINT ["weaveipam"]
 CMD ["agent"]

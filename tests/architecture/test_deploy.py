@@ -9,19 +9,22 @@ import shutil
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
+from cni.conflists import STANDARD_PLUGINS
 from cni.traces import RESULTS
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.kubernetes.dockerfile import copied
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
+DOCKERFILE = DEPLOY / "Dockerfile"
 UNIT = DEPLOY / "systemd" / "weaveipam.service"
 PROGRAM = "/opt/weaveipam/bin/weaveipam"
 CONFIG = "/etc/weaveipam/config.toml"
@@ -254,20 +257,13 @@ def test_agent_needs_no_power(tmp_path: Path) -> None:
         assert daemon.terminate() == 0
 
 
-def copied() -> Iterator[str]:
-    """The sources that the Dockerfile copies."""
-    for line in (DEPLOY / "Dockerfile").read_text().splitlines():
-        if line.startswith("COPY ") and "--from=" not in line:
-            yield from line.split()[1:-1]
-
-
 @pytest.mark.sources
 def test_image_is_built_from_what_is_there() -> None:
     """Each source in the Dockerfile exists, and is not excluded from the build."""
     admitted = re.findall(r"^!(.*)$", (DEPLOY / "Dockerfile.dockerignore").read_text(), re.MULTILINE)
 
-    assert [source for source in copied() if not (ROOT / source).exists()] == []
-    assert sorted(copied()) == sorted(admitted)
+    assert [source for source in copied(DOCKERFILE) if not (ROOT / source).exists()] == []
+    assert sorted(copied(DOCKERFILE)) == sorted(admitted)
 
 
 def test_image_has_the_whole_project() -> None:
@@ -275,4 +271,36 @@ def test_image_has_the_whole_project() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
 
-    assert {*wheel, project["project"]["readme"], *project["project"]["license-files"]} <= set(copied())
+    assert {*wheel, project["project"]["readme"], *project["project"]["license-files"]} <= set(
+        copied(DOCKERFILE)
+    )
+
+
+@pytest.mark.sources
+def test_both_builders_send_the_same_files() -> None:
+    """BuildKit reads the list beside the Dockerfile, and the classic builder the one in the checkout."""
+    assert (ROOT / ".dockerignore").read_text() == (DEPLOY / "Dockerfile.dockerignore").read_text()
+
+
+def test_image_has_the_standard_plugins() -> None:
+    """The Dockerfile builds exactly the plugins that `cni install` copies to nodes."""
+    built = re.findall(r"\./plugins/\w+/([\w-]+)", DOCKERFILE.read_text())
+
+    assert set(built) == {name for names in STANDARD_PLUGINS.values() for name in names}
+
+
+@pytest.mark.slow
+def test_image_has_the_modules_of_the_demo() -> None:
+    """The demo imports only those parts of the simulations that the Dockerfile keeps."""
+    (line,) = re.findall(r"find simulations .*\n(.*)", DOCKERFILE.read_text())
+    kept = {name.removesuffix(".py") for name in re.findall(r"! -name (\S+)", line)}
+    script = "import sys, simulations.demo; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True)
+    needed = {
+        part
+        for name in modules.stdout.split()
+        if name.startswith("simulations.")
+        for part in name.split(".")[1:3]
+    }
+
+    assert needed == kept - {"__init__"}

@@ -61,6 +61,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "demo",
         "test",
         "kubernetes",
+        "image",
         "check",
         "bench",
         "bench-compare",

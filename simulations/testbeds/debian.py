@@ -1,0 +1,95 @@
+"""
+Makes the files of Debian's slim container image with debootstrap, for machines that reach no image registry.
+
+The result has the packages of the official image, and those of its settings that a build notices.
+In addition, it has this machine's mirrors, proxies and certificate authorities, for apt and pip.
+"""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+_LEFT_OUT = ("doc", "info", "locale", "man")
+"""The directories below /usr/share that a slim image keeps empty, except for the files `copyright`."""
+
+_AUTHORITIES = "usr/local/share/ca-certificates"
+_PIP_SETTINGS = ("index-url", "trusted-host", "proxy", "timeout", "default-timeout")
+"""Those that name no file of this machine."""
+
+
+def bootstrap(release: str, root: Path) -> None:
+    """
+    Fills a new directory with a release, such as `trixie`. Needs root, and downloads 50 MB.
+
+    Raises:
+        subprocess.CalledProcessError: debootstrap has failed. The error has its output.
+    """
+    found = mirrors(_output("apt-get", "indextargets", "--format", "$(LABEL) $(REPO_URI)"))
+    proxies = _output("apt-config", "dump", "Acquire::http::Proxy", "Acquire::https::Proxy")
+    environ = {f"{scheme}_proxy": url for scheme, url in re.findall(r'(https?)::Proxy "(.+)"', proxies)}
+    # Without a mirror, debootstrap takes Debian's own. Its mounts end with its namespace.
+    command = ["unshare", "--mount", "debootstrap", "--variant=minbase", release, str(root)]
+    command += [found["Debian"]] if "Debian" in found else []
+    subprocess.run(command, check=True, capture_output=True, text=True, env={**os.environ, **environ})
+    _write_sources(root, release, found.get("Debian-Security"))
+    _make_slim(root)
+    (root / "etc/apt/apt.conf.d/machine").write_text(proxies)
+    (root / "etc/pip.conf").write_text(pip_settings(_output(sys.executable, "-m", "pip", "config", "list")))
+    if Path("/", _AUTHORITIES).is_dir():
+        shutil.copytree(Path("/", _AUTHORITIES), root / _AUTHORITIES, dirs_exist_ok=True)
+
+
+def mirrors(targets: str) -> dict[str, str]:
+    """The first URL of each label, from lines with a label and a URL."""
+    rows = [line.rpartition(" ") for line in reversed(targets.splitlines())]
+    return {label: url.rstrip("/") for label, _, url in rows}
+
+
+def pip_settings(listed: str) -> str:
+    """The text of a `pip.conf`, from the output of `pip config list`. Variables override files."""
+    settings = {"cert": "/etc/ssl/certs/ca-certificates.crt"}
+    for section in ("global", "install", ":env:"):
+        for name, value in re.findall(rf"^{section}\.([\w-]+)=(.*)$", listed, re.MULTILINE):
+            if name in _PIP_SETTINGS:
+                settings[name] = " ".join(ast.literal_eval(value).split())
+    return "[global]\n" + "".join(f"{name} = {value}\n" for name, value in settings.items())
+
+
+def _write_sources(root: Path, release: str, security: str | None) -> None:
+    """Replaces the list that debootstrap writes by one in the format of the official image."""
+    listed = root / "etc/apt/sources.list"
+    suites = {f"{release} {release}-updates": listed.read_text().split()[1]}
+    if security is not None:
+        suites[f"{release}-security"] = security
+    listed.unlink()
+    (root / "etc/apt/sources.list.d/debian.sources").write_text(
+        "\n".join(
+            f"Types: deb\nURIs: {url}\nSuites: {names}\nComponents: main\n"
+            "Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg\n"
+            for names, url in suites.items()
+        )
+    )
+
+
+def _make_slim(root: Path) -> None:
+    rules = ["force-unsafe-io", *(f"path-exclude /usr/share/{name}/*" for name in _LEFT_OUT)]
+    rules.append("path-include /usr/share/doc/*/copyright")
+    (root / "etc/dpkg/dpkg.cfg.d/slim").write_text("\n".join(rules) + "\n")
+    (root / "etc/apt/apt.conf.d/slim").write_text('Acquire::Languages "none";\n')
+    for folder in (*(f"usr/share/{name}" for name in _LEFT_OUT), "var/cache/apt", "var/lib/apt/lists"):
+        for path in list((root / folder).rglob("*")):
+            if not path.is_dir() and path.name != "copyright":
+                path.unlink()
+
+
+def _output(*command: str) -> str:
+    """The output of a command; empty if this machine lacks the program."""
+    if shutil.which(command[0]) is None:
+        return ""
+    return subprocess.run(command, check=False, capture_output=True, text=True).stdout

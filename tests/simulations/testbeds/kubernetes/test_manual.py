@@ -24,7 +24,7 @@ from support.kubernetes_page import (
     sections,
 )
 
-FROM_ADDRESSES_ONLY = "From `deploy/daemonset.yaml` of version 0.1.0"
+FROM_ADDRESSES_ONLY = "From `deploy/daemonset.yaml` of early 0.1.0"
 ORDER = (
     *(
         "Settings with kubectl",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -272,6 +273,19 @@ def test_wrong_values_are_refused(values: str, message: str) -> None:
 
     assert 1 == done.returncode
     assert message in done.stderr
+
+
+def test_a_configuration_can_replace_earlier_ranges(tmp_path: Path) -> None:
+    """The option in the refusal empties the ranges, which `null` and `{}` do not."""
+    earlier = tmp_path / "values.yaml"
+    earlier.write_text("podNetwork: {ranges: [10.8.0.0/16]}")
+    options = f"--values={earlier} --set=podNetwork.config=[routes]"
+    refusal = helm("template", "weaveipam", CHART, *options.split()).stderr
+    (advice,) = re.findall(r"add (--set-json \S+)", refusal)
+
+    objects = template(f"{options} {' '.join(shlex.split(advice))}")
+
+    assert "[routes]" == objects["ConfigMap", "weaveipam"]["data"]["config.toml"]
 
 
 def test_the_readme_names_each_value() -> None:

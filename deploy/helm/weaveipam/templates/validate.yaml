@@ -18,7 +18,9 @@
   {{- end }}
 {{- end }}
 {{- if and $network.ranges $network.config }}
-  {{- fail "podNetwork.ranges and podNetwork.config are both set. Write the ranges into the configuration" }}
+  {{- fail (print
+    "podNetwork.ranges and podNetwork.config are both set. Write the ranges into the configuration. "
+    "If the release has them as a value, also add --set-json 'podNetwork.ranges=[]'") }}
 {{- end }}
 {{- if and $values.netbox.enabled (not $values.netbox.config) }}
   {{- fail "netbox.enabled needs a configuration. Add --set-file netbox.config=netbox.toml" }}

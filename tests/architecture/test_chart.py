@@ -253,6 +253,7 @@ def test_shared_definitions_can_be_left_out() -> None:
         ("services.enabled=yes", "want boolean"),
         ("distribution=k8s", "'k3s', 'rke2'"),
         ("image.repository=registry.example.org/weaveipam:1", "Move it to image.tag"),
+        ("image.tag=1234567", "--set-string image.tag="),
         ("podNetwork.ranges=10.0.0.0/8", "want array"),
         ("podNetwork.ranges={10.0.0.0}", 'has "10.0.0.0". Write a network'),
         ("podNetwork.ranges={10.300.0.0/16}", "Write a network"),

@@ -8,6 +8,11 @@
     ". Move it to image.tag or image.digest") }}
 {{- end }}
 
+{{- /* YAML reads 1.10 as 1.1, so a number can be another tag than the one that was written. */}}
+{{- if not (kindIs "string" $values.image.tag) }}
+  {{- fail "image.tag was read as a number. Use --set-string image.tag=TAG, or quotes in a file of values" }}
+{{- end }}
+
 {{- $byte := "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])" }}
 {{- $ipv4 := print "^(" $byte "\\.){3}" $byte "/(3[0-2]|[12]?[0-9])$" }}
 {{- $ipv6 := "^([0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4}/(12[0-8]|1[01][0-9]|[1-9]?[0-9])$" }}

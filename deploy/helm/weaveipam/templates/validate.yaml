@@ -73,7 +73,7 @@
   {{- if not (or $claims $values.networkInstances.enabled) }}
     {{- fail (print
       "with podNetwork.enabled=false, weaveipam has nothing to serve. "
-      "Set claims.clusterApi, claims.metal3 or networkInstances.enabled to true") }}
+      "Set claims.clusterApi, claims.metal3 or networkInstances.enabled to true, or run helm uninstall") }}
   {{- end }}
 {{- end }}
 

@@ -82,7 +82,7 @@ def _origin(runs: Sequence[Taken]) -> Iterator[str]:
         if taken.commit:
             sizes.setdefault(taken.commit, set()).add(taken.nodes)
     commits = [
-        commit if len(sizes) == 1 else f"{commit} ({' and '.join(f'{size:,}' for size in sorted(nodes))})"
+        commit if len(sizes) == 1 else f"{commit} ({'; '.join(f'{size:,}' for size in sorted(nodes))})"
         for commit, nodes in sizes.items()
     ]
     if commits:

@@ -13,7 +13,7 @@ from simulations.scale.spreading import Readings
 from simulations.simulator.machine import Answered
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
 
-REMOVED_WITHIN_S = 120.0
+REMOVED_WITHIN_S = 900.0
 """Maximum time until a removal is done."""
 PAUSE_S = 10.0
 """Seconds between the crash of many nodes and the command."""

@@ -159,7 +159,7 @@ TABLES: Mapping[str, tuple[str, Sequence[Row]]] = {
     "Nine tenths are removed": (
         (
             "One `weaveipam peer remove --survivors` for all of them, ten seconds after they died together."
-            " The proposer first makes sure for five seconds that they do not answer."
+            " Nearly all of the time passes until the few survivors count each of them as dead."
         ),
         _removal_rows("reclaim-900", None),
     ),

@@ -16,6 +16,7 @@ import pytest
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
+from weaveipam.daemon.flood_filter import WINDOW_S
 from weaveipam.daemon.streams import LENGTH_BYTES, READ_AHEAD_BYTES, StreamLimits, Streams
 
 BRIEF_S = 0.05
@@ -370,6 +371,7 @@ async def test_who_connects_too_often_is_shut_out(cluster: _Cluster, cleanup: Ex
     assert await theirs.next() == b"still here"
     cleanup.enter_context(await theirs.call(_frame(b"other"), "127.0.0.3"))
     assert await theirs.next() == b"other"
+    await asyncio.sleep(WINDOW_S)  # without root, some kernels filter no connections, so none would wait
     cleanup.enter_context(await theirs.call(_frame(b"back"), "127.0.0.2"))
     assert await theirs.next() == b"back"
 

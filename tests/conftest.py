@@ -24,7 +24,7 @@ Daemon.is_forked = True
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out nightly tests unless `-m` selects them, and tests of sources that are missing."""
+    """Leave out nightly tests unless `-m` selects them, and skip tests that lack the sources or root."""
     for item in items:
         if isinstance(item, pytest.Function) and _number_of_seed(item) >= SEEDS_BY_DAY:
             item.add_marker("nightly")
@@ -32,6 +32,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker("sources")
         if item.get_closest_marker("sources") and not SOURCES.exists():
             item.add_marker(pytest.mark.skip("the sources are not here"))
+        if item.get_closest_marker("root") and os.geteuid() != 0:
+            item.add_marker(pytest.mark.skip("needs root"))
     if "nightly" not in config.option.markexpr:
         nightly = [item for item in items if item.get_closest_marker("nightly")]
         config.hook.pytest_deselected(items=nightly)

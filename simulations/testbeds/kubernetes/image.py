@@ -20,8 +20,8 @@ from weaveipam import __version__
 NAME = f"docker.io/library/weaveipam:{__version__}"
 """The image's name if none is given: that in the manifests of `deploy/`."""
 
-KEPT = Path("/var/tmp/weaveipam-image")  # noqa: S108 - a fixed place is how layers are found again
-"""The directory of layers that were built before."""
+KEPT = Path(f"/var/tmp/weaveipam-image-{os.geteuid()}")  # noqa: S108 - so that layers are found again
+"""The directory of layers that this user has built before."""
 
 _KEPT_S = 86400.0
 """Seconds after which unused layers are removed."""

@@ -100,7 +100,9 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
         await page.wait_text("unreachable", "#pools")
         await page.wait_text("c does not answer", "#events")
         relay.heal("c")
-        await page.wait_text("c answers again.", "#events")
+        # The cut-off member may bring back a suspicion of b. Then both answer again, in one line.
+        again = r"/c answers again\.|b answers again\. The same goes for c\./"
+        await page.wait(f"{again}.test(document.querySelector('#events').innerText)")
         await page.wait_text("all is well", "#verdict")
 
 

@@ -223,7 +223,7 @@ async def test_equal_events_are_one(tmp_path: Path) -> None:
     async with showing(MadeCluster(3), tmp_path) as page:
         texts = await call(page, "events", "m.daemonEvents(x).map(event => event.text)", events)
     assert texts == [
-        "a is away. The same goes for 1 other.",
+        "a is away. The same goes for b.",
         "Pool p was created.",
         "a is away.",
         "c is away.",

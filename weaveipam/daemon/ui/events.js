@@ -5,6 +5,7 @@ import {several} from "./story.js";
 import {clock, names, noun} from "./words.js";
 
 const TOGETHER_MS = 5000;
+const NAMED_MAX = 3; // further members of one event; more are only counted
 const SHOWN = 200,
   KEPT = 1000; // of each kind, so that routine events displace only each other
 const STEPS = [
@@ -118,11 +119,11 @@ export function daemonEvents(events) {
       latest.set(rest, begun);
     }
   }
-  return groups.map(({at, level, text, members}) => ({
-    at,
-    level,
-    text: members.size > 1 ? `${text} The same goes for ${noun(members.size - 1, "other")}.` : text,
-  }));
+  return groups.map(({at, level, text, members}) => {
+    const others = [...members].slice(1),
+      who = others.length > NAMED_MAX ? noun(others.length, "other") : names(others);
+    return {at, level, text: others.length ? `${text} The same goes for ${who}.` : text};
+  });
 }
 
 // What the counts of pools say, compared with those before. A silent member gets one line for all pools.

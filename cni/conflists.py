@@ -28,7 +28,7 @@ daemons of all releases.
 """
 
 STATUS_GRACE_S = 300
-"""Seconds for which a node stays ready without its daemon: enough to pull an image and restart."""
+"""Seconds for which STATUS succeeds without the daemon: enough to pull an image and restart."""
 
 
 class NetworkKind(StrEnum):
@@ -62,6 +62,12 @@ class Example(NamedTuple):
     network: NetworkKind = NetworkKind.BRIDGE
     mtu: int | None = None
     """MTU of the pods' interfaces, in bytes. None: the plugin's default."""
+    offers_1_1: bool = False
+    """
+    Whether runtimes may call `veth` in CNI 1.1.0, which has GC and STATUS.
+
+    While STATUS fails, the node is not ready, and Kubernetes evicts its running pods.
+    """
 
     def document(self) -> dict[str, Any]:
         """The configuration as JSON."""
@@ -78,10 +84,12 @@ class Example(NamedTuple):
             ipam["family"] = "all"
         ipam["routes"] = list(_DEFAULT_ROUTES)
         if self.network is NetworkKind.VETH:
-            main = {"type": MAIN_PROGRAM, **interface, "statusGraceSeconds": STATUS_GRACE_S}
+            grace = {"statusGraceSeconds": STATUS_GRACE_S} if self.offers_1_1 else {}
+            main = {"type": MAIN_PROGRAM, **interface, **grace}
             main |= {"capabilities": {"portMappings": True}, "ipam": ipam}
             # Runtimes take the latest version that they know. Those before 2024 read only `cniVersion`.
-            return {"cniVersions": ["0.4.0", "1.0.0", "1.1.0"], **_document("0.4.0", main)}
+            later = {"cniVersions": ["0.4.0", "1.0.0", "1.1.0"]} if self.offers_1_1 else {}
+            return {"cniVersion": "0.4.0", **later, "name": PROGRAM, "plugins": [main]}
         # Only the pod and its node are on this link, so no other host can have the same IPv6 address.
         ipam["skipDad"] = True
         ptp = {"type": "ptp", "ipMasq": False, **interface, "ipam": ipam}
@@ -91,18 +99,25 @@ class Example(NamedTuple):
 
     def content(self) -> bytes:
         """The content of the file."""
-        return (json.dumps(self.document(), indent=2) + "\n").encode()
+        return _encoded(self.document())
 
 
 def read_example(content: bytes) -> Example | None:
-    """The example in a file. None if no release has written it so, or it was changed."""
+    """
+    The example in a file. None if no release has written it so, or it was changed.
+
+    An earlier release offered CNI 1.1.0 without being asked. Its file counts as one without that offer, so an
+    upgrade withdraws it. Only the order of the keys tells it from a file that was asked for.
+    """
     try:
         main = json.loads(content)["plugins"][0]
         socket, pools, mtu = Path(main["ipam"]["socket"]), main["ipam"].get("pools", ()), main.get("mtu")
-        for network in NetworkKind:
-            example = Example(socket, pools, network, mtu)
+        offering = Example(socket, pools, NetworkKind.VETH, mtu, offers_1_1=True)
+        for example in (*(Example(socket, pools, network, mtu) for network in NetworkKind), offering):
             if content == example.content():
                 return example
+        if content == _encoded({"cniVersions": None} | offering.document()):
+            return offering._replace(offers_1_1=False)
     except (ValueError, LookupError, TypeError, AttributeError):
         pass
     return None
@@ -119,3 +134,7 @@ def is_example(content: bytes) -> bool:
 
 def _document(version: str, *plugins: Mapping[str, Any]) -> dict[str, Any]:
     return {"cniVersion": version, "name": PROGRAM, "plugins": list(plugins)}
+
+
+def _encoded(document: Mapping[str, Any]) -> bytes:
+    return (json.dumps(document, indent=2) + "\n").encode()

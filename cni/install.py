@@ -113,17 +113,16 @@ def put_back_conflist(bin_dir: Path, conf_dir: Path, socket: Path) -> bool:
     return True
 
 
-def return_to_ptp(bin_dir: Path, conf_dir: Path) -> bool:
+def withdraw_1_1(conf_dir: Path) -> bool:
     """
-    Changes the example configuration from `veth` to `routed`, for which runtimes do not call STATUS.
+    Takes CNI 1.1.0 out of the example configuration, so that runtimes do not call STATUS.
 
     Returns whether it did.
     """
     present = installed_example(conf_dir)
-    has_plugins = all((bin_dir / name).exists() for name in STANDARD_PLUGINS[NetworkKind.ROUTED])
-    if present is None or present.network is not NetworkKind.VETH or not has_plugins:
+    if present is None or b'"cniVersions"' not in (conf_dir / CONFLIST).read_bytes():
         return False
-    install_conflist(conf_dir, present._replace(network=NetworkKind.ROUTED))
+    install_conflist(conf_dir, present._replace(offers_1_1=False))
     return True
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from cni.conflists import STANDARD_PLUGINS, NetworkKind
 from cni.install import CONFLIST, overlay_mtu, program_path
 from cni.standard import SOURCES
 from weaveipam.cli.cni import cni, why_unused
@@ -136,13 +137,30 @@ def test_the_main_plugin_is_a_second_copy(place: Path) -> None:
     run(place, "install")
     document = json.loads(config.read_text())
     assert [("weaveipam-veth", overlay_mtu())] == [(one["type"], one["mtu"]) for one in document["plugins"]]
-    assert ("0.4.0", "1.1.0") == (document["cniVersion"], document["cniVersions"][-1])
+    assert ("0.4.0", None) == (document["cniVersion"], document.get("cniVersions"))
 
     main.write_text("of an earlier release")
     run(place, "install", "--network", "routed")
     assert program_path().read_bytes() == main.read_bytes()
     run(place, "uninstall")
     assert [] == [*main.parent.iterdir(), *config.parent.iterdir()]
+
+
+def test_cni_1_1_0_is_offered_on_request(place: Path) -> None:
+    """An upgrade keeps that choice. Only the main plugin has it."""
+    for name in STANDARD_PLUGINS[NetworkKind.VETH]:
+        (place / "bin").mkdir(exist_ok=True)
+        (place / "bin" / name).touch()
+
+    def offered(*words: str) -> object:
+        run(place, "install", *words)
+        return json.loads((place / "net.d" / CONFLIST).read_text()).get("cniVersions")
+
+    assert ["0.4.0", "1.0.0", "1.1.0"] == offered("--network=veth", "--cni-version=1.1.0") == offered()
+    assert offered("--cni-version=0.4.0") is None
+    directories = (f"--bin-dir={place}/bin", f"--conf-dir={place}/net.d")
+    ran = CliRunner().invoke(cni, ["install", *directories, "--network=routed", "--cni-version=1.1.0"])
+    assert (2, True) == (ran.exit_code, "needs --network veth" in ran.stderr)
 
 
 @pytest.mark.parametrize(

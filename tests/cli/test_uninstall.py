@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cni.conflists import STANDARD_PLUGINS, Example, NetworkKind
+from cni.conflists import Example, NetworkKind
 
 pytestmark = [
     pytest.mark.slow,
@@ -88,9 +88,7 @@ def test_the_node_stays_ready_while_pods_run(host: Path) -> None:
     """Runtimes get a configuration without STATUS, which would fail without the daemon."""
     cached, config = attach(host), host / "etc/cni/net.d/10-weaveipam.conflist"
     example = Example(Path("/run/weaveipam/cni.sock"), ["pods"], NetworkKind.VETH, 1400)
-    config.write_bytes(example.content())
-    for name in STANDARD_PLUGINS[NetworkKind.VETH]:
-        (host / "opt/cni/bin" / name).touch()
+    config.write_bytes(example._replace(offers_1_1=True).content())
     command = ["unshare", "--net", sys.executable, "-m", "weaveipam", "uninstall", f"--root={host}", "--wait"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as waiting:
         assert waiting.stdout is not None
@@ -99,7 +97,7 @@ def test_the_node_stays_ready_while_pods_run(host: Path) -> None:
         waiting.communicate(timeout=60)
 
     assert "the node stays ready" in line
-    assert content == example._replace(network=NetworkKind.ROUTED).content()
+    assert content == example.content()
     assert b"1.1.0" not in content
     assert not config.exists()
 

@@ -35,6 +35,35 @@ def test_the_bridge_is_as_released() -> None:
     assert Example(SOCKET).content().decode() == RELEASED
 
 
+@pytest.mark.parametrize("network", NetworkKind)
+def test_no_runtime_calls_status_by_default(network: NetworkKind) -> None:
+    """Without the daemon it would fail, and Kubernetes would evict running pods."""
+    assert b"1.1.0" not in Example(SOCKET, network=network).content()
+
+
+def test_all_callers_choose_the_same_version() -> None:
+    """Thin Multus names `cniVersion` to the runtime, but returns a result in the latest of `cniVersions`."""
+    assert "cniVersions" not in Example(SOCKET, network=NetworkKind.VETH).document()
+
+
+def test_an_upgrade_withdraws_an_offer_of_1_1_0_that_nobody_asked_for() -> None:
+    """The file of the release that always made it is an example without it. One on request keeps it."""
+    main = {"type": "weaveipam-veth", "mtu": 1450, "statusGraceSeconds": 300}
+    routes = [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]
+    ipam = {"type": "weaveipam", "socket": "/run/x/cni.sock", "routes": routes}
+    released = {
+        "cniVersions": ["0.4.0", "1.0.0", "1.1.0"],
+        "cniVersion": "0.4.0",
+        "name": "weaveipam",
+        "plugins": [{**main, "capabilities": {"portMappings": True}, "ipam": ipam}],
+    }
+    example = Example(SOCKET, (), NetworkKind.VETH, 1450)
+    asked = example._replace(offers_1_1=True)
+
+    assert example == read_example(f"{json.dumps(released, indent=2)}\n".encode())
+    assert (asked, released) == (read_example(asked.content()), asked.document())
+
+
 def test_routed_pods_have_a_way_out() -> None:
     """`ptp` masquerades nothing, and sets default routes. `portmap` and the CNI program follow it."""
     document = Example(SOCKET, ["blue"], NetworkKind.ROUTED, 1450).document()

@@ -258,7 +258,14 @@ def test_a_node_that_was_removed_by_mistake_comes_back(build: Build) -> None:
     assert forwarded(cluster, "b") - before < 5
 
 
-@pytest.mark.parametrize(("flags", "plugin"), [((), "ptp"), (("--cni-network=veth",), "weaveipam-veth")])
+@pytest.mark.parametrize(
+    ("flags", "plugin"),
+    [
+        ((), "ptp"),
+        (("--cni-network=veth",), "weaveipam-veth"),
+        (("--cni-network=veth", "--cni-version=1.1.0"), "weaveipam-veth"),
+    ],
+)
 def test_pods_can_start_once_routes_stand(
     build: Build, tmp_path: Path, flags: tuple[str, ...], plugin: str
 ) -> None:
@@ -268,6 +275,7 @@ def test_pods_can_start_once_routes_stand(
     cluster.daemons["a"].wait(written.exists, "with a network configuration")
     document = json.loads(written.read_text())
     assert (document["plugins"][0]["type"], document["plugins"][0]["mtu"]) == (plugin, 1450)
+    assert ("1.1.0" in document.get("cniVersions", ())) == ("--cni-version=1.1.0" in flags)
 
     written.unlink()
     cluster.daemons["a"].wait(written.exists, "with a network configuration again")

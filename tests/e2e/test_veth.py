@@ -68,7 +68,7 @@ class Node:
 
     def document(self, kind: NetworkKind) -> dict[str, Any]:
         """The installed configuration, with a network name that no other test has."""
-        example = Example(self.daemon.cni_socket, ["pods"], kind, 1400)
+        example = Example(self.daemon.cni_socket, ["pods"], kind, 1400, offers_1_1=True)
         return {**example.document(), "name": self.namespace}
 
     def runtime(self, kind: NetworkKind, *chained: Mapping[str, Any]) -> ConflistRunner:

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from weaveipam.cli.common import Failure, common, failing_on, socket_flag
-from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
+from weaveipam.config.options import CNI_SOCKET_NAME, CNI_VERSIONS, DEFAULT_SOCKET
 from weaveipam.errors import WeaveipamError
 
 _directory = partial(click.option, metavar="DIR", type=click.Path(path_type=Path), show_default=True)
@@ -54,15 +54,21 @@ def cni() -> None:
     type=click.IntRange(1280, 65535),
     help="The MTU of pods. Default with routed and veth: the largest that fits into vxlan.",
 )
+@click.option(
+    "--cni-version",
+    type=click.Choice(CNI_VERSIONS),
+    help="With veth: the latest version in the conflist. With 1.1.0, a node without its daemon is not ready.",
+)
 @click.option("--no-conflist", is_flag=True, help="Install the programs only.")
 @click.option("--force", is_flag=True, help="Overwrite a conflist that was changed by hand.")
-def install(
+def install(  # noqa: PLR0913 - one for each option
     *,
     bin_dir: Path,
     conf_dir: Path,
     network: str | None,
     pools: tuple[str, ...],
     mtu: int | None,
+    cni_version: str | None,
     no_conflist: bool,
     force: bool,
 ) -> None:
@@ -88,7 +94,9 @@ def install(
         present = None if force or network else files.installed_example(conf_dir)
     if present is not None:
         socket = socket if api else present.socket
-        example = files.Example(socket, pools or present.pools, present.network, mtu or present.mtu)
+        example = present._replace(socket=socket, pools=pools or present.pools, mtu=mtu or present.mtu)
+    if cni_version is not None:
+        example = example._replace(offers_1_1=offers_1_1(cni_version, example.network, "--network"))
     with _explained(bin_dir, "--bin-dir"):
         for path in files.install_programs(bin_dir, example.network):
             print(path)
@@ -129,7 +137,19 @@ def uninstall(*, bin_dir: Path, conf_dir: Path, force: bool) -> None:
         click.echo(f"there is nothing to remove in {bin_dir} and {conf_dir}", err=True)
 
 
-def place_routed(conf_dir: Path, api: Path, mtu: int, network: str) -> Path | None:
+def offers_1_1(cni_version: str, network: str, option: str) -> bool:
+    """
+    Whether the conflist is to offer CNI 1.1.0. `option` is the one that chooses the kind of `network`.
+
+    Raises:
+        click.UsageError: this kind of network cannot.
+    """
+    if cni_version == "1.1.0" and network != "veth":
+        raise click.UsageError(f"CNI version 1.1.0 needs {option} veth, not {network}")
+    return cni_version == "1.1.0"
+
+
+def place_routed(conf_dir: Path, api: Path, mtu: int, network: str, *, with_1_1: bool) -> Path | None:
     """
     Writes the example conflist for pods that are connected by routes, unless it exists.
 
@@ -138,6 +158,7 @@ def place_routed(conf_dir: Path, api: Path, mtu: int, network: str) -> Path | No
         api: The daemon's socket.
         mtu: MTU of pods in bytes.
         network: `routed` or `veth`.
+        with_1_1: Whether it offers CNI 1.1.0.
 
     Returns:
         The path of the conflist; None if it was changed by hand, and kept.
@@ -148,7 +169,7 @@ def place_routed(conf_dir: Path, api: Path, mtu: int, network: str) -> Path | No
     from cni.install import Example, NetworkKind, install_conflist  # noqa: PLC0415 - help is quick
 
     socket = api.absolute().with_name(CNI_SOCKET_NAME)
-    return install_conflist(conf_dir, Example(socket, network=NetworkKind(network), mtu=mtu))
+    return install_conflist(conf_dir, Example(socket, (), NetworkKind(network), mtu, with_1_1))
 
 
 def why_unused(conf_dir: Path) -> str | None:

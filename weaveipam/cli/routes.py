@@ -5,17 +5,21 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 import click
 
-from weaveipam.cli.cni import conf_dir_option, place_routed, why_unused
+from weaveipam.cli.cni import conf_dir_option, offers_1_1, place_routed, why_unused
 from weaveipam.cli.common import Failure, common, configured, socket_flag
 from weaveipam.cli.flags import config_option, log_format_of, setting_option
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
 from weaveipam.system.log import PlainLog
+
+Place = Callable[[int], Path | None]
+"""`place_routed`, which lacks only the MTU."""
 
 
 @common(
@@ -60,6 +64,7 @@ from weaveipam.system.log import PlainLog
     show_default=True,
     help="The kind of that configuration, as installed by cni install --network.",
 )
+@setting_option("--cni-version 0.4.0|1.1.0", "Its latest version, as for cni install. Default: 0.4.0.")
 @conf_dir_option
 @click.option(
     "--check", is_flag=True, help="Exit with status 0 if the command runs here and all routes are set."
@@ -86,8 +91,12 @@ def routes(
         _check(loaded)
     elif remove:
         _remove(loaded)
+    elif install_cni:
+        with_1_1 = offers_1_1(loaded.cni_version, cni_network, "--cni-network")
+        place = partial(place_routed, conf_dir, Path(loaded.socket), network=cni_network, with_1_1=with_1_1)
+        _follow(loaded, conf_dir, place)
     else:
-        _follow(loaded, conf_dir, cni_network if install_cni else None)
+        _follow(loaded, conf_dir, None)
 
 
 def _check(config: RoutesConfig) -> None:
@@ -114,14 +123,14 @@ def _remove(config: RoutesConfig) -> None:
         raise Failure(f"cannot remove routes: {error.strerror}") from None
 
 
-def _follow(config: RoutesConfig, conf_dir: Path, network: str | None) -> None:
+def _follow(config: RoutesConfig, conf_dir: Path, place: Place | None) -> None:
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - has to come before the others
 
     import_messages_only()
     from weaveipam.routing.main import RoutesLoop, end_with_threads  # noqa: PLC0415 - slow to import
 
     log = PlainLog(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
-    ready = partial(_install, Path(config.socket), conf_dir, network, log) if network else (lambda _: None)
+    ready = partial(_install, place, conf_dir, log) if place else (lambda _: None)
     follower = RoutesLoop(config, log, ready, partial(_cni_findings, conf_dir))
     end_with_threads()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -137,10 +146,10 @@ def _cni_findings(conf_dir: Path) -> list[Report]:
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
-def _install(socket: Path, conf_dir: Path, network: str, log: PlainLog, mtu: int) -> None:
+def _install(place: Place, conf_dir: Path, log: PlainLog, mtu: int) -> None:
     """Writes the runtime's network configuration unless it exists."""
     try:
-        path = place_routed(conf_dir, socket, mtu, network)
+        path = place(mtu)
     except OSError as error:
         log.update("cni", Report.error("cni-not-installed", why=f"{error.filename}: {error.strerror}"))
         return

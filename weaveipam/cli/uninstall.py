@@ -93,9 +93,9 @@ def _keep_node_ready(root: Path) -> None:
     """Ends the calls of STATUS. Without the daemon they fail, and Kubernetes then evicts the running pods."""
     if _answers(_below(root, DEFAULT_SOCKET)):
         return
-    for programs, networks in PLACES:
-        if install.return_to_ptp(root / programs, root / networks):
-            print(f"changed the configuration in /{networks} to ptp, so the node stays ready", flush=True)
+    for _, networks in PLACES:
+        if install.withdraw_1_1(root / networks):
+            print(f"took CNI 1.1.0 out of /{networks}, so the node stays ready", flush=True)
 
 
 def _answers(socket: Path) -> bool:

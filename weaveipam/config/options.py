@@ -23,6 +23,8 @@ ROUTES_SOCKET_NAME = "net.sock"
 CNI_SOCKET_NAME = "cni.sock"
 """Name of the CNI socket, in the same directory."""
 
+CNI_VERSIONS = ("0.4.0", "1.1.0")
+"""Choices for the latest version in the installed network configuration. The first is the default."""
 LOG_FORMATS = ("json", "console")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 

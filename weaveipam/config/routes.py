@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 from pathlib import Path
 from typing import Annotated
 
-from weaveipam.config.options import DEFAULT_SOCKET, ROUTES_TABLE, normal, one_of
+from weaveipam.config.options import CNI_VERSIONS, DEFAULT_SOCKET, ROUTES_TABLE, normal, one_of
 from weaveipam.config.sections import LogFormat, LogLevel, Section, Socket, Switch, parsers_of
 from weaveipam.errors import ConfigError
 
@@ -54,6 +54,8 @@ class RoutesConfig:
     """Whether the node announces although it has the label `exclude-from-external-load-balancers`."""
     remote_needs_endpoints: Switch = False
     """Whether the node has a remote address only while one of its Services has a ready endpoint."""
+    cni_version: Annotated[str, one_of(*CNI_VERSIONS)] = CNI_VERSIONS[0]
+    """The latest version in the network configuration that `--install-cni` writes."""
     socket: Socket = DEFAULT_SOCKET
     log_format: LogFormat = None
     log_level: LogLevel = "info"

@@ -5,6 +5,8 @@ kind: ConfigMap
 metadata:
   name: weaveipam-cluster
   namespace: kube-system
+  annotations:
+    kustomize.toolkit.fluxcd.io/ssa: Merge  # or else Flux removes what you write here with kubectl
   labels:
     app.kubernetes.io/name: weaveipam
 ---
@@ -14,5 +16,7 @@ kind: Secret
 metadata:
   name: weaveipam-gossip
   namespace: kube-system
+  annotations:
+    kustomize.toolkit.fluxcd.io/ssa: Merge  # or else Flux removes what you write here with kubectl
   labels:
     app.kubernetes.io/name: weaveipam

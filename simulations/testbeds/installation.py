@@ -99,10 +99,16 @@ async def install_controller(client: Client, manifests: Path, kubeconfig: str) -
 
 
 async def apply(client: Client, *files: Path) -> None:
-    """Create all objects in some manifests, whose definitions may exist already."""
+    """
+    Create all objects in some manifests, whose definitions may exist already.
+
+    A Lease is free, as after a controller has stopped. With an empty one, the next controller would wait.
+    """
     for file in files:
         for item in yaml.safe_load_all(file.read_text()):
             kind = _KINDS[item["kind"]]
+            if kind is LEASES:
+                item["spec"] = {"holderIdentity": ""}
             if kind is DEFINITIONS:
                 await define(client, item)
             else:

@@ -42,7 +42,9 @@ from weaveipam.kube.client import (
     PODS,
     Client,
     ExistsError,
+    ForbiddenError,
     Kind,
+    NotFoundError,
     Object,
 )
 
@@ -186,6 +188,33 @@ async def test_the_daemon_of_a_deleted_node_is_removed(
     assert "" == (await lease(client)).get("holderIdentity", "")
     assert ["not-leading", "leading", "nodes"] == list(dict.fromkeys(events))
     assert 0 == max(pool["unreachable"] for pool in daemons["n1"].ask("GET", "/v1/pools"))
+
+
+async def test_the_controller_creates_the_objects_that_are_missing(
+    client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
+) -> None:
+    """Argo CD applies no Lease, and a prune deletes objects. The rights allow no other names."""
+    kubeconfig = await install(client, api_server)
+    await client.delete(LEASES, LEASE, SPACE)
+    await start_nodes(client, daemons)
+
+    async def are_bound_again() -> bool:
+        with contextlib.suppress(NotFoundError):
+            return await are_bound(client)
+        return False
+
+    candidate = Candidate(client, kubeconfig, daemons["n1"])
+    async with candidate.running:
+        await until_true(lambda: candidate.reports)
+        candidate.clock.advance(LEASE_S)
+        await candidate.hasten(partial(are_bound, client))
+        await client.delete(CONFIG_MAPS, "weaveipam-nodes", SPACE)
+        await candidate.hasten(are_bound_again)
+
+    async with Client(from_kubeconfig([kubeconfig])) as own:
+        for kind in (LEASES, CONFIG_MAPS):
+            with pytest.raises(ForbiddenError):
+                await own.create(kind, {"metadata": {"name": "another"}}, SPACE)
 
 
 async def test_a_daemon_that_lost_its_disk_is_removed_after_its_pods(

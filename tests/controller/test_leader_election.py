@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import pairwise
@@ -25,10 +26,12 @@ from weaveipam.controller.leader_election import (
     LeaseRules,
 )
 from weaveipam.controller.log import Log
+from weaveipam.controller.manager import in_background
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import LEASES, Client
 
 WALL = datetime(2026, 1, 1, tzinfo=UTC)
+FREE = {"spec": {"holderIdentity": ""}}
 
 
 @pytest.fixture
@@ -41,7 +44,7 @@ class Server:
     """A Lease that several candidates write."""
 
     def __init__(self) -> None:
-        self.lease: dict[str, Any] | None = None
+        self.lease: dict[str, Any] = FREE
 
     def let(self, rules: LeaseRules, now: float) -> bool:
         """Whether this candidate leads after its next attempt."""
@@ -62,7 +65,7 @@ def test_one_leads_until_it_is_silent_for_long() -> None:
     assert not server.let(second, 1000 + 2 * LEASE_S - 1)
     assert server.let(second, 1000 + 2 * LEASE_S)
     assert not server.let(first, 20)
-    assert ("second", 1) == (server.lease["spec"]["holderIdentity"], server.lease["spec"]["leaseTransitions"])  # type: ignore[index] # it has a spec
+    assert ("second", 1) == (server.lease["spec"]["holderIdentity"], server.lease["spec"]["leaseTransitions"])
 
 
 def test_a_lease_that_was_given_back_is_free() -> None:
@@ -73,12 +76,60 @@ def test_a_lease_that_was_given_back_is_free() -> None:
     assert server.let(second, 0)
 
 
-def test_an_empty_lease_is_free() -> None:
-    """The manifest has an empty Lease."""
-    server = Server()
-    server.lease = {"metadata": {"name": "weaveipam-controller"}}
+def test_an_empty_lease_is_taken_when_any_leader_has_stopped() -> None:
+    """The wait begins again if it is empty with another version: it may have had a holder in between."""
+    server, first = Server(), LeaseRules("first")
+    server.lease = {"metadata": {"resourceVersion": "1"}}
+    assert not server.let(first, 0)
+    server.lease = {"metadata": {"resourceVersion": "3"}}
 
-    assert server.let(LeaseRules("first"), 0)
+    assert not server.let(first, LEASE_S)
+    assert not server.let(first, 2 * LEASE_S - 1)
+    assert server.let(first, 2 * LEASE_S)
+
+
+async def create_free(client: Client, name: str) -> None:
+    """Creates a Lease that a leader has released."""
+    await client.create(LEASES, {"metadata": {"name": name}, **FREE}, "default")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["deleted", "replaced"])
+async def test_a_lost_lease_gives_no_second_leader(
+    api_server: ApiServer, clock: AdvancingClock, how: str
+) -> None:
+    """A new candidate waits until the term of a leader that notices nothing is over."""
+    paused = AdvancingClock()
+
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client, AsyncExitStack() as stack:
+        await create_free(client, how)
+        first, second = (
+            LeaderElection(client, "default", how, name, Log(lambda _report: None), own)
+            for name, own in (("first", paused), ("second", clock))
+        )
+        stack.enter_context(paused.stopped())
+        stack.enter_context(clock.stopped())
+        await stack.enter_async_context(in_background(first.run(forever)))
+        await until(lambda: paused.timers == 2)
+        if how == "deleted":
+            await client.delete(LEASES, how, "default")
+        else:
+            await client.update(LEASES, {**await client.get(LEASES, how, "default"), "spec": {}})
+        await stack.enter_async_context(in_background(second.run(forever)))
+        await until(lambda: clock.timers)
+        clock.advance(RENEW_S)
+        await until(lambda: clock.timers)
+        assert (True, False, False) == (first.leads, await first.still_leads(), second.leads)
+
+        paused.advance(RETRY_S)  # its next renewal
+        await until(lambda: not first.leads)
+        clock.advance(LEASE_S - RENEW_S + 1)
+        await until(lambda: second.leads)
+
+
+async def forever() -> None:
+    """The work of a leader that never resigns."""
+    await asyncio.Event().wait()
 
 
 @pytest.mark.slow
@@ -97,6 +148,7 @@ async def test_candidates_take_turns(api_server: ApiServer, clock: AdvancingCloc
             spells.append((name, "ends"))
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(90):
+        await create_free(client, "turns")
         candidates = {}
         for name in "abc":
             election = LeaderElection(client, "default", "turns", name, Log(lambda _report: None), clock)
@@ -124,6 +176,7 @@ async def test_a_leader_may_resign(api_server: ApiServer, clock: AdvancingClock)
         await led.put(name)
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, asyncio.timeout(60):
+        await create_free(client, "resigned")
         elections = [
             LeaderElection(client, "default", "resigned", name, Log(lambda _report: None), clock)
             for name in "ab"
@@ -155,6 +208,7 @@ async def test_a_leader_without_the_api_server_stops(
             stopped.set()
 
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, asyncio.timeout(90):
+        await create_free(client, "cut-off")
         running = asyncio.ensure_future(
             LeaderElection(client, "default", "cut-off", "a", Log(lambda _report: None), clock).run(lead)
         )
@@ -175,7 +229,7 @@ async def test_a_leader_without_the_api_server_stops(
 
 @pytest.mark.slow
 async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, clock: AdvancingClock) -> None:
-    """Also if it has the Lease again by now. Then its time ends, and the next one begins."""
+    """Also if the Lease is free again by now. Then its term ends, and the next one begins."""
     answers: list[bool] = []
     began = asyncio.Queue[None]()
 
@@ -184,6 +238,7 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, c
         await asyncio.Event().wait()
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
+        await create_free(client, "terms")
         election = LeaderElection(client, "default", "terms", "first", Log(lambda _report: None), clock)
         running = asyncio.ensure_future(election.run(lead))
         try:
@@ -193,10 +248,7 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, c
                 change = {"spec": {"holderIdentity": holder, "leaseTransitions": 7}}
                 await client.patch(LEASES, "terms", change, "default")
                 answers.append(await election.still_leads())
-            clock.advance(RETRY_S)  # it takes the free Lease, which does not prolong its term
-            while (await client.get(LEASES, "terms", "default"))["spec"]["holderIdentity"] != "first":  # noqa: ASYNC110 - asks
-                await asyncio.sleep(0.01)
-            clock.advance(RENEW_S - RETRY_S)
+            clock.advance(RETRY_S)
             await began.get()
             answers.append(await election.still_leads())
         finally:
@@ -209,7 +261,7 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, c
 @pytest.mark.slow
 async def test_a_request_that_hangs_does_not_end_the_term(clock: AdvancingClock) -> None:
     """The leader gives it up, and renews the Lease at once with another one."""
-    lease: dict[str, Any] = {"metadata": {"name": "slow", "namespace": "default"}}
+    lease: dict[str, Any] = {"metadata": {"name": "slow", "namespace": "default"}, **FREE}
     hangs, over, terms = asyncio.Event(), asyncio.Event(), list[None]()
 
     async def answer(request: web.BaseRequest) -> web.Response:

@@ -131,6 +131,7 @@ def kubectl(daemon: Daemon, any_kubeconfig: Path) -> Iterator[Kubectl]:
     admin = Kubectl(any_kubeconfig)
     admin("apply", "-f", str(DEPLOY / "nephio"))
     admin("wait", "--for=condition=Established", "crd", "--all")
+    admin.free_lease()
     with beside(daemon, "controller", "--namespace=kube-system", KUBECONFIG=str(any_kubeconfig)):
         yield admin
 

@@ -3,6 +3,9 @@ Elects one of several controllers as the leader, with a Lease and the rules of c
 
 Each candidate only uses its own clock: a Lease has expired if it did not change for as long as its holder
 promised.  So clocks may differ, as long as they run at about the same speed.
+
+Unlike in client-go, an empty Lease is not free at once. It may have been deleted or replaced under a leader
+that does not know yet. Only a leader that has stopped makes the Lease free, by writing an empty holder.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from weaveipam.controller.log import Log
+from weaveipam.controller.shared_kinds import OWN_LABELS
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
     LEASES,
@@ -22,7 +26,6 @@ from weaveipam.kube.client import (
     ApiUnreachableError,
     Client,
     ConflictError,
-    ExistsError,
     NotFoundError,
     Object,
 )
@@ -54,23 +57,25 @@ class LeaseRules:
         self._seen: Any = None
         self._seen_at = 0.0
 
-    def spec(self, lease: Object | None, now: float, wall: datetime) -> Object | None:
+    def spec(self, lease: Object, now: float, wall: datetime) -> Object | None:
         """
         The new `spec` of the Lease if this candidate leads from now on, or still does.
 
-        None if another candidate leads.
+        None if another candidate leads, or may lead.
 
         Args:
-            lease: The present object; None if it does not exist.
+            lease: The present object.
             now: Monotonic, in seconds.
             wall: For people who read the Lease.
         """
-        spec = (lease or {}).get("spec") or {}
-        if spec != self._seen:
-            self._seen, self._seen_at = spec, now
+        spec = lease.get("spec") or {}
+        # Only the version shows that an empty Lease had a holder since the last attempt.
+        seen = lease.get("metadata", {}).get("resourceVersion"), spec
+        if seen != self._seen:
+            self._seen, self._seen_at = seen, now
         self.holder = spec.get("holderIdentity") or ""
         lasts_s = spec.get("leaseDurationSeconds", LEASE_S)
-        if self.holder not in {"", self.identity} and now < self._seen_at + lasts_s:
+        if spec.get("holderIdentity") not in {"", self.identity} and now < self._seen_at + lasts_s:
             return None
         timestamp = wall.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         if self.holder == self.identity:
@@ -91,7 +96,7 @@ def term_of(lease: Object | None) -> tuple[Any, ...]:
 
 
 class _ExpiredError(Exception):
-    """The leader has not renewed the Lease in time."""
+    """The leader has not renewed the Lease in time, or has lost it."""
 
 
 class LeaderElection:
@@ -117,8 +122,6 @@ class LeaderElection:
         """When this candidate must stop leading."""
         self._term: tuple[Any, ...] = ()
         """The term for which this candidate leads, or has led last."""
-        self._written: tuple[Any, ...] = ()
-        """The term in the Lease, as this candidate has written it last."""
         self._client = client
         self._namespace = namespace
         self._name = name
@@ -138,7 +141,7 @@ class LeaderElection:
             lead: Runs while this candidate leads, and is cancelled when that ends.  If it returns, another
                 candidate gets its turn.
         """
-        followed = ""
+        followed: str | None = None
         while True:
             # The time before the attempt counts, because the answer may come late.
             self._expires_at = self._clock.now() + RENEW_S
@@ -148,7 +151,7 @@ class LeaderElection:
                     self._log.leads(leads=False, holder=followed)
                 await self._clock.sleep(RETRY_S * random.uniform(1, 2))
                 continue
-            self.leads, followed, self._term = True, "", self._written
+            self.leads, followed = True, self.rules.identity
             self._log.leads(leads=True, holder=self.rules.identity)
             has_resigned = False
             try:
@@ -178,13 +181,13 @@ class LeaderElection:
         return term_of(await self._read()) == self._term
 
     async def _renew(self) -> None:
-        """Renews the Lease at an interval. If another candidate has led meanwhile, this term expires."""
+        """Renews the Lease at an interval. Raises if it is no longer that of this term."""
         tried_at = self._clock.now()
         while True:
             if (left_s := tried_at + RETRY_S - self._clock.now()) > 0:
                 await self._clock.sleep(left_s)
             tried_at = self._clock.now()
-            if await self._try() and self._written == self._term and self._clock.now() < self._expires_at:
+            if await self._try() and self._clock.now() < self._expires_at:
                 self._expires_at = tried_at + RENEW_S
 
     async def _expire(self) -> None:
@@ -202,7 +205,7 @@ class LeaderElection:
         except TimeoutError:
             self._log.api_failed(ApiUnreachableError(f"Lease {self._name}: no answer within {ATTEMPT_S:g} s"))
             return False
-        except (ConflictError, ExistsError):
+        except ConflictError:
             return False  # another candidate was faster
         except (ApiError, ConfigError) as error:
             self._log.api_failed(error)
@@ -211,16 +214,13 @@ class LeaderElection:
             self._tried_at = self._clock.now()
 
     async def _write(self) -> bool:
-        lease = await self._read()
+        lease = await self._client.ensure(LEASES, self._name, self._namespace, OWN_LABELS)
+        if self.leads and term_of(lease) != self._term:
+            raise _ExpiredError
         spec = self.rules.spec(lease, self._clock.now(), self._clock.wall())
         if spec is None:
             return False
-        if lease is None:
-            new = {"metadata": {"name": self._name}, "spec": spec}
-            written = await self._client.create(LEASES, new, self._namespace)
-        else:
-            written = await self._client.update(LEASES, {**lease, "spec": spec})
-        self._written = term_of(written)
+        self._term = term_of(await self._client.update(LEASES, {**lease, "spec": spec}))
         return True
 
     async def _read(self) -> Object | None:

@@ -5,12 +5,12 @@ Its rights at the API server:
 
 | object | verbs | reason |
 | --- | --- | --- |
-| Lease `weaveipam-controller` | get, update | elects one of several controllers |
+| Lease `weaveipam-controller` | get, update, create, patch | elects one of several controllers |
 | Nodes | list, watch | the daemons of deleted ones are removed |
 | Pods | list | a daemon that lost its disk is removed when no pod has its addresses |
 | Pods of its namespace | watch | shows on which nodes the routes are ready |
 | status of Nodes | patch | clears the condition `NetworkUnavailable` there |
-| ConfigMap `weaveipam-nodes` | get, update | stores on which Node each daemon runs |
+| ConfigMap `weaveipam-nodes` | get, update, create, patch | stores on which Node each daemon runs |
 | ConfigMap `weaveipam-cluster` | get, update | allows another cluster once all nodes were deleted |
 | DaemonSet `weaveipam` | get | its UID, so that `kubectl describe` shows the events |
 | Events | create, patch | messages for operators; a repeated one counts up |
@@ -24,8 +24,8 @@ It also has the rights in `deploy/claims` if the cluster has claims of machines,
 `deploy/claims-webhook` if the cluster has the admission webhook. Those in `deploy/services` let it serve
 Services of type LoadBalancer, and those in `deploy/nephio` network instances.
 
-The manifest contains the Lease and the ConfigMap without data, because a right to create objects would apply
-to all names. If they are missing, the controller tries to create them.
+The manifest contains the Lease and the ConfigMap without data, so that an uninstallation deletes them. The
+controller creates them if they are missing: Argo CD, for one, applies no Leases.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ from weaveipam.kube.client import NAMESPACES, NODES, Object
 from weaveipam.kube.informer import Source
 from weaveipam.kube.objects import only_identity
 
+OWN_LABELS = {"app.kubernetes.io/name": "weaveipam-controller"}
+"""Of the objects in which the controller stores its state, as in the manifests."""
+
 _CONDITIONS = ("Ready", "NetworkUnavailable")
 
 

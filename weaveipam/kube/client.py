@@ -48,7 +48,7 @@ class Kind:
     group: str = ""
     version: str = "v1"
     name: str = ""
-    """In the field `kind` of objects, such as `DaemonSet`. Only events need it."""
+    """In the field `kind` of objects, such as `DaemonSet`. Only events and `ensure` need it."""
 
     @property
     def api_version(self) -> str:
@@ -68,10 +68,10 @@ class Kind:
         return f"{root}{inside}/{self.plural}" + (f"/{name}" if name else "")
 
 
-CONFIG_MAPS = Kind("configmaps")
+CONFIG_MAPS = Kind("configmaps", name="ConfigMap")
 EVENTS = Kind("events")
 IPAM_CLAIMS = Kind("ipamclaims", "k8s.cni.cncf.io", "v1alpha1", "IPAMClaim")
-LEASES = Kind("leases", "coordination.k8s.io")
+LEASES = Kind("leases", "coordination.k8s.io", name="Lease")
 DAEMON_SETS = Kind("daemonsets", "apps", name="DaemonSet")
 NAMESPACES = Kind("namespaces")
 NODES = Kind("nodes", name="Node")
@@ -90,6 +90,10 @@ class Listing:
 
 class StrategicPatch(dict[str, Any]):
     """A change for `Client.patch` that merges lists such as `conditions`. Only for Kubernetes' own kinds."""
+
+
+class _Applied(dict[str, Any]):
+    """An object for a server-side apply."""
 
 
 class _Connector(aiohttp.TCPConnector):
@@ -202,6 +206,19 @@ class Client:
         """Creates an object, and returns it as stored. Raises `ExistsError` if the name exists."""
         return await self._ask("POST", kind.path(namespace), body=new)
 
+    async def ensure(self, kind: Kind, name: str, namespace: str, labels: Mapping[str, str]) -> Object:
+        """
+        Reads an object. If it is missing, creates it with nothing but these labels.
+
+        That needs the rights `patch` and `create`. A role can limit both to the name, because the name is in
+        the path of this request. For the method `create`, a role must allow all names.
+        """
+        with suppress(NotFoundError):
+            return await self.get(kind, name, namespace)
+        about = {"name": name, "labels": dict(labels)}
+        empty = _Applied(apiVersion=kind.api_version, kind=kind.name, metadata=about)
+        return await self._ask("PATCH", kind.path(namespace, name), {"fieldManager": "weaveipam"}, empty)
+
     async def update(self, kind: Kind, changed: Object) -> Object:
         """
         Replaces an object, and returns it as stored.
@@ -254,6 +271,7 @@ class Client:
         if body is not None:
             kind = "merge-patch+json" if method == "PATCH" else "json"
             kind = f"strategic-{kind}" if isinstance(body, StrategicPatch) else kind
+            kind = "apply-patch+yaml" if isinstance(body, _Applied) else kind
             headers["Content-Type"] = f"application/{kind}"
         is_secure = self.access.server.startswith("https:")
         response = await self._session.request(

@@ -51,6 +51,13 @@ class Kubectl:
         found: list[dict[str, Any]] = json.loads(self("get", kind, "-A", "-o", "json"))["items"]
         return found
 
+    def free_lease(self, namespace: str = "kube-system") -> None:
+        """Saves the first controller its wait for an empty Lease. No controller may run."""
+        about = {"name": "weaveipam-controller", "namespace": namespace}
+        lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": about}
+        free = json.dumps({**lease, "spec": {"holderIdentity": ""}})
+        self("apply", "--server-side", "--force-conflicts", "--field-manager=weaveipam", "-f-", typed=free)
+
 
 class Replica:
     """A pod of the Deployment: its processes run with the arguments of the manifest."""
@@ -126,6 +133,8 @@ class Replicas:
 
     def start(self) -> Replica:
         """Starts one more pod."""
+        if not self._started:
+            self._kubectl.free_lease(self._namespace)
         token = self._kubectl(
             "create",
             "--filename=-",

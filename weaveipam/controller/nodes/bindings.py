@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from weaveipam.controller.nodes.removal import Bindings
-from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError, Object
+from weaveipam.controller.shared_kinds import OWN_LABELS
+from weaveipam.kube.client import CONFIG_MAPS, Client, Object
 from weaveipam.kube.events import Event
 
 NAME = "weaveipam-nodes"
@@ -28,8 +29,8 @@ class NodesConfigMap:
     """One line for each event."""
     unbound: tuple[str, ...] = ()
     """Identities of members that may run on hosts outside Kubernetes, sorted."""
-    source: Object | None = None
-    """The object itself; None if it does not exist."""
+    source: Object = field(default_factory=dict)
+    """The object itself, if this was read from one."""
 
     @classmethod
     def of(cls, source: Object) -> NodesConfigMap:
@@ -48,11 +49,8 @@ class NodesConfigMap:
 
 
 async def read(client: Client, namespace: str) -> NodesConfigMap:
-    """Reads the ConfigMap. Without one, the result is empty."""
-    try:
-        return NodesConfigMap.of(await client.get(CONFIG_MAPS, NAME, namespace))
-    except NotFoundError:
-        return NodesConfigMap()
+    """Reads the ConfigMap. Creates an empty one if it is missing."""
+    return NodesConfigMap.of(await client.ensure(CONFIG_MAPS, NAME, namespace, OWN_LABELS))
 
 
 def status_of(events: Iterable[Event]) -> str:
@@ -60,9 +58,7 @@ def status_of(events: Iterable[Event]) -> str:
     return "".join(f"{event.reason}: {event.message}\n" for event in events)
 
 
-async def write(
-    client: Client, namespace: str, before: NodesConfigMap, after: NodesConfigMap
-) -> NodesConfigMap:
+async def write(client: Client, before: NodesConfigMap, after: NodesConfigMap) -> NodesConfigMap:
     """
     Writes the ConfigMap if it has changed, and returns its content.
 
@@ -70,7 +66,4 @@ async def write(
     """
     if after.data() == before.data():
         return before
-    if before.source is None:
-        new = {"metadata": {"name": NAME}, "data": after.data()}
-        return NodesConfigMap.of(await client.create(CONFIG_MAPS, new, namespace))
     return NodesConfigMap.of(await client.update(CONFIG_MAPS, {**before.source, "data": after.data()}))

@@ -133,7 +133,7 @@ class NodeController:
             plan = self._plan(members, nodes, stored, view)
         others = unbound(members, plan.bindings, stored.unbound)
         noted = NodesConfigMap(cluster, plan.bindings, stored.status, others)
-        stored = await bindings.write(self._client, self._namespace, stored, noted)
+        stored = await bindings.write(self._client, stored, noted)
         if plan.leaving:
             await self._daemon.replace_electors(plan.leaving)
         pods = await self._old_pods(set(plan.earlier).difference(identities(view["fenced"])))
@@ -153,7 +153,7 @@ class NodeController:
                 subject = {"metadata": {"name": node.name, "uid": node.uid}}
                 await self._manager.recorder.record(NODES, subject, advice.shortened(of_nodes[node.name]))
         noted = NodesConfigMap(cluster, left, bindings.status_of(events), others)
-        await bindings.write(self._client, self._namespace, stored, noted)
+        await bindings.write(self._client, stored, noted)
         if plan.is_steady:
             self._steady_until += RESYNC_S
 

@@ -68,7 +68,8 @@ spec:
       port: 443
       targetPort: 6787
 ---
-# The certificate and its key.  It is here so that the controller need not create it.
+# The certificate and its key.  The controller must not create it: with that right, it could ask for a Secret
+# that Kubernetes fills with the token of any account in this namespace.
 apiVersion: v1
 kind: Secret
 metadata:

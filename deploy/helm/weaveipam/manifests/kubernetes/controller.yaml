@@ -1,8 +1,8 @@
 # The controller gives the addresses of deleted nodes to the others, and keeps pools and their objects
 # equal.  Two of them run, and one works at a time.
 #
-# docs/kubernetes.md says what it needs each right for.  The Lease and the ConfigMap are here so that it need
-# not create them.  Applying this file again keeps their contents.
+# docs/kubernetes.md says what it needs each right for.  The Lease and the ConfigMap are here so that they are
+# deleted with the rest.  Applying this file again keeps their contents.
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -80,13 +80,18 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
+  # With create and patch, it makes these two objects if they are missing.  Argo CD applies no Leases.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]
-    verbs: [get, update]
+    verbs: [get, update, create, patch]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [weaveipam-nodes, weaveipam-cluster]
+    resourceNames: [weaveipam-nodes]
+    verbs: [get, update, create, patch]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [weaveipam-cluster]
     verbs: [get, update]
   # To see on which nodes the routes are ready.
   - apiGroups: [""]
@@ -158,6 +163,8 @@ kind: ConfigMap
 metadata:
   name: weaveipam-nodes
   namespace: kube-system
+  annotations:
+    kustomize.toolkit.fluxcd.io/ssa: Merge  # or else Flux removes what you write here with kubectl
   labels:
     app.kubernetes.io/name: weaveipam-controller
 ---

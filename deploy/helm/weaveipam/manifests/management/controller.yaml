@@ -19,10 +19,11 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
+  # With create and patch, it makes the Lease if that is missing.  Argo CD applies no Leases.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]
-    verbs: [get, update]
+    verbs: [get, update, create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

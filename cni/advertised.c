@@ -12,44 +12,19 @@
 
 #include "advertised.h"
 
-#include <fcntl.h>
 #include <net/if.h>
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
+
+#include "sysctl.h"
 
 enum { FROM_ADVERTISEMENT = 0x40000 }; /* RTF_ADDRCONF */
 
-static int open_setting(const char *device, const char *name, int flags)
+/* Lets a device that accepts advertisements now go on with that. */
+static void keep_accepting(const char *device)
 {
-    char path[sizeof "/proc/sys/net/ipv6/conf//forwarding" + IF_NAMESIZE];
-    snprintf(path, sizeof path, "/proc/sys/net/ipv6/conf/%s/%s", device, name);
-    return open(path, flags | O_CLOEXEC);
-}
-
-/* Whether the setting of a device is this one digit. */
-static int has(const char *device, const char *name, char digit)
-{
-    char value[4];
-    int fd = open_setting(device, name, O_RDONLY);
-    if (fd < 0)
-        return 0;
-    ssize_t count = read(fd, value, sizeof value);
-    close(fd);
-    return count == 2 && value[0] == digit;
-}
-
-/* Lets a device that accepts advertisements now go on with that; whether it was changed. */
-static int keep_accepting(const char *device)
-{
-    if (!has(device, "accept_ra", '1') || !has(device, "forwarding", '0'))
-        return 0;
-    int fd = open_setting(device, "accept_ra", O_WRONLY);
-    if (fd < 0)
-        return 0;
-    ssize_t count = write(fd, "2", 1);
-    close(fd);
-    return count == 1;
+    if (sysctl_has("ipv6", device, "accept_ra", '1') && sysctl_has("ipv6", device, "forwarding", '0'))
+        sysctl_set("ipv6", device, "accept_ra", '2');
 }
 
 static void keep_devices(void)
@@ -98,6 +73,6 @@ static int has_ipv6(struct json result)
 
 void keep_advertised_routes(struct json network, struct json result)
 {
-    if (has_ipv6(result) && forwards(network) && has("all", "forwarding", '0'))
+    if (has_ipv6(result) && forwards(network) && sysctl_has("ipv6", "all", "forwarding", '0'))
         keep_devices();
 }

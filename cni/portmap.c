@@ -29,8 +29,17 @@ static int find_program(char path[PATH_MAX])
     return 0;
 }
 
+/* 4 or 6 for an entry of `ips`, or 0 if it has no address. */
+static int family_of(struct json ip)
+{
+    struct json address = json_member(ip, "address");
+    if (address.at == NULL)
+        return 0;
+    return memchr(address.at, ':', address.size) == NULL ? 4 : 6;
+}
+
 /* Writes the configuration with further members, which override earlier ones; whether all was written. */
-static int write_input(int fd, struct json network, struct json ips)
+static int write_input(int fd, struct json network, struct json ips, int other_family)
 {
     const char *comma = "";
     int failed = dprintf(fd,
@@ -39,9 +48,9 @@ static int write_input(int fd, struct json network, struct json ips)
                          (int)json_unclosed(network), network.at) < 0;
     for (struct json ip = {0}; (ip = json_next(ips, ip)).at != NULL;) {
         struct json address = json_member(ip, "address");
-        if (address.at == NULL)
+        int family = family_of(ip);
+        if (family == 0 || family == other_family)
             continue;
-        int family = memchr(address.at, ':', address.size) == NULL ? 4 : 6;
         failed |= dprintf(fd, "%s{\"version\":\"%d\",\"address\":%.*s}", comma, family, (int)address.size,
                           address.at) < 0;
         comma = ",";
@@ -68,15 +77,31 @@ static int run(char *path, enum verb verb, int input, int output)
     return child > 0 && waitpid(child, &status, 0) == child && status == 0;
 }
 
-/* Records the message in the output of a program that has failed, or else the output itself. */
-static int explain(const char *path, int output)
+/* The message in the output of a program that has failed, or else the output itself. */
+static const char *message_in(int output)
 {
     static char text[4096], message[sizeof text];
     ssize_t size = pread(output, text, sizeof text - 1, 0);
     text[size < 0 ? 0 : size] = '\0';
     int is_json = json_string(json_member((struct json){text, strlen(text)}, "msg"), message, sizeof message);
-    return fail(NOT_CONNECTED, "check the pod's host ports, and iptables or nftables on the node",
-                "%s has failed: %s", path, is_json > 0 ? message : text);
+    return is_json > 0 ? message : text;
+}
+
+/* Calls the program without the addresses of `other_family`, unless that is 0; the exit status. */
+static int call(char *path, enum verb verb, struct json network, struct json ips, int other_family)
+{
+    char needless[sizeof "could not check ipv4 dnat"];
+    int input = memfd_create("input", MFD_CLOEXEC), output = memfd_create("output", MFD_CLOEXEC);
+    int status = EXIT_SUCCESS;
+    snprintf(needless, sizeof needless, "could not check ipv%c dnat", '0' + other_family);
+    if (input < 0 || output < 0 || !write_input(input, network, ips, other_family))
+        status = fail(TRY_LATER, "try again", "cannot write the input of portmap: %s", strerror(errno));
+    else if (!run(path, verb, input, output) && strstr(message_in(output), needless) == NULL)
+        status = fail(NOT_CONNECTED, "check the pod's host ports, and iptables or nftables on the node",
+                      "%s has failed: %s", path, message_in(output));
+    close(input);
+    close(output);
+    return status;
 }
 
 int portmap(enum verb verb, struct json network, struct json ips)
@@ -89,13 +114,9 @@ int portmap(enum verb verb, struct json network, struct json ips)
         return verb == DEL ? EXIT_SUCCESS
                            : fail(NOT_CONNECTED, "run weaveipam cni install --network veth on this node",
                                   "the pod has host ports, and the plugin portmap is not in CNI_PATH");
-    int input = memfd_create("input", MFD_CLOEXEC), output = memfd_create("output", MFD_CLOEXEC);
-    int status = EXIT_SUCCESS;
-    if (input < 0 || output < 0 || !write_input(input, network, ips))
-        status = fail(TRY_LATER, "try again", "cannot write the input of portmap: %s", strerror(errno));
-    else if (!run(path, verb, input, output))
-        status = explain(path, output);
-    close(input);
-    close(output);
-    return status;
+    if (verb != CHECK)
+        return call(path, verb, network, ips, 0);
+    /* Old releases look for the rules of each address in the tables of both families, and so fail for every
+     * pod.  With one family at a time, the complaint about the other can be told apart. */
+    return call(path, verb, network, ips, 6) || call(path, verb, network, ips, 4);
 }

@@ -22,6 +22,7 @@
 #include <unistd.h>
 
 #include "netns.h"
+#include "sysctl.h"
 
 enum {
     ADDRESSES_MAX = 8, /* of one interface; it has its own and one gateway for each IPv6 address of the pod */
@@ -106,8 +107,11 @@ int settle(const char *netns, const char *interface, const char *host_interface)
             set_accept_dad("default", "1");
             set_accept_dad(interface, "0");
         }
+        answer_arp(interface);
         netns_leave(former);
     }
+    answer_arp(host_interface);
+    forward_from(host_interface);
     /* The setting counts for new addresses only, so those that are there are removed and added again. */
     struct address found[ADDRESSES_MAX];
     size_t count = set_accept_dad(host_interface, "0") ? find_tentative(host_interface, found) : 0;

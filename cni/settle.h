@@ -12,7 +12,7 @@ void skip_detection(const char *netns);
 
 /*
  * Turns detection on again for later interfaces of the pod, and ends it for the host's end of its
- * veth pair.
+ * veth pair.  Also overrides the host's settings for ARP and forwarding that would cut the pod off.
  *
  * `interface` is the pod's, `host_interface` the host's end.  Returns whether the host's end has kept all of
  * its addresses.

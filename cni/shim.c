@@ -182,7 +182,7 @@ static enum verb verb_of(const char *command)
 
 static int64_t timeout_ms(enum verb verb)
 {
-    const long longest = verb == VERSION ? PATIENCE_MS : TIMEOUT_MS;
+    const long longest = verb == VERSION || verb == CHECK ? PATIENCE_MS : TIMEOUT_MS;
     const char *text = getenv("WEAVEIPAM_CNI_TIMEOUT_MS");
     char *end;
     long value = text == NULL ? 0 : strtol(text, &end, 10);
@@ -512,9 +512,9 @@ static int64_t patience_ms(enum verb verb, int error)
     switch (verb) {
     case ADD:
         return TIMEOUT_MS;
-    case CHECK:
     case GC:
         return PATIENCE_MS;
+    case CHECK: /* a runtime checks all its pods, one after the other */
     case STATUS: /* a daemon that is only busy can serve an ADD, which waits longer */
         return error == EBUSY || error == EAGAIN ? PATIENCE_MS : 0;
     default:
@@ -522,26 +522,41 @@ static int64_t patience_ms(enum verb verb, int error)
     }
 }
 
+/*
+ * Whether a CHECK passes because the daemon cannot judge it now.  Then the main plugin's checks decide alone.
+ *
+ * A pod keeps its addresses while the daemon is away, and CRI-O has each pod replaced whose CHECK fails.
+ */
+static int passes_unjudged(enum verb verb, int status, struct json answer)
+{
+    uint32_t code = 0;
+    if (verb != CHECK || prev_result.at == NULL)
+        return 0;
+    return status < 0 || (json_u32(json_member(answer, "code"), &code) && code == TRY_LATER);
+}
+
 int ask_daemon(enum verb verb, struct json *answer)
 {
     int64_t started_ms = now_ms();
     for (;;) {
         size_t size = 0;
-        int status = exchange(&size);
+        int status = exchange(&size), error = errno;
         *answer = (struct json){reply, size};
+        int64_t next_ms = now_ms() + PAUSE_MS;
+        if (status < 0 && next_ms < deadline_ms && next_ms < started_ms + patience_ms(verb, error)) {
+            pause_ms(PAUSE_MS);
+            continue;
+        }
+        if (passes_unjudged(verb, status, *answer)) {
+            answer->size = 0;
+            return EXIT_SUCCESS;
+        }
         if (status == EXIT_SUCCESS && verb == ADD)
             keep_advertised_routes(network(), *answer);
         if (status > 0 && first_error.at == NULL)
             first_error = *answer;
-        if (status >= 0)
-            return status;
-        int error = errno;
-        int64_t next_ms = now_ms() + PAUSE_MS;
-        if (next_ms >= deadline_ms || next_ms >= started_ms + patience_ms(verb, error)) {
-            errno = error;
-            return without_daemon(verb);
-        }
-        pause_ms(PAUSE_MS);
+        errno = error;
+        return status < 0 ? without_daemon(verb) : status;
     }
 }
 

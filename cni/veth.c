@@ -9,7 +9,6 @@
 
 #include <arpa/inet.h>
 #include <errno.h>
-#include <fcntl.h>
 #include <linux/rtnetlink.h>
 #include <linux/veth.h>
 #include <stdio.h>
@@ -22,6 +21,7 @@
 #include "netlink.h"
 #include "netns.h"
 #include "shim.h"
+#include "sysctl.h"
 
 enum { HOST_NAME_BYTES = sizeof "veth01234567" - 1 };
 
@@ -171,29 +171,10 @@ static int send_batch(const char *place)
 
 /* ---- settings ---- */
 
-/* Sets a file below /proc/sys/net to one digit, unless it has that; whether it has it now. */
-static int set(const char *family, const char *interface, const char *name, char digit)
-{
-    char path[96], value[4];
-    if (interface == NULL)
-        snprintf(path, sizeof path, "/proc/sys/net/%s/%s", family, name);
-    else
-        snprintf(path, sizeof path, "/proc/sys/net/%s/conf/%s/%s", family, interface, name);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    int has_it = fd >= 0 && read(fd, value, sizeof value) == 2 && value[0] == digit;
-    if (fd >= 0)
-        close(fd);
-    if (has_it || (fd = open(path, O_WRONLY | O_CLOEXEC)) < 0)
-        return has_it;
-    has_it = write(fd, &digit, 1) == 1;
-    close(fd);
-    return has_it;
-}
-
 static int enable_forwarding(const struct veth *veth)
 {
-    if ((gateway_of(veth, AF_INET).family == 0 || set("ipv4", NULL, "ip_forward", '1')) &&
-        (gateway_of(veth, AF_INET6).family == 0 || set("ipv6", "all", "forwarding", '1')))
+    if ((gateway_of(veth, AF_INET).family == 0 || sysctl_set("ipv4", NULL, "ip_forward", '1')) &&
+        (gateway_of(veth, AF_INET6).family == 0 || sysctl_set("ipv6", "all", "forwarding", '1')))
         return EXIT_SUCCESS;
     return fail(NOT_CONNECTED, "set net.ipv4.ip_forward or net.ipv6.conf.all.forwarding to 1 on the node",
                 "cannot turn on forwarding: %s", strerror(errno));
@@ -261,11 +242,12 @@ static int configure_pod(const struct veth *veth)
 {
     unsigned interface = if_nametoindex(veth->pod.name);
     struct ip ip;
-    set("ipv6", veth->pod.name, "accept_dad", '0'); /* no other host is on this link */
+    sysctl_set("ipv6", veth->pod.name, "accept_dad", '0'); /* no other host is on this link */
+    answer_arp(veth->pod.name);
     if (gateway_of(veth, AF_INET6).family != 0) {
-        set("ipv6", "lo", "disable_ipv6", '0');
-        set("ipv6", veth->pod.name, "disable_ipv6", '0');
-        set("ipv6", veth->pod.name, "keep_addr_on_down", '1');
+        sysctl_set("ipv6", "lo", "disable_ipv6", '0');
+        sysctl_set("ipv6", veth->pod.name, "disable_ipv6", '0');
+        sysctl_set("ipv6", veth->pod.name, "keep_addr_on_down", '1');
     }
     set_up(interface);
     for (struct json entry = {0}; next_ip(veth, &entry, &ip);) {
@@ -285,8 +267,17 @@ static int configure_host(const struct veth *veth)
 {
     unsigned interface = if_nametoindex(veth->host.name);
     struct ip ip;
-    set("ipv6", veth->host.name, "accept_dad", '0');
-    set("ipv6", veth->host.name, "accept_ra", '0'); /* a pod must not become the host's router */
+    sysctl_set("ipv6", veth->host.name, "accept_dad", '0');
+    sysctl_set("ipv6", veth->host.name, "accept_ra", '0'); /* a pod must not become the host's router */
+    answer_arp(veth->host.name);
+    forward_from(veth->host.name);
+    /* The defaults for new interfaces do not count, unless the whole host is without IPv6. */
+    if (gateway_of(veth, AF_INET6).family != 0 && sysctl_has("ipv6", "all", "disable_ipv6", '0')) {
+        sysctl_set("ipv6", veth->host.name, "disable_ipv6", '0');
+        /* Without a link-local address, the host cannot look for the pod when it forwards a packet. */
+        if (sysctl_has("ipv6", veth->host.name, "addr_gen_mode", '1'))
+            sysctl_set("ipv6", veth->host.name, "addr_gen_mode", '0');
+    }
     set_up(interface);
     for (struct json entry = {0}; next_ip(veth, &entry, &ip);) {
         add_address(interface, ip.gateway);

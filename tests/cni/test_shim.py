@@ -181,6 +181,12 @@ async def test_without_a_daemon(host: Any, conf: Conf, verb: str, code: int) -> 
     assert (status, error["code"], error["cniVersion"], bool(error["details"])) == (1, code, "0.4.0", True)
 
 
+async def test_check_without_a_daemon_passes_at_once(host: Any, conf: Conf) -> None:
+    """CRI-O checks all pods when it starts, and has those replaced that fail."""
+    async with asyncio.timeout(2):
+        assert (await host.run("CHECK", conf("0.4.0", prevResult={"ips": []})))[0] == 0
+
+
 async def test_versions_without_a_daemon(host: Any, conf: Conf) -> None:
     """VERSION prints the same with and without a daemon."""
     alone = [await host.run("VERSION", stdin) for stdin in (conf("0.3.1"), b"", b"{}")]

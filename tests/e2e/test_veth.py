@@ -6,14 +6,16 @@ The main plugin `weaveipam-veth` with a real daemon and kernel, built with sanit
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from typing import Any
 
@@ -167,6 +169,39 @@ def test_the_host_keeps_its_own_routers(node: Node) -> None:
     assert run(node.namespace, settings).split() == ["0", "2"]
 
 
+@pytest.mark.parametrize(
+    ("kind", "settings"),
+    [
+        *product(
+            (NetworkKind.VETH, NetworkKind.ROUTED),
+            (
+                "ipv4/conf/all/arp_ignore=2 ipv4/conf/all/arp_filter=1 ipv4/conf/all/rp_filter=1",
+                "ipv4/conf/default/arp_ignore=8 ipv4/conf/default/forwarding=0",
+            ),
+        ),
+        (NetworkKind.VETH, "ipv6/conf/default/disable_ipv6=1 ipv6/conf/default/addr_gen_mode=1"),
+        (NetworkKind.VETH, "ipv6/conf/default/forwarding=0"),
+    ],
+)
+def test_strict_settings_of_the_host_cut_no_pod_off(node: Node, kind: NetworkKind, settings: str) -> None:
+    """Pods reach each other, and the host reaches them from any address. They inherit its IPv4 settings."""
+    pods = node.pod(), node.pod(), node.pod()
+    run(node.namespace, "ip link set lo up; ip address add 192.0.2.1/32 dev lo")
+    run(node.namespace, "cd /proc/sys/net; echo 1 | tee ipv4/ip_forward ipv6/conf/all/forwarding")
+    for setting in settings.split():
+        path, value = setting.split("=")
+        for place in (node.namespace, *(pod.netns for pod in pods if path.startswith("ipv4"))):
+            run(place, f"echo {value} > /proc/sys/net/{path}")
+    _, second, third = (addresses_of(node.runtime(kind).add(pod)) for pod in pods)
+
+    for address in second:
+        assert ping(Path(pods[0].netns).name, address) is not None
+    with within(node.namespace, socket.socket) as probe:
+        probe.settimeout(5)
+        probe.bind(("192.0.2.1", 0))
+        assert probe.connect_ex((third[0], 9)) == errno.ECONNREFUSED
+
+
 @pytest.mark.parametrize("family", ["4", "6"])
 def test_one_family_is_enough(node: Node, family: str) -> None:
     """The pod has only that default route. IPv6 works even if the runtime has disabled it."""
@@ -248,10 +283,12 @@ def test_portmap_runs_only_for_host_ports(node: Node) -> None:
     node.call("DEL", pod, runtimeConfig=PORTS)
 
 
-def test_check_asks_portmap(node: Node) -> None:
-    """A host port whose rules are gone is an error."""
+@pytest.mark.parametrize("family", ["4", "dual"])
+def test_check_asks_portmap(node: Node, family: str) -> None:
+    """A pod with a host port passes, also with an old `portmap`. If its rules are gone, that is an error."""
     pod = node.pod()
-    result = node.call("ADD", pod, runtimeConfig=PORTS)
+    result = node.call("ADD", pod, runtimeConfig=PORTS, ipam={"family": family})
+    node.call("CHECK", pod, runtimeConfig=PORTS, prevResult=result)
     run(node.namespace, "iptables -t nat -F")
 
     with pytest.raises(PluginError, match=r"portmap has failed: could not check ipv4"):
@@ -410,3 +447,29 @@ def test_without_the_daemon(node: Node) -> None:
         node.daemon.wait_ready()
         node.call("STATUS")
         assert not node.remains()
+
+
+@pytest.mark.parametrize("kind", NetworkKind)
+def test_check_needs_no_daemon(node: Node, kind: NetworkKind) -> None:
+    """A working pod passes while the daemon is down or not ready, and a broken one fails."""
+    main = node.document(kind)["plugins"][0]
+    program = next(path / main["type"] for path in node.paths if (path / main["type"]).exists())
+    config, pod = {**main, "name": node.namespace, "cniVersion": "0.4.0"}, node.pod()
+
+    def call(verb: str) -> dict[str, Any]:
+        return within(node.namespace, lambda: call_plugin(program, verb, pod, config, node.paths))
+
+    config["prevResult"] = call("ADD")
+    node.lab.add_host("a", "172.30.0.11/24")
+    node.lab.add_host("b", "172.30.0.12/24")
+    waiting = Daemon(plan_cluster("ab", node.lab, node.directory, ("pods=10.32.0.0/24",))[0])
+    config["ipam"] = {**main["ipam"], "socket": str(waiting.cni_socket)}
+    call("CHECK")
+    with waiting:
+        waiting.start()
+        waiting.wait(lambda: not waiting.ask("GET", "/v1/status")["ready"], "that waits for b")
+        call("CHECK")
+
+    run(pod.netns, "ip address flush eth0")
+    with pytest.raises(PluginError):
+        call("CHECK")

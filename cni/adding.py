@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 
-from cni.annotations import Choice, addresses_of
+from cni.annotations import FIRST, Choice, addresses_of
 from cni.environ import Arguments, Verb
 from cni.gateways import used_gateways
 from cni.ipam import Ipam, exactly, read_ipam, refuse_surplus
@@ -47,6 +47,17 @@ def read_request(stdin: bytes, ips: tuple[str, ...]) -> AddRequest:
     wants = ipam.wants()
     refuse_surplus(network, wants)
     return AddRequest(network, ipam, wants, used_gateways(network.name, ipam), ipam.other_families)
+
+
+def for_interface(request: AddRequest, ifname: str) -> AddRequest:
+    """
+    The request for one interface. Only the first gets other families beside the addresses that it asks for.
+
+    Those come from the pools of ordinary pods. On a second interface, they would hide routes of the first.
+    """
+    if ifname == FIRST or request.ipam.all_families:
+        return request
+    return request._replace(other_families=False)
 
 
 def annotated(request: AddRequest, choice: Choice) -> AddRequest:

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
 from cni import result
-from cni.adding import AddRequest, annotated, read_request
+from cni.adding import AddRequest, annotated, for_interface, read_request
 from cni.annotations import NOTHING, Choice, has_cidrs, read_annotations, with_names
 from cni.claims import IpamClaim, claim_of, wants_again
 from cni.claimstatus import ClaimStatuses
@@ -138,7 +138,7 @@ class Plugin:
         return b""
 
     async def _add(self, environment: Environment, call: Call) -> bytes:
-        request = read_request(call.stdin, environment.args.ips)
+        request = for_interface(read_request(call.stdin, environment.args.ips), environment.ifname)
         dns = request.ipam.dns or read_resolv_conf(request.ipam.resolv_conf, call.environ)
         pod = await self._describe(environment)
         request = annotated(request, pod.choice)

@@ -473,3 +473,12 @@ def test_check_needs_no_daemon(node: Node, kind: NetworkKind) -> None:
     run(pod.netns, "ip address flush eth0")
     with pytest.raises(PluginError):
         call("CHECK")
+
+
+def test_a_second_interface_gets_only_the_address_that_it_asks_for(node: Node) -> None:
+    """The first one also gets an address of the other family."""
+    pod, ipam = node.pod(), {"pools": None, "family": None, "routes": None}
+    first = node.call("ADD", pod, ipam=ipam, runtimeConfig={"ips": ["10.32.0.240"]})
+    second = node.call("ADD", replace(pod, ifname="net1"), ipam=ipam, runtimeConfig={"ips": ["10.32.0.241"]})
+
+    assert (len(addresses_of(first)), addresses_of(second)) == (2, ("10.32.0.241",))

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from ipaddress import ip_address, ip_network
+from functools import lru_cache
 
 from cni.codes import CniError, Code
 from cni.fields import wrong
 from cni.ipam import Ipam
 from cni.netconf import Network
-from ring.address import Family, format_address
+from ring.address import Family, Range, format_address, parse_cidr
 from weaveipam.config.options import DEFAULT_SOCKET
 from weaveipam.core.protocol.requests.allocation import Gateways, first_of_link
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, is_default
-from weaveipam.routing.state import read_state
+from weaveipam.routing.state import State, read_state
 
 
 def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
@@ -117,31 +117,46 @@ def refuse_without_gateway(ipam: Ipam, allocation: Allocation) -> None:
             )
 
 
-def refuse_unrouted(network: Network, allocation: Allocation) -> None:
+def routes_of(network: Network) -> State | None:
     """
-    Checks that a pod of the `ptp` plugin only has routed addresses, because other nodes need routes to it.
+    The state of `weaveipam routes`, if it has routes and the pod needs them, as with the plugin `ptp`.
 
-    The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `shim.c`.
+    The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `shim.c`.  If the process does
+    not run on this host, another program keeps the routes, and every address is accepted.
+    """
+    if network.document.get("type") != "ptp":
+        return None
+    # The daemon's two sockets and this file are in one directory.
+    state = read_state(network.document.table("ipam").text("socket") or DEFAULT_SOCKET)
+    return state if state.prefixes else None
 
-    `weaveipam routes` says which addresses it routes.  If it does not run on this host, another program keeps
-    the routes, and every address is accepted.
+
+@lru_cache(1)
+def routed_ranges(prefixes: tuple[str, ...]) -> tuple[tuple[Family, Range], ...]:
+    """The prefixes of a state, as in `Allocate.routed`."""
+    return tuple(parse_cidr(prefix)[:2] for prefix in prefixes)
+
+
+def refuse_unrouted(state: State | None, allocation: Allocation) -> None:
+    """
+    Checks that a pod only has routed addresses. `state` is that of `routes_of`.
+
+    Other pools serve a pod only if it names them, or no routed pool serves it.
 
     Raises:
         CniError: code 7, with an address and its pool.
     """
-    if network.document.get("type") != "ptp":
+    if state is None:
         return
-    # The daemon's two sockets and this file are in one directory.
-    state = read_state(network.document.table("ipam").text("socket") or DEFAULT_SOCKET)
-    prefixes = [ip_network(prefix) for prefix in state.prefixes]
-    for given in allocation.given if prefixes else ():
-        address = ip_address(format_address(given.family, given.range.start))
-        if not any(address in prefix for prefix in prefixes):
+    routed = routed_ranges(state.prefixes)
+    for given in allocation.given:
+        if not any(family is given.family and given.range.start in part for family, part in routed):
+            address = format_address(given.family, given.range.start)
             problem = f"weaveipam routes does not route pool {given.pool}, so {address} could not be reached"
+            other = "name a routed pool in ipam.pools or in the annotation weaveipam.io/pools"
             if why := state.unrouted.get(given.pool):
-                raise CniError(Code.BAD_CONFIG, f"{problem}: {why}")
-            add = f"add {given.pool} to routes.pools in the configuration file"
+                raise CniError(Code.BAD_CONFIG, f"{problem}: {why}", f"to start the pod, {other}")
+            add = f"add {given.pool} to routes.pools in the configuration file and restart weaveipam routes"
             if given.gateway is None:
                 add = f"give the pool a gateway if routes.pools has *, otherwise {add}"
-            keep_out = f"weaveipam pool change {given.pool} --manual"
-            raise CniError(Code.BAD_CONFIG, problem, f"{add}, or keep pods out of it: {keep_out}")
+            raise CniError(Code.BAD_CONFIG, problem, f"{add}, or {other}")

@@ -25,6 +25,8 @@ from cni.gateways import (
     may_have_default_gateway,
     refuse_unrouted,
     refuse_without_gateway,
+    routed_ranges,
+    routes_of,
     without_default_gateways,
 )
 from cni.machines import machine_of
@@ -176,6 +178,7 @@ class Plugin:
         subject, choice = pod.subject, pod.choice
         name = f"{subject.namespace}/{subject.name}" if subject.name else ""
         sticky = await self._sticky(environment, wanted, pod, name)
+        routes = routes_of(wanted.network)
         request = Allocate(
             key,
             wants=wanted.wants,
@@ -190,6 +193,7 @@ class Plugin:
             gateways=wanted.gateways,
             other_families=wanted.other_families,
             other_pools=wanted.other_pools,
+            routed=() if routes is None else routed_ranges(routes.prefixes),
         )
         named = any(want.within for want in wanted.wants)
         try:
@@ -198,7 +202,7 @@ class Plugin:
             raise choice.explain(error) from None
         try:
             refuse_without_gateway(wanted.ipam, allocation)
-            refuse_unrouted(wanted.network, allocation)
+            refuse_unrouted(routes, allocation)
         except CniError as error:
             await self._release(key)  # an ADD gets all addresses or none
             raise choice.explain(error) from None

@@ -98,6 +98,10 @@ class Policies:
             ]
             if found and all(found):
                 yield f"{told}, but {found[0]}"
+            if wish.routed and wish.network not in self._changing:
+                serving = self._serving(wish, want, asked.node_labels)
+                if not any(pool in serving for pool, _ in self._at(address)):
+                    yield f"{told}, although a pool with routes serves it"
             expected = self._particular(wish, want, address[0].family, asked.node_labels)
             if expected is not None and address[1] != expected:
                 yield f"{told}, who should have {shown((address[0], expected))}"
@@ -139,6 +143,10 @@ class Policies:
         if want.pools and not want.fallback:
             return named
         others = [pool for pool in pools if not _unserved(pool, wish, _unnamed(want), node_labels)]
+        routed = [
+            pool for pool in others if any((part.family, part.range) in wish.routed for part in pool.ranges)
+        ]
+        others = routed or others
         if not want.selector or want.pools:
             others.sort(key=lambda pool: not any(_selectors(pool)))
         return [*named, *(pool for pool in others if pool not in named)]

@@ -213,6 +213,7 @@ class Clients:
             name=wish.name,
             sticky=wish.sticky,
             subject=wish.subject,
+            routed=wish.routed,
         )
         self._ask(client, request, habits)
         return client

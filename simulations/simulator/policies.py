@@ -119,6 +119,7 @@ class Wish(NamedTuple):
     name: str = ""
     subject: Subject = NOBODY
     sticky: bool = False
+    routed: tuple[tuple[Family, Range], ...] = ()
 
 
 def drawn_wish(pools: Sequence[Pool], rng: Random) -> Wish:
@@ -126,7 +127,10 @@ def drawn_wish(pools: Sequence[Pool], rng: Random) -> Wish:
     pool = rng.choice(pools)
     named = (pool.name,) if rng.random() < 1 / 2 else ()
     wish = rng.choice(WISHES)(pool, named, rng)
-    return wish._replace(network=pool.network, subject=_subject(rng))
+    subject = _subject(rng)
+    if wish == Wish(wants=(Want(),)) and not subject.labels:  # some come from a host that routes one pool
+        wish = wish._replace(routed=tuple((part.family, part.range) for part in pool.ranges))
+    return wish._replace(network=pool.network, subject=subject)
 
 
 def _subject(rng: Random) -> Subject:

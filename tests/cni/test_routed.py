@@ -8,7 +8,7 @@ import pytest
 
 from cni.codes import CniError
 from cni.fields import Block
-from cni.gateways import refuse_unrouted
+from cni.gateways import refuse_unrouted, routes_of
 from cni.netconf import Network
 from ring.address import Family, Range
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -25,20 +25,20 @@ def test_every_address_is_routed(tmp_path: Path) -> None:
     ptp, macvlan = (
         Network("net", "1.0.0", Block({"type": kind, "ipam": ipam})) for kind in ("ptp", "macvlan")
     )
-    refuse_unrouted(ptp, BOTH)
+    refuse_unrouted(routes_of(ptp), BOTH)
 
     running = StateFile(str(tmp_path / "api.sock"))
     assert running.lock()
     running.say(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fd00::/8")))
-    refuse_unrouted(ptp, BOTH)
+    refuse_unrouted(routes_of(ptp), BOTH)
     running.say(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fe00::/8")))
-    refuse_unrouted(macvlan, BOTH)
+    refuse_unrouted(routes_of(macvlan), BOTH)
     with pytest.raises(CniError, match="does not route pool six, so fd00::") as caught:
-        refuse_unrouted(ptp, BOTH)
+        refuse_unrouted(routes_of(ptp), BOTH)
     running.say(State(ready=True, detail="", prefixes=("10.0.0.0/24",), unrouted={"six": "hosts have it"}))
     with pytest.raises(CniError, match="could not be reached: hosts have it"):
-        refuse_unrouted(ptp, BOTH)
+        refuse_unrouted(routes_of(ptp), BOTH)
     running.close()
 
     assert "give the pool a gateway if routes.pools has *" in caught.value.details
-    assert "weaveipam pool change six --manual" in caught.value.details
+    assert "name a routed pool" in caught.value.details

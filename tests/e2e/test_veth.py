@@ -14,6 +14,7 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import count, product
 from pathlib import Path
@@ -23,6 +24,7 @@ import pytest
 
 from cni.conflists import MAIN_PROGRAM, PROGRAM, STATUS_GRACE_S, Example, NetworkKind
 from simulations.demo import why_no_namespaces
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.conflist import (
     DEBIAN_PLUGINS,
@@ -35,6 +37,7 @@ from simulations.testbeds.hosts.conflist import (
 from simulations.testbeds.hosts.namespaces import Lab, ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
+from weaveipam.routing.state import State, StateFile
 
 SOURCES = sorted((Path(__file__).parents[2] / "cni").glob("*.c"))
 PORTS = {"portMappings": [{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}]}
@@ -482,3 +485,19 @@ def test_a_second_interface_gets_only_the_address_that_it_asks_for(node: Node) -
     second = node.call("ADD", replace(pod, ifname="net1"), ipam=ipam, runtimeConfig={"ips": ["10.32.0.241"]})
 
     assert (len(addresses_of(first)), addresses_of(second)) == (2, ("10.32.0.241",))
+
+
+def test_a_pool_without_routes_is_passed_over(node: Node) -> None:
+    """Ordinary pods start, although a pool for a second network comes first. A pod that names it does not."""
+    with start(node.lab, node.directory) as node.daemon:
+        node.daemon.wait_ready()
+        created = forks.run("--socket", node.daemon.socket, "pool", "create", "lan", "--range=192.0.2.0/24")
+        routes = StateFile(str(node.daemon.socket))
+        assert (created.returncode, routes.lock()) == (0, True)
+        with closing(routes):
+            routes.say(State(ready=True, detail="", prefixes=("10.32.0.0/24", "fd00:32::/112")))
+            result = node.call("ADD", node.pod(), ipam={"pools": None, "family": None})
+            with pytest.raises(PluginError, match=r"does not route pool lan.*name a routed pool"):
+                node.call("ADD", node.pod(), ipam={"pools": ["lan"]})
+
+    assert [address[:5] for address in addresses_of(result)] == ["10.32", "fd00:"]

@@ -137,7 +137,8 @@ def _selecting(
         else:
             found.append((not has_selectors(pool), name))
     if found:
-        return tuple(name for _, name in sorted(found))
+        names = tuple(name for _, name in sorted(found))
+        return tuple(name for name in names if _is_routed(pools[name], request, want)) or names
     # Explain pools with selectors first: a manual pool is hardly meant for a request that does not name it.
     nearest = sorted(reasons, key=lambda name: pools[name].manual)
     whys = [f"{name} {reasons[name]}" for name in nearest[:WHYS_SHOWN]]
@@ -147,6 +148,18 @@ def _selecting(
         "Name a pool in the request, or create one without selectors."
     )
     return Refusal(Reason.NO_SUCH_POOL, detail)
+
+
+def _is_routed(pool: Pool, request: Allocate, want: Want) -> bool:
+    """Whether a pool has addresses with routes for a want. Ranges in the want choose their pools alone."""
+    if not request.routed or want.within:
+        return True
+    return any(
+        family is part.family and part.range.meet(addresses) is not None
+        for part in pool.ranges
+        if want.family in {None, part.family}
+        for family, addresses in request.routed
+    )
 
 
 def has_selectors(pool: Pool) -> bool:

@@ -154,6 +154,12 @@ class Allocate:
     """
     at: int = 0
     """The time of the request, as in `Allocation.since`. It is only stored and shown."""
+    routed: tuple[tuple[Family, Range], ...] = ()
+    """
+    The addresses that have routes. Empty: all.
+
+    Of the pools that select the client, those without such addresses are passed over, unless none remains.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -142,14 +142,21 @@ spec:
             - name: gossip-tcp
               containerPort: 6783
               protocol: TCP
-          # Neither probe fails because other daemons cannot be reached.
+          # No probe fails because other daemons cannot be reached.
+          startupProbe:
+            httpGet:
+              host: 127.0.0.1
+              port: 6784
+              path: /healthz
+            periodSeconds: 2
+            failureThreshold: 150
           livenessProbe:
             httpGet:
               host: 127.0.0.1
               port: 6784
               path: /healthz
-            initialDelaySeconds: 5
             periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet:
@@ -157,6 +164,7 @@ spec:
               port: 6784
               path: /readyz
             periodSeconds: 5
+            timeoutSeconds: 5
           resources:
             requests:
               cpu: 20m

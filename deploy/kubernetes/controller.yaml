@@ -238,14 +238,21 @@ spec:
             - controller
             - --http=127.0.0.1:6786
             - --log-format=json
+          startupProbe:
+            httpGet:
+              host: 127.0.0.1
+              port: 6786
+              path: /healthz
+            periodSeconds: 2
+            failureThreshold: 150
           livenessProbe:
             httpGet:
               host: 127.0.0.1
               port: 6786
               path: /healthz
-            initialDelaySeconds: 10
-            periodSeconds: 20
-            failureThreshold: 3
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
           resources:
             requests:
               cpu: 10m

@@ -106,13 +106,19 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+          startupProbe:
+            httpGet:
+              port: 6786
+              path: /healthz
+            periodSeconds: 2
+            failureThreshold: 150
           livenessProbe:
             httpGet:
               port: 6786
               path: /healthz
-            initialDelaySeconds: 10
-            periodSeconds: 20
-            failureThreshold: 3
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
           resources:
             requests:
               cpu: 10m
@@ -152,7 +158,7 @@ spec:
               port: 6784
               path: /healthz
             periodSeconds: 2
-            failureThreshold: 30
+            failureThreshold: 150
           livenessProbe:
             httpGet:
               port: 6784

@@ -222,6 +222,25 @@ def test_the_controller_runs_where_no_node_is_ready() -> None:
     assert {"node.kubernetes.io/not-ready", "node.kubernetes.io/network-unavailable"} <= tolerated
 
 
+def test_no_probe_kills_a_container_on_a_busy_node() -> None:
+    """Each has five minutes to start. After that it may be silent for a minute, and answer slowly."""
+    probed = [
+        container
+        for file in (ROOT / "deploy").rglob("*.yaml")
+        if "livenessProbe" in (text := file.read_text())
+        for item in documents(text).values()
+        for container in item.get("spec", {}).get("template", {}).get("spec", {}).get("containers", ())
+        if "livenessProbe" in container
+    ]
+
+    assert {"weaveipam", "controller", "daemon", "netbox"} <= {container["name"] for container in probed}
+    for container in probed:
+        start, life = container["startupProbe"], container["livenessProbe"]
+        assert start["periodSeconds"] * start["failureThreshold"] >= 300
+        assert life["periodSeconds"] * life["failureThreshold"] >= 60
+        assert life["timeoutSeconds"] >= 5
+
+
 def test_mounts_and_ports_exist() -> None:
     """Each mount has a volume, each volume is mounted, and the Service has the daemon's ports."""
     objects = base()

@@ -49,14 +49,21 @@ spec:
             # A variable, so that `kubectl exec ... -- weaveipam netbox diff` has the settings too.
             - name: WEAVEIPAM_CONFIG
               value: /etc/weaveipam/config/netbox.toml
+          startupProbe:
+            httpGet:
+              host: 127.0.0.1
+              port: 6790
+              path: /healthz
+            periodSeconds: 2
+            failureThreshold: 150
           livenessProbe:
             httpGet:
               host: 127.0.0.1
               port: 6790
               path: /healthz
-            initialDelaySeconds: 10
-            periodSeconds: 20
+            periodSeconds: 10
             timeoutSeconds: 10
+            failureThreshold: 6
           resources:
             requests:
               cpu: 10m

@@ -67,7 +67,7 @@ spec:
         app.kubernetes.io/name: weaveipam-controller
     spec:
       serviceAccountName: weaveipam-controller
-      priorityClassName: system-cluster-critical
+      # It has no priority class: GKE allows the critical ones only in kube-system, and it can run elsewhere.
       tolerations:
         - key: node-role.kubernetes.io/control-plane
           operator: Exists

@@ -86,9 +86,9 @@ class ApiServer:
         self.stop()
         self._end("etcd")
 
-    def start(self) -> None:
+    def start(self, *flags: str) -> None:
         """
-        Start the API server, and wait until it is ready.
+        Start the API server, with further flags if any, and wait until it is ready.
 
         Raises:
             RuntimeError: the server exited, or was not ready in time.
@@ -111,6 +111,7 @@ class ApiServer:
             "--service-cluster-ip-range=10.96.0.0/16,fd00:96::/112",
             "--disable-admission-plugins=ServiceAccount",  # no controller creates the default accounts
             "--shutdown-watch-termination-grace-period=1s",  # or else open watches delay `stop`
+            *flags,
         )
         until = time.monotonic() + START_S
         while not self._is_ready():

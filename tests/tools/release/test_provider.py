@@ -41,6 +41,21 @@ kind: IPAddressClaim
 metadata: {{name: first, namespace: default}}
 spec: {{poolRef: {{apiGroup: {GROUP}, kind: InClusterIPPool, name: machines}}}}
 """
+CRITICAL_NEEDS_QUOTA = """
+apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins:
+  - name: ResourceQuota
+    configuration:
+      apiVersion: apiserver.config.k8s.io/v1
+      kind: ResourceQuotaConfiguration
+      limitedResources:
+        - resource: pods
+          matchScopes:
+            - scopeName: PriorityClass
+              operator: In
+              values: [system-node-critical, system-cluster-critical]
+"""
 
 
 @pytest.fixture(scope="module")
@@ -138,6 +153,30 @@ def test_the_controller_is_the_container_manager(objects: list[Object]) -> None:
     assert "manager" == manager["name"]
     assert [] == [argument for argument in manager["args"] if argument.startswith("--namespace")]
     assert {f"docker.io/library/weaveipam:{__version__}"} == {container["image"] for container in containers}
+
+
+def test_the_pod_has_no_priority_class(objects: list[Object]) -> None:
+    """GKE allows the critical ones only in kube-system."""
+    assert "priorityClassName" not in of_kind(objects, "Deployment")[0]["spec"]["template"]["spec"]
+
+
+@pytest.mark.nightly
+def test_the_pod_is_admitted_where_critical_pods_are_limited(
+    objects: list[Object], own_api_server: ApiServer, tmp_path: Path
+) -> None:
+    """As on GKE, this API server refuses critical pods in namespaces without a quota for them."""
+    settings = tmp_path / "admission.yaml"
+    settings.write_text(CRITICAL_NEEDS_QUOTA)
+    own_api_server.stop()
+    own_api_server.start(f"--admission-control-config-file={settings}")
+    kubectl = Kubectl(own_api_server.kubeconfig)
+    spec = of_kind(objects, "Deployment")[0]["spec"]["template"]["spec"]
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"generateName": "a", "namespace": "weaveipam"}}
+    critical = {**spec, "priorityClassName": "system-cluster-critical"}
+
+    kubectl("create", "-f", "-", typed=yaml.safe_dump_all([objects[0], {**pod, "spec": spec}]))
+    with pytest.raises(AssertionError, match="insufficient quota to match these scopes"):
+        kubectl("create", "-f", "-", typed=yaml.safe_dump({**pod, "spec": critical}))
 
 
 def test_replacing_variables_changes_nothing(files: dict[str, str]) -> None:

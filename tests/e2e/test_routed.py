@@ -239,6 +239,36 @@ def test_a_pool_that_is_not_routed_is_named(program: Path, kind: NetworkKind, tm
             assert node.daemon.ask("GET", "/v1/allocations?pool=pods") == []
 
 
+def test_deleted_routes_to_a_pod_come_back(program: Path, kind: NetworkKind, tmp_path: Path) -> None:
+    """Also those that are lost while the process is down. `check` reports it when that recurs."""
+    assert program.exists()
+    with Lab() as lab:
+        node = start(lab, tmp_path, kind, "pods=10.32.0.0/24,fd00:32::/112")
+        with node.daemon, RoutesProcess(node.daemon, ["--pool", "pods"]) as routes:
+            node.daemon.wait_ready()
+            routes.start()
+            node.daemon.wait(lambda: read_state(str(node.daemon.socket)).ready, "in all routes")
+            _, (_, addresses) = node.add(), node.add()
+
+            def is_reached() -> bool:
+                return all(ping(node.namespace, address, timeout_s=0.2) is not None for address in addresses)
+
+            for address in addresses:
+                node.run(node.namespace, "ip", "route", "del", address)
+                node.daemon.wait(is_reached, "connected to its pod")
+            check = [sys.executable, "-m", "weaveipam", "--socket", str(node.daemon.socket), "check"]
+            done = subprocess.run(check, check=False, capture_output=True, text=True)
+            assert "pod-routes-deleted" in done.stdout
+
+            routes.kill()
+            node.runner.delete(node.pods.pop(0))
+            for address in addresses:
+                node.run(node.namespace, "ip", "route", "del", address)
+            routes.start()
+            node.daemon.wait(is_reached, "connected to its pod")
+            assert 1 == node.run(node.namespace, "ip", "route").count("dev veth")
+
+
 def test_a_pool_without_a_gateway_is_named(program: Path, kind: NetworkKind, tmp_path: Path) -> None:
     """The plugin needs a gateway. The error names the pool without one, and the command that sets it."""
     assert program.exists()

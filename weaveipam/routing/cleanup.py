@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.routing import pod_routes
 from weaveipam.routing.firewall import remove_rules
 from weaveipam.routing.iptables import IptablesError
 from weaveipam.routing.netlink import Netlink
@@ -24,6 +26,7 @@ def undo(config: RoutesConfig) -> Iterator[str]:
         OSError: the kernel refuses. Parts that were yielded before are removed.
     """
     yield from undo_kernel(config)
+    Path(config.socket).with_name(pod_routes.NAME).unlink(missing_ok=True)
     yield from _release(RoutesClient(config.socket))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 
 from pyroute2.netlink.rtnl import (
     RTM_DELADDR,
@@ -21,6 +21,7 @@ from pyroute2.netlink.rtnl import (
 )
 
 from weaveipam.routing.netlink import HOST_LENGTHS, Entry, parsed
+from weaveipam.routing.pod_links import may_be_gateway, may_be_route
 from weaveipam.routing.underlay import is_of_service
 
 _LINK_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
@@ -66,9 +67,16 @@ class LinkEvents(_Subscription):
 
 
 class RouteEvents(_Subscription):
-    """Changes that may remove routes of `protocol`, except those made by the `Netlink` at `own_port`."""
+    """
+    Changes that may remove routes of `protocol`, except those made by the `Netlink` at `own_port`.
 
-    def __init__(self, protocol: int, own_port: int) -> None:
+    `note_pods` is called if a change may concern a pod of this host, with the entries of its changed routes.
+    """
+
+    def __init__(
+        self, protocol: int, own_port: int, note_pods: Callable[[Sequence[bytes]], None] = lambda _: None
+    ) -> None:
+        self._note_pods = note_pods
         self._protocol = protocol
         self._own_port = own_port
         super().__init__(_LINK_GROUPS | RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE)
@@ -80,13 +88,23 @@ class RouteEvents(_Subscription):
             match change:
                 case None:
                     reason = "the kernel reported too many changes to follow"
+                    self._note_pods(())
                 case (kind, _, _, port, entry) if port != self._own_port:
                     reason = reason or self._reason(kind, entry, devices)
+                    self._tell_pods(kind, entry)
         return reason
+
+    def _tell_pods(self, kind: int, entry: bytes) -> None:
+        if kind in {RTM_NEWROUTE, RTM_DELROUTE} and may_be_route(entry):
+            self._note_pods([entry])
+        # The kernel does not report the IPv4 routes that a device loses when it goes down, or loses its last
+        # address.
+        elif kind in {RTM_NEWLINK, RTM_DELLINK} or (kind == RTM_DELADDR and may_be_gateway(entry)):
+            self._note_pods(())
 
     def _reason(self, kind: int, entry: bytes, devices: Collection[int]) -> str:
         if kind in {RTM_NEWROUTE, RTM_DELROUTE}:
-            # Pods start and end with routes of their own, which do not matter here.
+            # Pods start and end with routes of their own, which need no comparison.
             return "a route was changed by another program" if entry[5] == self._protocol else ""
         index = _INDEX.unpack_from(entry)[0]
         if kind in {RTM_NEWLINK, RTM_DELLINK}:

@@ -31,6 +31,7 @@ from weaveipam.routing.kernel_events import RouteEvents
 from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.owners import OwnersWatch
+from weaveipam.routing.pod_routes import PodRoutes
 from weaveipam.routing.services.loop import Announcer
 from weaveipam.routing.state import State, StateFile
 from weaveipam.routing.tunnel_addresses import TunnelAddresses
@@ -94,7 +95,10 @@ class RoutesLoop:
         """The needs for which the rules of iptables were last set, or attempted."""
         self._comparisons = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
-        self._inspection = HostInspector(config, log, self._repair, findings)
+        self._pods = PodRoutes(config.socket, log)
+        self._inspection = HostInspector(
+            config, log, self._repair, lambda: [*findings(), *self._pods.findings(time.monotonic())]
+        )
         self._ended = False
 
     def wake(self) -> None:
@@ -120,7 +124,10 @@ class RoutesLoop:
         if self._ended:
             return  # the socket belongs to the other process
         self._serve()
-        with Netlink() as netlink, RouteEvents(self._config.protocol, netlink.port) as events:
+        with (
+            Netlink() as netlink,
+            RouteEvents(self._config.protocol, netlink.port, self._pods.note) as events,
+        ):
             host = Host(self._config, netlink, self._log)
             self._sources.start(host.sources())
             self._answers.start()
@@ -137,7 +144,7 @@ class RoutesLoop:
                     else:
                         why = "the daemon has not answered yet" if view is None else self._why_unknown(view)
                         self._state.say(State(ready=False, detail=self._answers.trouble or why))
-                why = self._wait(events, host.devices)
+                why = self._wait(netlink, events, host.devices)
 
     def _serve(self) -> None:
         """Lets the daemon ask for findings. Routes work without that."""
@@ -179,6 +186,7 @@ class RoutesLoop:
             self._state.say(State(ready=False, detail=trouble))
             return
         self._log.update("kernel", None)
+        self._pods.follow(outcome.prefixes)
         self._sources.want(view.name, {} if view.state in _LEAVING else outcome.sources)
         masquerade = {
             prefix: pool.masquerade
@@ -235,10 +243,13 @@ class RoutesLoop:
                 self.wake()
             self._rules_due.wait(CHECK_S)
 
-    def _wait(self, events: RouteEvents, devices: Collection[int]) -> str:
-        """Waits until there is a reason to compare everything, and returns it."""
+    def _wait(self, netlink: Netlink, events: RouteEvents, devices: Collection[int]) -> str:
+        """Keeps the routes to local pods until there is a reason to compare everything, and returns it."""
         deadline = time.monotonic() + CHECK_S
-        while (left_s := deadline - time.monotonic()) > 0:
+        while (now := time.monotonic()) < deadline:
+            if now >= self._pods.due_at:
+                self._pods.keep(netlink, now)
+            left_s = min(deadline, self._pods.due_at) - now
             ready, _, _ = select.select([self._bell.fileno(), events.fileno()], [], [], left_s)
             if self._bell.fileno() in ready:
                 self._bell.recv(4096)

@@ -1,0 +1,187 @@
+"""The routes to local pods in a real kernel. tests/e2e/test_routed.py has the process and the plugins."""
+
+from __future__ import annotations
+
+import io
+import math
+import subprocess
+from collections.abc import Iterator
+from ipaddress import ip_network
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.hosts.place import within
+from weaveipam.core.protocol.reports import Level
+from weaveipam.routing.kernel_events import RouteEvents
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.pod_routes import LASTING_S, NAME, PAUSE_S, RECURS_S, SHOWN_S, PodRoutes
+from weaveipam.system.log import PlainLog
+
+pytestmark = pytest.mark.root
+
+PREFIXES = (ip_network("10.32.0.0/24"), ip_network("fd00:32::/64"))
+BOTH = {"10.32.0.7": "veth1", "fd00:32::7": "veth1"}
+
+
+class Node:
+    """A host with one pod, and the part of the process that keeps its routes."""
+
+    def __init__(self, namespace: str, directory: Path, netlink: Netlink, events: RouteEvents) -> None:
+        self.namespace, self.directory, self.netlink, self.events = namespace, directory, netlink, events
+        self.restart()
+        self.connect("veth1")
+
+    def restart(self) -> None:
+        """Begins as a new process does."""
+        self.pods = PodRoutes(str(self.directory / "api.sock"), PlainLog("json", Level.INFO, io.StringIO()))
+        self.pods.follow(PREFIXES)
+
+    def ip(self, *commands: str) -> str:
+        """Runs commands of `ip` on the host."""
+        command = ["ip", "-n", self.namespace, "-batch", "-"]
+        return subprocess.check_output(command, input="\n".join(commands), text=True)
+
+    def connect(self, device: str) -> None:
+        """Connects a pod as the plugins do."""
+        self.ip(
+            f"link add {device} up type veth peer name to-{device}",
+            f"link set to-{device} up",
+            f"address add 10.32.0.1/32 dev {device}",
+            f"address add fd00:32::1/128 dev {device} nodad noprefixroute",
+            f"route replace 10.32.0.7 dev {device} scope host",
+            f"route replace fd00:32::7 dev {device}",
+        )
+
+    def keep(self, now: float = 0.0) -> dict[str, str]:
+        """Does the work that the kernel's events ask for. Returns the device of each route to a pod."""
+        self.events.take(())
+        if now >= self.pods.due_at:
+            within(self.namespace, lambda: self.pods.keep(self.netlink, now))
+        rows = [line.split() for line in self.ip("route show table all type unicast").splitlines()]
+        return {row[0]: row[2] for row in rows if row[0].endswith("7")}
+
+    def findings(self, now: float) -> list[str]:
+        """The kind and the cause of each."""
+        return [f"{report.event}: {dict(report.fields)['why']}" for report in self.pods.findings(now)]
+
+
+@pytest.fixture
+def node(host: str, tmp_path: Path) -> Iterator[Node]:
+    """A host whose pod has not been seen yet."""
+    with (
+        within(host, Netlink) as netlink,
+        within(host, lambda: RouteEvents(87, netlink.port, lambda routes: made.pods.note(routes))) as events,  # noqa: PLW0108 - `restart` replaces it
+    ):
+        made = Node(host, tmp_path, netlink, events)
+        yield made
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["route del 10.32.0.7"],
+        ["route del fd00:32::7"],
+        ["address flush dev veth1 scope global"],
+        ["link set veth1 down", "link set veth1 up"],
+    ],
+    ids=" and ".join,
+)
+def test_what_is_deleted_comes_back(node: Node, commands: list[str]) -> None:
+    """An event of the kernel causes the repair. Without one, nothing is due."""
+    node.keep()
+    assert math.inf == node.pods.due_at
+    node.ip(*commands)
+
+    assert node.keep() == BOTH
+    assert 2 == node.ip("address show dev veth1").count("scope global")
+    assert [] == node.findings(LASTING_S)
+
+
+def test_a_route_that_is_deleted_at_once_comes_back(node: Node) -> None:
+    """The events show it, although it was never read."""
+    node.ip("route del 10.32.0.7")
+
+    assert node.keep() == BOTH
+
+
+def test_the_next_process_restores_without_the_daemon(node: Node) -> None:
+    """It knows no pools then."""
+    node.keep()
+    node.ip("route del 10.32.0.7", "route del fd00:32::7")
+    node.events.take(())
+    node.restart()
+    node.pods.follow(())
+
+    assert node.keep() == BOTH
+
+
+def test_a_deleted_pod_gets_nothing_back(node: Node) -> None:
+    """Neither does another device with the same index, as after a reboot that keeps the file."""
+    node.keep()
+    index = node.ip("link show veth1").partition(":")[0]
+    node.ip("link del veth1", f"link add veth2 index {index} up type veth peer name other")
+    node.events.take(())
+    node.restart()
+
+    assert {} == node.keep()
+    assert [] == node.findings(LASTING_S)
+
+
+def test_an_address_stays_with_its_last_pod(node: Node) -> None:
+    """A pod that was never deleted does not get the route when the next pod with its address ends."""
+    node.keep()
+    node.connect("veth2")
+    assert {"veth2"} == set(node.keep().values())
+    node.ip("link del veth2")
+
+    assert {} == node.keep()
+
+
+def test_routes_of_others_are_left_alone(node: Node) -> None:
+    """Those outside the pools, or on other devices, are not restored. One in place of ours stays."""
+    node.ip("route add 10.99.0.7 dev veth1", "route add 10.32.0.77 dev eth0")
+    node.keep()
+    node.ip("route del 10.99.0.7", "route del 10.32.0.77", "route replace 10.32.0.7 dev eth0 proto static")
+
+    assert BOTH | {"10.32.0.7": "eth0"} == node.keep()
+    assert [] == node.findings(LASTING_S)
+
+
+def test_a_deletion_that_recurs_is_a_finding(node: Node) -> None:
+    """It lasts for some minutes. A program that deletes without a pause cannot keep the process busy."""
+    for now in (0, RECURS_S):
+        node.ip("route del 10.32.0.7")
+        assert (BOTH, []) == (node.keep(now), node.findings(now))
+    node.ip("route del 10.32.0.7")
+    assert node.keep(RECURS_S) != BOTH
+
+    assert node.keep(RECURS_S + PAUSE_S) == BOTH
+    (finding,) = node.findings(RECURS_S + SHOWN_S)
+    assert finding.startswith("pod-routes-deleted: ")
+    assert [] == node.findings(RECURS_S + PAUSE_S + SHOWN_S)
+
+
+def test_a_device_that_stays_down_is_a_finding(node: Node) -> None:
+    """It names the command that helps, and ends after that."""
+    node.keep()
+    node.ip("link set veth1 down")
+    node.keep()
+    assert [] == node.findings(0)
+    assert {"ip link set veth1 up"} == {text.partition("Run: ")[2] for text in node.findings(LASTING_S)}
+
+    node.ip("link set veth1 up")
+    assert node.keep(LASTING_S) == BOTH
+    assert not any(text.startswith("pod-cut-off") for text in node.findings(2 * LASTING_S))
+
+
+def test_a_route_that_was_never_seen_is_a_finding(node: Node) -> None:
+    """The pod began and lost it while no process ran. A damaged file counts as none."""
+    node.ip("route del fd00:32::7")
+    node.events.take(())
+    (node.directory / NAME).write_text("[[1")
+    node.restart()
+    node.keep()
+
+    (finding,) = node.findings(LASTING_S)
+    assert finding.startswith("pod-cut-off: the pod behind veth1 has no IPv6 route")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -40,6 +41,23 @@ def test_a_node_that_is_away_has_each_way_out() -> None:
         assert "Start the host" in event.message
         assert "`kubectl delete node b`" in event.message
         assert TAINT in event.message
+
+
+def test_a_node_that_runs_is_neither_started_nor_deleted() -> None:
+    """Its pods run, and only its daemon needs help."""
+    told = advice(replace(B_AWAY, running=frozenset("b")), awaited=["b"])
+
+    for event in (*told.progress(["d#1"]), told.away()["b"]):
+        assert "spec.nodeName=b`" in event.message
+        assert not any(words in event.message for words in ("Start", "delete node", "taint", "peer remove"))
+
+
+def test_a_node_that_is_gone_is_neither_deleted_nor_tainted() -> None:
+    """A daemon outside the cluster may still have the binding to its earlier Node."""
+    (event,) = advice(replace(B_AWAY, away=(), outside=("b#1",)), awaited=["b"]).progress(["d#1"])
+
+    assert f"`{EXEC} b#1 d#1`" in event.message
+    assert not any(words in event.message for words in ("delete node", "taint"))
 
 
 @pytest.mark.parametrize("awaited", [[], ["a"], ["e"]])

@@ -125,9 +125,16 @@ class Advice:
 
     def _ways_out(self, silent: Sequence[str]) -> str:
         """Advice about some silent daemons. The controller only removes those that it has seen running."""
-        bound = [name_of(identity) for identity in silent if identity in self.plan.bindings]
-        others = [identity for identity in silent if identity not in self.plan.bindings]
-        ways = ["Start the host and its daemon again."]
+        with_node = [identity for identity in silent if identity in self.plan.away]
+        running = [identity for identity in with_node if name_of(identity) in self.plan.running]
+        off = [identity for identity in silent if identity not in running]
+        removable = set(with_node).intersection(self.plan.bindings)
+        bound = [name_of(identity) for identity in off if identity in removable]
+        others = [identity for identity in off if identity not in removable]
+        ways = [self._repair([*map(name_of, running)])] if running else []
+        if off:
+            which = f" ({listed([*map(name_of, off)])})" if running else ""
+            ways.append(f"Start the host and its daemon again{which}.")
         if bound:
             names = " ".join(bound[:NAMED_MAX])
             ways.append(
@@ -137,6 +144,14 @@ class Advice:
         if others:
             ways.append(self._by_hand(others))
         return " ".join(ways)
+
+    def _repair(self, names: Sequence[str]) -> str:
+        """Advice about Nodes that run. Their pods run too, so their daemons must not be removed."""
+        return (
+            f"The kubelet runs on {listed(names)}. Repair the daemon's pod there, or the way to its port "
+            f"6783. To see the pod, run `kubectl -n {self.namespace} get pods "
+            f"-l app.kubernetes.io/name=weaveipam --field-selector spec.nodeName={names[0]}`."
+        )
 
     def _by_hand(self, gone: Collection[str]) -> str:
         """The command also names all others that will not answer, or it would wait for them."""

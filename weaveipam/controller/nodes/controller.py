@@ -243,4 +243,5 @@ def node_of(item: Object) -> NodeInfo:
         is_leaving=is_cordoned(item),
         is_off=OFF in taints_of(item),
         is_reporting=condition_of(item, "Ready").get("status") != "Unknown",
+        is_running=condition_of(item, "Ready").get("status") in {"True", "False"},
     )

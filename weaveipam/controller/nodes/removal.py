@@ -58,6 +58,8 @@ class NodeInfo(NamedTuple):
     """Tainted as out of service, by which an operator confirms that the host is off."""
     is_reporting: bool = True
     """Whether its kubelet is heard, so that the API server has the addresses of its pods."""
+    is_running: bool = False
+    """Whether its kubelet has reported lately, so that the host is known to run."""
 
 
 class MemberInfo(NamedTuple):
@@ -107,6 +109,8 @@ class RemovalPlan:
     """All identities that do not answer. Those in the next fields have done so for the grace time."""
     away: tuple[str, ...] = ()
     """There is a Node of their name, on which no daemon runs."""
+    running: frozenset[str] = frozenset()
+    """Names of the Nodes whose hosts are known to run."""
     unknown: tuple[str, ...] = ()
     """They were never seen with a Node object, and none is waiting for them."""
     outside: tuple[str, ...] = ()
@@ -188,6 +192,7 @@ class RemovalPlanner:
             events=removed_events(done),
             silent=tuple(silent),
             away=tuple(identity for identity in left if name_of(identity) in idle),
+            running=frozenset(node.name for node in nodes if node.is_running),
             unknown=tuple(name for name in left if name_of(name) not in idle and name not in bound),
             outside=tuple(filter(self._is_outside, staying)),
             is_steady=not (silent or strays or leaving or done) and there <= bound.keys(),

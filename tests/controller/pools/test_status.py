@@ -24,6 +24,13 @@ def test_counts_are_exact_and_short() -> None:
     assert {} == counts_of([])
 
 
+def test_a_partial_count_is_marked() -> None:
+    """A pool whose daemons do not answer never looks unused."""
+    rows = [row(4, 254, n1=0), row(6, 254, n1=2)]
+
+    assert "?,2+" == counts_of([{**counts, "is_partial": True} for counts in rows])["used"]
+
+
 def test_addresses_in_use_are_counted_by_node() -> None:
     """The message says how many addresses of both families are in use, and where."""
     assert "5 addresses are in use on n1 (3), n2 (2)" == in_use(

@@ -8,7 +8,7 @@ from typing import Any
 from weaveipam.core.protocol.wording import listed, short_count
 
 COUNTS = ("size", "used", "free", "cooling", "unreachable")
-SHOWN = ("size", "used", "free")
+SHOWN = ("size", "free")
 RANGES_SHOWN = 2
 
 
@@ -23,11 +23,20 @@ def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     status: dict[str, Any] = {
         name: ",".join(short_count(row[name]) for row in rows) for name in SHOWN if rows
     }
+    if rows:
+        status["used"] = ",".join(map(_used, rows))
     for row in rows:
         # IPv6 counts can be too large for the numbers of the Kubernetes API.
         write = str if row["family"] == 6 else int  # noqa: PLR2004 - the family
         status[f"ipv{row['family']}"] = {name: write(row[name]) for name in COUNTS}
     return status
+
+
+def _used(row: Mapping[str, Any]) -> str:
+    """The count for people. With `is_partial`, daemons that do not answer may use more addresses."""
+    if not row.get("is_partial"):
+        return short_count(row["used"])
+    return f"{short_count(row['used'])}+" if row["used"] else "?"
 
 
 def short_ranges(ranges: Sequence[str]) -> str:

@@ -15,15 +15,18 @@ class PoolCounts:
 
     def __init__(self, daemon: Daemon, changed: Callable[[Collection[str]], None]) -> None:
         self.rows: dict[str, list[Document]] = {}
-        """The *cluster pools* of the HTTP API for each pool, one for each family."""
+        """The *cluster pools* of the HTTP API for each pool, one for each family, with `is_partial`."""
         self._daemon = daemon
         self._changed = changed
 
     async def refresh(self) -> None:
         """Counts the addresses now."""
         rows: dict[str, list[Document]] = {}
-        for row in (await self._daemon.usage_document())["pools"]:
-            rows.setdefault(row["name"], []).append(row)
+        document = await self._daemon.usage_document()
+        for row in document["pools"]:
+            # Addresses are also unreachable for a moment while they are transferred.
+            is_partial = bool(document["unanswered"] and row["unreachable"])
+            rows.setdefault(row["name"], []).append({**row, "is_partial": is_partial})
         before, self.rows = self.rows, rows
         self._changed([name for name in rows if rows[name] != before.get(name)])
 

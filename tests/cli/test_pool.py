@@ -45,6 +45,16 @@ def test_a_pool_is_created_used_and_deleted(place: Path) -> None:
     assert 1 == run(place, "pool", "show", "q")[0]
 
 
+def test_a_pool_with_a_node_gets_a_warning(place: Path) -> None:
+    """The command succeeds, and its advice ends the warning. This daemon has an address on loopback."""
+    status, _, said = run(place, "pool", "create", "lan", "--range", "127.0.0.0/8")
+    assert (0, True) == (status, "weaveipam pool change lan --manual" in said)
+
+    status, _, said = run(place, "pool", "change", "lan", "--manual")
+    assert (0, "") == (status, said)
+    assert 0 == run(place, "pool", "delete", "lan")[0]
+
+
 def test_only_a_claim_gets_the_gateway(place: Path) -> None:
     """A new pool has the first address as its gateway, unless it has none."""
     assert ["10.70.0.1"] == run(place, "pool", "create", "g", "--range", "10.70.0.0/30")[1]["pool"][

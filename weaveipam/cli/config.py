@@ -9,6 +9,7 @@ import click
 from weaveipam.cli.common import Failure, ask, ask_members, common, format_flag
 from weaveipam.cli.flags import timeout_option
 from weaveipam.cli.output import Table, emit
+from weaveipam.cli.pool import warn_of_pools
 from weaveipam.config.options import OPTIONS
 
 OPTION_COLUMNS = "option value source where+"
@@ -65,6 +66,8 @@ def reload(*, timeout: float, dry_run: bool) -> None:
     if dry_run:
         tables.append(Table(CHANGE_COLUMNS, _changes(document)))
     emit(document, *tables, facts=facts)
+    if not dry_run:
+        warn_of_pools([pool["name"] for pool in document["pools"]])
     refused = [
         f"pool {pool['name']}: {pool['detail']}" for pool in document["pools"] if pool["outcome"] == "refused"
     ]

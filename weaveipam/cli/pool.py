@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from contextlib import suppress
 from typing import Any
 
 import click
 
-from weaveipam.cli.common import Failure, ask, ask_members, common, until_agreed
+from weaveipam.cli.common import Failure, Refused, ask, ask_members, common, note, until_agreed
 from weaveipam.cli.completion import complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
 from weaveipam.cli.status import POOL_COLUMNS
 from weaveipam.client.blocking import path_of
+from weaveipam.config.pool_warnings import node_in_pool
 
 COLUMNS = "name network ranges gateways excluded+ disabled kind+"
 
@@ -152,3 +155,14 @@ def _change(method: str, path: str, timeout: float, body: object = None, *, drai
     document = ask_members(method, path, timeout, body, drain="true" if drain else None)
     pool = document["pool"]
     emit(document, Table(COLUMNS, [] if pool is None else [pool]))
+    if pool is not None:
+        warn_of_pools([pool["name"]])
+
+
+def warn_of_pools(names: Collection[str]) -> None:
+    """Prints the warnings about pools that were just changed. The change stands even if this fails."""
+    with suppress(Failure, Refused):
+        members = ask("GET", "/v1/members")
+        for found in ask("GET", "/v1/pools"):
+            if found["name"] in names and (warning := node_in_pool(found["definition"], members)):
+                note(f"warning: {warning}")

@@ -155,6 +155,16 @@ async def test_pools_and_objects_are_equal(own_api_server: ApiServer, daemon: Da
         await uninstall(cluster)
 
 
+async def test_a_pool_with_a_node_gets_a_warning(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """The daemon of this test has an address on loopback."""
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        item = await cluster.client.create(POOLS, {"kind": POOLS.name, **new("lan", ranges=["127.0.0.0/8"])})
+        await cluster.until_reason("lan", "Ready")
+        await cluster.until_told(item, {"Changed", "ContainsNode"})
+
+
 async def follow_and_count(cluster: Cluster) -> None:
     """Pools that exist get objects, with exact and short counts."""
     pods = await cluster.until("pods", lambda item: (item.get("status") or {}).get("ipv6"))

@@ -11,6 +11,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from weaveipam.client.errors import RefusedError
+from weaveipam.config.pool_warnings import node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.pool_cache import WAITS, change_waits, refusal_of
@@ -141,6 +142,9 @@ class PoolSync:
         generation = item["metadata"]["generation"]  # so that each change has an event of its own
         message = f"the members have agreed to generation {generation} of pool {pool}"
         await self._recorder.record(POOLS, item, Event("Changed", message, is_warning=False))
+        if warning := node_in_pool(self.table(pool), await self._daemon.members()):
+            message = f"{warning}. Or set spec.manual to true"
+            await self._recorder.record(POOLS, item, Event("ContainsNode", message))
         return item
 
     async def _explain(self, pool: str, wanted: Table, refusal: Event) -> Event:

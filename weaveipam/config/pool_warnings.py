@@ -1,0 +1,41 @@
+"""Warns of a pool that is valid, and probably not what the operator wants."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from ring.address import parse_address, parse_range
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+
+
+def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]]) -> str:
+    """
+    A warning if a pool serves pods that do not name it, and contains the address of a node. Otherwise empty.
+
+    Args:
+        table: The `definition` of the pool in the HTTP API.
+        members: As in the HTTP API.
+    """
+    is_apart = any(table.get(key) for key in ("manual", "disabled", "services"))
+    if (
+        is_apart
+        or table.get("kind") == "aggregate"
+        or table.get("network", DEFAULT_NETWORK) != DEFAULT_NETWORK
+    ):
+        return ""
+    ranges = [parse_range(part if isinstance(part, str) else part["range"]) for part in table["ranges"]]
+    for member in members:
+        host = member["endpoint"].rpartition(":")[0].strip("[]")
+        try:
+            family, address = parse_address(host)
+        except ValueError:  # the member is known by a name
+            continue
+        is_inside = any(of is family and span.start <= address < span.stop for of, span in ranges)
+        if is_inside and not member.get("removed") and member["state"] != "left":
+            return (
+                f"pool {table['name']} contains {host}, the address of node {member['name']}, and also "
+                "serves pods that do not name it. If it is for a second network, make it manual: "
+                f"weaveipam pool change {table['name']} --manual"
+            )
+    return ""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import math
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from ipaddress import ip_network
 from pathlib import Path
 
@@ -69,9 +69,13 @@ class Node:
 @pytest.fixture
 def node(host: str, tmp_path: Path) -> Iterator[Node]:
     """A host whose pod has not been seen yet."""
+
+    def note(routes: Sequence[bytes]) -> None:
+        made.pods.note(routes)  # a restart replaces `pods`
+
     with (
         within(host, Netlink) as netlink,
-        within(host, lambda: RouteEvents(87, netlink.port, lambda routes: made.pods.note(routes))) as events,  # noqa: PLW0108 - `restart` replaces it
+        within(host, lambda: RouteEvents(87, netlink.port, note)) as events,
     ):
         made = Node(host, tmp_path, netlink, events)
         yield made

@@ -26,7 +26,7 @@ def test_a_node_is_read(spec: dict[str, Any], is_leaving: bool, is_off: bool) ->
     about = {"name": "n1", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"}
     node = node_of({"metadata": about, "spec": spec})
 
-    assert ("n1", "u", 1767225600.0, is_leaving, is_off, True) == node
+    assert ("n1", "u", 1767225600.0, is_leaving, is_off, True, False) == node
 
 
 @pytest.mark.parametrize(("ready", "is_reporting"), [("True", True), ("False", True), ("Unknown", False)])

@@ -1,0 +1,31 @@
+"""The warning about a pool that contains a node."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from weaveipam.config.pool_warnings import node_in_pool
+
+LAN = {"name": "lan", "ranges": ["192.0.2.0/24", {"range": "2001:db8::/64", "prefix_length": 48}]}
+
+
+def warning(endpoint: str, state: str = "alive", **settings: Any) -> str:
+    """The warning for a cluster of one node."""
+    return node_in_pool(LAN | settings, [{"name": "n1", "endpoint": endpoint, "state": state}])
+
+
+@pytest.mark.parametrize("endpoint", ["192.0.2.7:6783", "[2001:db8::7]:6783"])
+def test_a_node_in_a_pool_is_named(endpoint: str) -> None:
+    """This holds in both families."""
+    assert "node n1" in warning(endpoint)
+
+
+def test_other_nodes_and_pools_get_no_warning() -> None:
+    """The node is elsewhere, has only a name or has left. Or the pool serves no ordinary pods."""
+    assert "" == warning("198.51.100.7:6783") == warning("n1.example:6783") == warning("192.0.2.7:1", "left")
+    for settings in ({"manual": True}, {"disabled": True}, {"services": "local"}, {"network": "blue"}):
+        assert "" == node_in_pool(
+            LAN | settings, [{"name": "n1", "endpoint": "192.0.2.7:1", "state": "alive"}]
+        )

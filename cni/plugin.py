@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from cni import result
@@ -29,6 +30,7 @@ from cni.gateways import (
     routes_of,
     without_default_gateways,
 )
+from cni.latepods import LatePod, LatePods
 from cni.machines import machine_of
 from cni.netconf import (
     VERSIONS,
@@ -56,7 +58,7 @@ from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.sticky_names import name_address
-from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Found, Late, Namespace, Pod
 
 A = TypeVar("A", Allocated, Released, LookupResult, Status, PoolList)
 
@@ -80,6 +82,8 @@ class Described(NamedTuple):
     """Seconds that it took to find this out."""
     claim: IpamClaim | None = None
     """The IPAMClaim of the interface."""
+    is_late: bool = False
+    """Whether the API server did not describe the pod in time."""
 
 
 class Sticky(NamedTuple):
@@ -106,6 +110,8 @@ class Plugin:
         self._find = find
         self.claims: ClaimStatuses | None = None
         """Gets the results of ADDs with a claim."""
+        self.late: LatePods | None = None
+        """Gets pods that have addresses although the API server did not describe them. None: these wait."""
 
     async def answer(self, call: Call) -> CniReply:
         """
@@ -143,11 +149,20 @@ class Plugin:
         request = for_interface(read_request(call.stdin, environment.args.ips), environment.ifname)
         dns = request.ipam.dns or read_resolv_conf(request.ipam.resolv_conf, call.environ)
         pod = await self._describe(environment)
-        request = annotated(request, pod.choice)
+        if pod.is_late and self.late is None:
+            problem = "the API server does not describe this pod, and wait_for_api_server is set"
+            raise CniError(Code.TRY_LATER, problem, "the pod starts when the API server answers")
+        plain, request = request, annotated(request, pod.choice)
         if pod.claim is None or self.claims is None:
             allocation = await self._allocated(environment, request, pod)
         else:
             allocation = await self._claimed(environment, request, pod, self.claims)
+        if pod.is_late and self.late is not None:
+            is_wrong = partial(self._is_wrong, environment, plain, pod, allocation)
+            uid = dict(environment.args.labels).get("uid", "")
+            self.late.note(
+                LatePod(pod.subject.namespace, pod.subject.name, uid, environment.ifname, is_wrong)
+            )
         if any(may_have_default_gateway(request.ipam, given) for given in allocation.given):
             names = tuple({given.pool for given in allocation.given})
             listing = _expect(PoolList, await self._ask(GetPools(only=names)))
@@ -165,13 +180,45 @@ class Plugin:
         loop = asyncio.get_running_loop()
         since = loop.time()
         found = await self._find(subject.namespace, subject.name, labels.get("uid", ""))
-        choice = read_annotations(found, environment.ifname)
+        pod = await self._read(found, subject, environment.ifname)
+        return pod._replace(took_s=round(loop.time() - since, 1))
+
+    async def _read(self, found: Found, subject: Subject, ifname: str) -> Described:
+        choice = read_annotations(found, ifname)
         if has_cidrs(choice):
             listing = _expect(PoolList, await self._ask(GetPools()))
             choice = with_names(choice, tuple(use.pool for use in listing.pools))
         subject = replace(subject, labels=_labels(found.pod), namespace_labels=_labels(found.namespace))
-        claim = None if found.pod is None else claim_of(found.pod, environment.ifname)
-        return Described(subject, choice, round(loop.time() - since, 1), claim)
+        claim = None if found.pod is None else claim_of(found.pod, ifname)
+        return Described(subject, choice, claim=claim, is_late=isinstance(found, Late))
+
+    async def _is_wrong(
+        self, environment: Environment, plain: AddRequest, then: Described, given: Allocation, found: Found
+    ) -> bool:
+        """Whether a pod would have got other pools, other fixed addresses or a sticky name as `found`."""
+
+        async def pools_for(pod: Described) -> list[str]:
+            wanted, routes = annotated(plain, pod.choice), routes_of(plain.network)
+            request = Allocate(
+                given.key,
+                wants=wanted.wants,
+                subject=pod.subject,
+                other_families=wanted.other_families,
+                other_pools=wanted.other_pools,
+                routed=() if routes is None else routed_ranges(routes.prefixes),
+                dry_run=True,
+            )
+            answer = await self._ask(request)
+            return [each.pool for each in answer.allocation.given] if isinstance(answer, Allocated) else []
+
+        try:
+            now = await self._read(found, then.subject, environment.ifname)
+            pools = await pools_for(now)
+            is_same = now.choice == then.choice and pools == await pools_for(then)
+        except CniError:  # an annotation is wrong
+            return True
+        ties = [(pod.choice.addresses, pod.choice.sticky, pod.claim) for pod in (now, then)]
+        return ties[0] != ties[1] or not (is_same or pools == [each.pool for each in given.given])
 
     async def _allocated(self, environment: Environment, wanted: AddRequest, pod: Described) -> Allocation:
         key = wanted.network.key(environment.container_id, environment.ifname)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from cni.claimstatus import ClaimStatuses
+from cni.latepods import LatePods
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
 from cni.vanished import INTERVAL_S, Vanished, WatchedPlugin
@@ -29,6 +30,8 @@ def plugin_of_host(
     settled_s: float = SETTLED_S,
     directory: PodCache | None = None,
     interval_s: float = INTERVAL_S,
+    *,
+    waits_for_api: bool = False,
 ) -> Plugin:
     """
     Creates the plugin. Until the stack ends, it also finds pods that are gone, and releases their addresses.
@@ -40,6 +43,7 @@ def plugin_of_host(
         settled_s: Seconds until the first check.
         directory: Describes the pods of this node; None if this is not Kubernetes.
         interval_s: Seconds between two checks.
+        waits_for_api: Whether a pod gets no addresses until the API server has described it.
     """
     boots = Boots(ask, report, this_boot())
     pods = claims = None
@@ -51,6 +55,9 @@ def plugin_of_host(
     run_beside(stack, _watch(boots, vanished, claims, report, settled_s), "pods")
     plugin = WatchedPlugin(boots.ask, vanished, None if directory is None else directory.find)
     plugin.claims = claims
+    if directory is not None and not waits_for_api:
+        plugin.late = LatePods(directory)
+        run_beside(stack, plugin.late.run(), "late pods")
     return plugin
 
 

@@ -68,6 +68,10 @@ rules:
   - apiGroups: [""]
     resources: [pods, namespaces]
     verbs: [get, list, watch]
+  # To warn of pods that got wrong addresses while the API server did not answer.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create, patch]
   # To show in IPAMClaims which addresses virtual machines keep.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims]

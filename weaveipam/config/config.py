@@ -92,6 +92,8 @@ class Config:
     uvloop: bool
     create_key: bool = True
     """Whether a new cluster on Kubernetes gets a key if there is no `keyring`."""
+    wait_for_api_server: bool = False
+    """Whether a pod gets no addresses until the API server has described it."""
     options: Mapping[str, OptionValue] = field(default_factory=dict, compare=False, repr=False)
     """Each option as it was set, with its source."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
@@ -225,6 +227,7 @@ class _Reader:
             sync_wait_s=self._value("sync_wait", _seconds, None),
             keyring=self._value("keyring", _path, None),
             create_key=self._value("create_key", bool, default=True),
+            wait_for_api_server=self._value("wait_for_api_server", bool, default=False),
             http=http,
             http_public=self._value("http_public", bool, default=False),
             log_format=self._value("log_format", one_of(*LOG_FORMATS), log_format),

@@ -74,6 +74,7 @@ OPTIONS = (
     Option("sync_wait", "number", "SECONDS", "How long a restart waits for members. Default: by the preset."),
     Option("keyring", "text", "FILE", "Keys to seal packets with. Default: none, packets are not sealed."),
     Option("create_key", "switch", "", "A new cluster on Kubernetes creates its own key. Default: yes."),
+    Option("wait_for_api_server", "switch", "", "New pods wait until it describes them. Default: no."),
     Option("http", "text", "HOST:PORT", "Serve the HTTP API here too. Default: off."),
     Option("http_public", "switch", "", "Serve health and metrics on --http without a token."),
     Option("log_format", "text", "json|console", "Default: console on a terminal, else json."),

@@ -62,7 +62,8 @@ async def open_listeners(
     config = reloader.running
     spool = Spool(config.socket.with_name(SPOOL_NAME), config.data_dir / SPOOL_NAME, reporter)
     quick = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
-    plugin = plugin_of_host(stack, metrics.ask, reporter, directory=pods, **quick)
+    waits = config.wait_for_api_server
+    plugin = plugin_of_host(stack, metrics.ask, reporter, directory=pods, waits_for_api=waits, **quick)
     try:
         cni = await CniServer.start(config.cni_socket, plugin, spool, reporter)
     except OSError as error:

@@ -75,7 +75,7 @@ LEASES = Kind("leases", "coordination.k8s.io", name="Lease")
 DAEMON_SETS = Kind("daemonsets", "apps", name="DaemonSet")
 NAMESPACES = Kind("namespaces")
 NODES = Kind("nodes", name="Node")
-PODS = Kind("pods")
+PODS = Kind("pods", name="Pod")
 _REVIEWS = Kind("selfsubjectaccessreviews", "authorization.k8s.io")
 
 

@@ -97,6 +97,12 @@ class Found(NamedTuple):
     namespace: Namespace | None
 
 
+class Late(Found):
+    """The part of them that is known although the API server did not answer in time."""
+
+    __slots__ = ()
+
+
 class _ReadNamespace(NamedTuple):
     namespace: Namespace | None
     asked_at: float
@@ -118,6 +124,7 @@ class PodCache:
         self, client: Client, node: str, report: Callable[[Report], None], wait_s: float = WAIT_S
     ) -> None:
         self.client = client
+        self.node = node
         self.wait_s = wait_s
         self._report = report
         source = Source(PODS, _reduced, fields=f"spec.nodeName={node}", may_lag=True)
@@ -190,13 +197,33 @@ class PodCache:
             name: Of the pod.
             uid: As the container runtime knows it. A pod of the same name with another UID is another pod.
                 Empty: any pod that is not being deleted.
+
+        Returns:
+            `Late` if that wait left one of them unknown. The log then names the pod.
         """
+        found = await self._find(namespace, name, uid)
+        if isinstance(found, Late):
+            detail = (
+                f"the API server did not describe this pod within {self.wait_s:g} s. So its labels and "
+                "annotations, or those of its namespace, cannot choose its addresses"
+            )
+            self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))
+        return found
 
-        def wanted(item: Object | None) -> Pod | None:
-            pod = _pod(item) if item else None
-            return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
+    async def look_up(self, namespace: str, name: str, uid: str) -> Found | None:
+        """As `find`, without a report. None: the API server does not answer, or refuses as at its start."""
+        found = await self._find(namespace, name, uid)
+        if found.pod is not None:
+            return found if found.namespace is not None else None
+        try:
+            async with asyncio.timeout(self.wait_s):
+                item = await self._read(PODS, name, namespace, _doubling())
+        except (ForbiddenError, TimeoutError):
+            return None
+        return None if _wanted(item, uid) else found
 
-        pod, now = wanted(self._pods.objects.get((namespace, name))), time.monotonic()
+    async def _find(self, namespace: str, name: str, uid: str) -> Found:
+        pod, now = _wanted(self._pods.objects.get((namespace, name)), uid), time.monotonic()
         since = self._arrivals[namespace, name][1] if pod else now
         is_late = False
         if pod is None or self._asked_at(namespace) < since:
@@ -205,7 +232,7 @@ class PodCache:
                 async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
                     group.create_task(self._read_namespace(namespace, since, _doubling()))
                     with suppress(ForbiddenError):
-                        pod = pod or wanted(await self._read(PODS, name, namespace, _doubling()))
+                        pod = pod or _wanted(await self._read(PODS, name, namespace, _doubling()), uid)
             except TimeoutError:
                 is_late = True
             finally:
@@ -213,13 +240,8 @@ class PodCache:
         elif self._asked_at(namespace) < now - REREAD_S:
             self._due.put_nowait((namespace, now))
         read = self._namespaces.get(namespace)
-        if is_late and not (pod and read):
-            detail = (
-                f"the API server did not describe this pod within {self.wait_s:g} s. So its labels and "
-                "annotations, or those of its namespace, have no effect on its addresses"
-            )
-            self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))
-        return Found(pod, read.namespace if read else None)
+        kind = Late if is_late and not (pod and read) else Found
+        return kind(pod, read.namespace if read else None)
 
     def _asked_at(self, namespace: str) -> float:
         return self._namespaces[namespace].asked_at if namespace in self._namespaces else -math.inf
@@ -262,6 +284,12 @@ class PodCache:
                 "grant the rights, apply the manifest of this version"
             )
             self._report(Report.warning("pods-unread", detail=detail))
+
+
+def _wanted(item: Object | None, uid: str) -> Pod | None:
+    """The pod, if it is the one that `PodCache.find` asks for."""
+    pod = _pod(item) if item else None
+    return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
 
 
 def _doubling() -> Callable[[], float]:

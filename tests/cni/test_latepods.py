@@ -1,0 +1,60 @@
+"""Pods that ask for addresses while a real API server is stopped."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from typing import Any
+
+import pytest
+
+from cni.framing import Call
+from cni.pods import plugin_of_host
+from simulations.testbeds.apiserver import ApiServer
+from support.patience import PATIENCE_S
+from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import EVENTS, PODS, Client
+
+pytestmark = pytest.mark.slow
+
+
+async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
+    own_api_server: ApiServer, allocator: Any, conf: Callable[..., bytes], env: Callable[..., dict[str, str]]
+) -> None:
+    """It comes when the server is back. With the setting, the pod gets no addresses meanwhile."""
+    pods = {"plain": {}, "red": {"weaveipam.io/pools": "red"}}
+    spec = {"nodeName": "node-1", "containers": [{"name": "main", "image": "none"}]}
+    calls = [
+        Call(env("ADD", name, CNI_ARGS=f"K8S_POD_NAMESPACE=default;K8S_POD_NAME={name}"), conf())
+        for name in pods
+    ]
+
+    async def ask(request: Any) -> Any:
+        if getattr(request, "dry_run", False):  # for a new key
+            return await type(allocator)().ask(request)
+        return await allocator.ask(request)
+
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, AsyncExitStack() as stack:
+        for name, annotations in pods.items():
+            new = {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
+            await client.create(PODS, new, "default")
+        directory = PodCache(client, "node-1", lambda _: None, 0.2)
+        eager, waiting = (
+            plugin_of_host(stack, ask, lambda _: None, 3600, directory, waits_for_api=waits)
+            for waits in (False, True)
+        )
+        own_api_server.stop()
+        try:
+            assert (await waiting.answer(calls[0])).again
+            assert not allocator.held
+            assert [0, 0] == [(await eager.answer(call)).status for call in calls]
+        finally:
+            await asyncio.to_thread(own_api_server.start)
+        directory.wait_s = PATIENCE_S
+        async with asyncio.timeout(PATIENCE_S):
+            while not (events := (await client.listing(EVENTS, fields="involvedObject.kind=Pod")).items):  # noqa: ASYNC110 - no watch
+                await asyncio.sleep(0.05)
+
+    assert [("red", "Warning")] == [(event["involvedObject"]["name"], event["type"]) for event in events]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -70,3 +71,14 @@ def test_an_advertised_route_stays(host: str, segments: Segments) -> None:
 
     assert advertised(host).startswith("default via fe80::")
     assert ["1", "2"] == values(host, SWITCHES[1], ACCEPT_RA)
+
+
+def test_the_tunnel_forwards_whatever_the_default_is(host: str) -> None:
+    """Otherwise pods would get no packets from other segments."""
+    keep(host, {4})
+    set_sysctl(host, "net.ipv4.conf.default.forwarding", "0")
+    within(host, lambda: subprocess.run(["ip", "link", "add", "weaveipam0", "type", "bridge"], check=True))
+
+    keep(host, {4})
+
+    assert ["1"] == values(host, "net.ipv4.conf.weaveipam0.forwarding")

@@ -13,7 +13,9 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
+from ring.address import Family
 from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.model import TUNNEL_DEVICE
 from weaveipam.system.log import PlainLog
 
 _SETTINGS = Path("/proc/sys/net")
@@ -45,6 +47,11 @@ def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: Pl
             why = f"cannot change {error.filename or name}: {error.strerror}. Set {name}=1 on the host"
             report = Report.warning("forwarding-off", why=why)
         log.update(name, report)
+    # A new device has the value of `default`. If this fails, `check --network` names the tunnel.
+    tunnel = settings / "ipv4" / "conf" / TUNNEL_DEVICE / "forwarding"
+    with suppress(OSError):
+        if Family.V4 in versions and _read(tunnel) == "0":
+            tunnel.write_text("1")
 
 
 def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:

@@ -55,7 +55,6 @@ def test_these_hosts_are_healthy(changes: dict[str, Any]) -> None:
     ("changes", "kind", "words"),
     [
         ({"not_forwarding": ["eth0.7"]}, "forwarding-off", "net.ipv4.conf.eth0/7.forwarding=1"),
-        ({"not_forwarding": ["default"]}, "forwarding-off", "from new pods"),
         ({"strict": ["eth0.7"], "borrows": True}, "reverse-path-strict", "rp_filter=2"),
         (routed(protocol=3, table=52), "route-overridden", "ip rule add to 10.32.0.0/16 lookup main"),
         (routed(protocol=3), "route-overridden", "ip route del 10.32.1.0/24 proto 3"),

@@ -90,7 +90,7 @@ class Facts:
     borrows: bool = False
     """Whether pods here use IPv4 addresses that other nodes own."""
     not_forwarding: Collection[str] = ()
-    """The devices of the ways, and `default`, that do not forward IPv4 although the host does."""
+    """The devices of the ways that do not forward IPv4 although the host does."""
     strict: Collection[str] = ()
     """The devices of the ways whose reverse path filter is strict."""
     drops: Mapping[Packet, Drop] = field(default_factory=dict)
@@ -144,10 +144,10 @@ def _of_tunnel(facts: Facts) -> Iterator[Packet]:
 
 def _forwarding(facts: Facts) -> Iterator[Report]:
     for device in sorted(facts.not_forwarding):
-        what = "new pods" if device == "default" else f"the device {device}"
         why = (
-            f"the kernel does not forward packets from {what}. Turn it on, also in /etc/sysctl.d or in the "
-            f"network's configuration: sysctl -w net.ipv4.conf.{device.replace('.', '/')}.forwarding=1"
+            f"the kernel does not forward packets from the device {device}. Turn it on, also in "
+            "/etc/sysctl.d or in the network's configuration: "
+            f"sysctl -w net.ipv4.conf.{device.replace('.', '/')}.forwarding=1"
         )
         yield Report.warning("forwarding-off", why=why)
 

@@ -57,9 +57,7 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
         prefixes=prefixes,
         ways=ways,
         borrows=any(piece.member == view.name and piece.family is Family.V4 for piece in view.lent),
-        not_forwarding=[
-            name for name in (*devices, "default") if forwards and _setting(f"conf/{name}/forwarding") == 0
-        ],
+        not_forwarding=[name for name in devices if forwards and _setting(f"conf/{name}/forwarding") == 0],
         strict=[name for name in devices if _is_strict(name)],
     )
 

@@ -127,7 +127,7 @@ def test_addresses_outside_of_pools_have_no_owner() -> None:
     on_disk = [record.run for record in it.disk.values() if isinstance(record, Owned)]
     for known in (it.local.rings[RING], on_disk):
         assert (kept,) == union(Range(run.start, run.stop) for run in known)
-    assert [] == audit(it.local, None)
+    assert [] == audit(it.local)
 
 
 def test_a_decision_is_reported_once_it_is_complete() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from dataclasses import replace
 
@@ -62,13 +63,23 @@ def test_a_removal_names_all_that_do_not_answer() -> None:
     """It would wait for each of them. The message says so, and does not call a running daemon dead."""
     ways = advisor(members((B2, MemberState.ALIVE), (D, MemberState.DEAD), (C, MemberState.ALIVE)))
 
-    assert ways.problem(D) == (
-        f"d does not answer: a removal also needs an answer from {B}; start d again, or if it is gone for "
-        f"good and no pod on b has an address from an earlier identity, run weaveipam peer remove {B} d"
+    assert ways.advice([D]) == (
+        f"a removal also needs an answer from {B}; start d again, or if d is gone for good and no pod on b "
+        f"has an address from an earlier identity, run weaveipam peer remove {B} d"
     )
-    assert ways.problem(B).startswith(f"{B} is an earlier identity of b")
-    assert ways.problem(B).endswith(f"run weaveipam peer remove {B} d")
     assert "" == ways.advice([B2, C])
+
+
+def test_all_silent_identities_are_one_problem() -> None:
+    """It begins with the cure, counts all their addresses, and ends with the command."""
+    ways = advisor(members((B2, MemberState.ALIVE), (D, MemberState.DEAD), (C, MemberState.DEAD)))
+    (problem,) = ways.problems({B: 10, C: 20, D: 30})
+
+    assert "owner-away" == problem.kind
+    assert problem.detail.startswith("Start c, d again. There is no answer from c, d; an earlier identity")
+    assert "No node can give out 60 addresses" in problem.detail
+    assert problem.detail.endswith(f"run weaveipam peer remove {B} c d --survivors b,me")
+    assert advisor(members((B2, MemberState.ALIVE))).problems({B: 1})[0].detail.startswith(f"Remove {B}.")
 
 
 def test_the_command_is_one_for_a_shell() -> None:
@@ -79,24 +90,28 @@ def test_the_command_is_one_for_a_shell() -> None:
     assert [str(B), odd.name] == shlex.split(command)[3:]
 
 
-def test_on_kubernetes_the_taint_is_a_way_out() -> None:
-    """Only nodes that are down get it."""
-    table = members((B2, MemberState.ALIVE), (D, MemberState.DEAD))
-    taint = "kubectl taint node d node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+@pytest.mark.parametrize("count", [1, SPELLED_OUT_MAX + 1])
+def test_on_kubernetes_the_advice_assumes_nothing_about_nodes(count: int) -> None:
+    """A Node may be gone, or run. The advice names the command that looks at it."""
+    dead = [(Peer(f"n{number}", 1), MemberState.DEAD) for number in range(count)]
+    ways = advisor(members((B, MemberState.ALIVE), *dead), on_kubernetes=True)
 
-    assert taint in advisor(table, on_kubernetes=True).advice([D])
-    assert "taint" not in advisor(table).advice([D])
-    assert "taint" not in advisor(members((B2, MemberState.ALIVE)), on_kubernetes=True).advice([B])
+    assert "weaveipam check" in ways.advice(ways.silent)
+    for text in (ways.advice(ways.silent), ways.problems({})[0].detail):
+        assert not re.search("taint|delete|start", text, re.IGNORECASE), text
 
 
 def test_a_closed_identity_needs_no_command() -> None:
     """The advice is about the members for which its addresses wait."""
     state = replace(STATE, config=replace(STATE.config, by_majority=True, closed=(B,)))
-    waits = advisor(members((B, MemberState.DEAD), (D, MemberState.DEAD)), state).problem(B)
+    ways = advisor(members((B, MemberState.DEAD), (D, MemberState.DEAD)), state)
+    waits, (problem,) = ways.advice([B]), ways.problems({B: 1, D: 1})
 
     assert waits.startswith("the removal of b is decided, and frees the addresses after an answer from d")
     assert waits.endswith("run weaveipam peer remove d")
-    assert advisor(members((B, MemberState.DEAD)), state).problem(B).endswith("in a moment")
+    assert problem.detail.startswith("Start d again. There is no answer from d; the removal of b is decided")
+    assert advisor(members((B, MemberState.DEAD)), state).advice([B]).endswith("in a moment")
+    assert advisor(members((B, MemberState.DEAD)), state).problems({B: 1})[0].detail.startswith("Wait")
 
 
 def test_no_command_removes_a_whole_partition() -> None:
@@ -114,8 +129,8 @@ def test_removed_members_are_no_problem() -> None:
     ways = advisor(table, replace(STATE, config=replace(STATE.config, removed=(Removal(1, B),))))
 
     assert {D} == ways.silent
-    assert ["identity-left-over"] == [problem.kind for problem in ways.left_over(())]
-    assert [] == ways.left_over((D,))
+    assert ["identity-left-over"] == [problem.kind for problem in ways.problems({})]
+    assert ["owner-away"] == [problem.kind for problem in ways.problems({D: 1})]
 
 
 @pytest.mark.parametrize("why", Objection)

@@ -181,7 +181,7 @@ def test_changes_lead_to_the_state_of_a_start(seed: int) -> None:
         cluster.ask(rng.choice("ab"), Release(f"k{rng.randrange(5)}"), 0.01)
 
         assert layout(Pools(node._decisions.acceptor.state.pools, 0)) == layout(local.pools)
-        assert [] == audit(local, None)
+        assert [] == audit(local)
         assert local.rings.size == sum(run.size for ring in local.rings.all().values() for run in ring)
         stored = sorted(key for key in cluster.hosts[host].disk if key.kind == "Resting")
         cooling = {

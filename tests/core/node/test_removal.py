@@ -409,7 +409,7 @@ def test_unremoved_identities_without_addresses_are_listed_too(cluster: MakeClus
         problems = it.answer(name, GetCheck()).problems
         told = [(problem.kind, commands(problem.detail)) for problem in problems]
         kind = "identity-left-over"
-        assert [(kind, [((*lost, "e"), None)])] * 2 == told, name
+        assert [(kind, [((*lost, "e"), None)])] == told, name
 
 
 def test_a_removal_survives_restarts(three: Cluster) -> None:

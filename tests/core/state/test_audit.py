@@ -7,7 +7,7 @@ from ring.ring import EMPTY, Peer
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
 from weaveipam.core.protocol.values import Allocation, Birth, Loan, Pool, PoolRange, RingId
-from weaveipam.core.state.audit import audit
+from weaveipam.core.state.audit import audit, owned_away
 from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
@@ -40,29 +40,26 @@ def made() -> LocalState:
 
 def test_nothing_is_wrong_with_what_is_right() -> None:
     """A correct state has no problems."""
-    assert audit(made(), {ME, OTHER}) == []
+    assert audit(made()) == []
 
 
 def test_owners_that_are_not_there_are_named() -> None:
-    """Each unreachable owner is one problem, if the members are known already."""
-    (problem,) = audit(made(), {ME})
-
-    assert problem.kind == "owner-away"
-    assert "32 addresses are owned by other#" in problem.detail
-    assert audit(made(), None) == []
+    """Each unreachable owner has the number of its addresses."""
+    assert {OTHER: 32} == owned_away(made(), {ME})
+    assert {} == owned_away(made(), {ME, OTHER})
 
 
 def test_pods_that_are_gone_are_reported_until_their_release() -> None:
     """The sentence has the command that works on any host. Keys without addresses do not count."""
     local = made()
     local.vanished = ReportVanished(("released", "k"))
-    (problem,) = audit(local, None)
+    (problem,) = audit(local)
 
     assert "pod-gone" == problem.kind
     assert "seem to be gone: 0.0.0.1. " in problem.detail
     assert problem.detail.endswith(": weaveipam release --node me --address 0.0.0.1")
     local.vanished = ReportVanished(("released",))
-    assert [] == audit(local, None)
+    assert [] == audit(local)
 
 
 def test_pods_without_an_allocation_are_reported() -> None:
@@ -70,7 +67,7 @@ def test_pods_without_an_allocation_are_reported() -> None:
     local = made()
     pods = (UnallocatedPod("shop/web", "0.0.0.9"), UnallocatedPod("shop/db", "0.0.0.1", "k"))
     local.vanished = ReportVanished((), pods)
-    (problem,) = audit(local, None)
+    (problem,) = audit(local)
 
     assert "pod-unallocated" == problem.kind
     assert "to them: shop/web (0.0.0.9), shop/db (0.0.0.1, also of k). Other" in problem.detail
@@ -82,7 +79,7 @@ def test_accounts_that_do_not_add_up_are_found() -> None:
     local.pools.spaces[PoolSlice("blue", V4)].space.add(Range(5, 6))
     local.pools.spaces[PoolSlice("green", V4)].used += 1
 
-    assert ["accounts-wrong", "accounts-wrong"] == [problem.kind for problem in audit(local, None)]
+    assert ["accounts-wrong", "accounts-wrong"] == [problem.kind for problem in audit(local)]
 
 
 def test_a_ring_with_a_gap_is_found() -> None:
@@ -90,4 +87,4 @@ def test_a_ring_with_a_gap_is_found() -> None:
     local = made()
     local.rings._rings[V4] = EMPTY
 
-    assert "ring-unsound" in {problem.kind for problem in audit(local, None)}
+    assert "ring-unsound" in {problem.kind for problem in audit(local)}

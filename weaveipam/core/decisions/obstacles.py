@@ -19,14 +19,14 @@ from weaveipam.core.protocol.messages.voting import Declined, Objection
 from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.core.protocol.wording import listed
+from weaveipam.core.protocol.wording import listed, short_count
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.neighbours import Neighbours, display_name, is_present, reachable
 
-TAINT = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
-"""The controller removes the daemon of a Kubernetes node that has this taint."""
 SPELLED_OUT_MAX = 20
 """Identities in a suggested command.  If more are silent, the network is probably cut."""
+OWNER_AWAY, LEFT_OVER = SILENT_KINDS = ("owner-away", "identity-left-over")
+"""The kind of the problem with identities that do not answer: if they own addresses, and if not."""
 
 
 def objection(member: Peer, declined: Declined, *, is_older: bool = False) -> str:
@@ -118,6 +118,7 @@ class RemovalAdvisor:
     state: AcceptorState
     neighbours: Neighbours
     on_kubernetes: bool = False
+    """There the cure depends on the Node and its pod, which only `weaveipam check` looks at."""
 
     def advice(self, about: Collection[Peer]) -> str:
         """
@@ -135,23 +136,46 @@ class RemovalAdvisor:
             return self._ways()
         return f"a removal also needs an answer from {self._names(self.silent - gone)}; {self._ways()}"
 
-    def problem(self, identity: Peer) -> str:
-        """The problem with an identity that is silent or closed, with advice."""
-        if identity in self.state.config.closed:
-            return self._about_closed((identity,))
-        if is_earlier(identity, self.neighbours):
-            what = f"{identity} is an earlier identity of {identity.name} that was never removed"
-            return f"{what}: {self.advice((identity,))}"
-        return f"{identity.name} does not answer: {self.advice((identity,))}"
+    def problems(self, owned: Mapping[Peer, int]) -> list[Problem]:
+        """
+        One problem for all identities that do not answer, as one command removes them; empty if all answer.
 
-    def left_over(self, owners: Collection[Peer]) -> list[Problem]:
-        """A problem for each silent identity that is not among `owners`.  Those are reported elsewhere."""
-        by_majority = self.state.config.by_majority
-        why = "no removal frees addresses" if by_majority else "nothing is decided"
-        return [
-            Problem("identity-left-over", f"{why} without {self._names((peer,))}. {self.problem(peer)}")
-            for peer in sorted(self.silent.difference(owners))
+        It begins with the cure, and ends with this command.
+
+        Args:
+            owned: For each owner that cannot be reached, the number of its addresses.
+        """
+        if not self.silent and not owned:
+            return []
+        closed = set(self.state.config.closed).intersection(owned)
+        earlier = {peer for peer in self.silent if is_earlier(peer, self.neighbours)}
+        down = self.silent - earlier
+        ending = owned.keys() - self.silent - closed
+        facts = [
+            (down, f"there is no answer from {self._names(down)}"),
+            (earlier, f"an earlier identity was never removed: {self._names(earlier)}"),
+            (closed, f"the removal of {self._names(closed)} is decided, and has not freed the addresses yet"),
+            (ending, f"the addresses of {self._names(ending)} are not transferred yet"),
         ]
+        cause = "; ".join(text for peers, text in facts if peers)
+        if owned:
+            effect = f"No node can give out {short_count(sum(owned.values()))} addresses"
+        else:
+            effect = "No removal frees addresses" if self.state.config.by_majority else "Nothing is decided"
+        sentences = [self._cure(down, earlier), cause, f"{effect} meanwhile"]
+        if self.silent:
+            sentences.append(self._removal())
+        detail = ". ".join(text[0].upper() + text[1:] for text in sentences)
+        return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
+
+    def _cure(self, down: Collection[Peer], earlier: Collection[Peer]) -> str:
+        if len(self.silent) > SPELLED_OUT_MAX:
+            return "check the network, and the daemons that do not answer"
+        if not down:
+            return f"remove {self._names(earlier)}" if earlier else "wait a moment"
+        if self.on_kubernetes:
+            return f"run weaveipam check on this node to see what helps {self._names(down)}"
+        return f"start {self._names(down)} again"
 
     def _about_closed(self, closed: Collection[Peer]) -> str:
         what = f"the removal of {self._names(closed)} is decided, and frees the addresses"
@@ -160,27 +184,31 @@ class RemovalAdvisor:
         return f"{what} after an answer from {self._names(self.silent)}: {self._ways()}"
 
     def _ways(self) -> str:
+        down = [peer for peer in self.silent if not is_earlier(peer, self.neighbours)]
         if len(self.silent) > SPELLED_OUT_MAX:
-            taint = f", or give their Node objects the taint {TAINT}" if self.on_kubernetes else ""
-            return (
-                f"{len(self.silent)} members do not answer, so check the network, and start them again. "
-                f"Remove those that are gone for good{taint}. To list them: weaveipam members"
-            )
+            cure = "run weaveipam check" if self.on_kubernetes else "start them again"
+            many = f"{len(self.silent)} members do not answer"
+            return f"{many}, so check the network, and {cure}; {self._removal()}"
+        if not down:
+            return self._removal()
+        if self.on_kubernetes:
+            return f"weaveipam check says what helps {self._names(down)}; {self._removal()}"
+        return f"start {self._names(down)} again, or {self._removal()}"
+
+    def _removal(self) -> str:
+        """When to remove the silent identities, and the command."""
+        if len(self.silent) > SPELLED_OUT_MAX:
+            return "remove those that are gone for good. To list them: weaveipam members"
         command = removal_command(self.silent, self.state, self.neighbours)
         earlier = {peer for peer in self.silent if is_earlier(peer, self.neighbours)}
-        down = sorted({peer.name for peer in self.silent - earlier})
+        down = {peer.name for peer in self.silent - earlier}
         hosts = listed(sorted({peer.name for peer in earlier}))
         drained = f"no pod on {hosts} has an address from an earlier identity"
         if not down:
             return f"once {drained}, run {command}"
-        gone = "all of them are gone for good" if down[1:] else "it is gone for good"
-        remove = f"if {gone}{f' and {drained}' if earlier else ''}, run {command}"
-        if not self.on_kubernetes:
-            return f"start {listed(down)} again, or {remove}"
-        return (
-            f"start {listed(down)} again. For hosts that are off, delete their Node objects, or run "
-            f"kubectl taint node {shlex.join(down)} {TAINT}; or {remove}"
-        )
+        gone = "all of them are gone for good" if len(down) > 1 else f"{min(down)} is gone for good"
+        gone = "it is gone for good" if len(self.silent) == 1 else gone
+        return f"if {gone}{f' and {drained}' if earlier else ''}, run {command}"
 
     def _names(self, identities: Collection[Peer]) -> str:
         if len(identities) > SPELLED_OUT_MAX:

@@ -49,7 +49,7 @@ from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.audit import audit
+from weaveipam.core.state.audit import audit, owned_away
 from weaveipam.core.state.neighbours import as_identity, display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
@@ -283,12 +283,8 @@ class Queries:
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
-            advisor = self._advisor()
-            gone = {peer: advisor.problem(peer) for peer in advisor.silent.union(advisor.state.config.closed)}
-            problems += audit(self._local, self._reachable(), gone)
-            problems += advisor.left_over(self._owners())
-        else:
-            problems += audit(self._local, None)
+            problems += self._advisor().problems(owned_away(self._local, self._reachable()))
+        problems += audit(self._local)
         problems += [
             Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
         ]

@@ -136,7 +136,7 @@ class NameClaims:
             return ""
         silent = sorted(self._state.electors - under_way.answered)
         names = listed([display_name(elector, self._neighbours) for elector in silent])
-        return f"needs a majority of the electors, and {names} did not answer. Start these daemons again"
+        return f"needs a majority of the electors, and {names} did not answer. Run weaveipam check"
 
     def take_progress(self) -> bool:
         """Whether requests that wait for `may_use` should be tried again."""

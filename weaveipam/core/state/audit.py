@@ -1,45 +1,32 @@
 """
-Checks that the rings are sound, that the counts of addresses add up, and that all owners can be reached.
+Checks that the rings are sound and that the counts of addresses add up, and finds owners that are away.
 
 `weaveipam check` shows the result. Conflicts are listed by `transfer/conflicts.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from types import MappingProxyType
+from collections.abc import Collection, Sequence
 
 from ring.address import Range, format_range, meeting, subtract, union
 from ring.invariants import violations
 from ring.ring import Peer
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.requests.conflicts import Problem
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
 
 
-def audit(
-    local: LocalState,
-    reachable: Collection[Peer] | None,
-    advice: Mapping[Peer, str] = MappingProxyType({}),
-) -> list[Problem]:
-    """
-    The problems that were found; linear in runs, allocations and free ranges.
-
-    Args:
-        local: The state of this daemon.
-        reachable: The members that answer; None if that is not known yet.
-        advice: What to do about an owner that does not answer, as a sentence.
-    """
+def audit(local: LocalState) -> list[Problem]:
+    """The problems that were found; linear in runs, allocations and free ranges."""
     problems: list[Problem] = []
     for ring in local.pools.rings():
         # A domain's touching ranges may be of two pools, and a run may span both.
         domain = union(local.pools.domain(ring))
         wrong = violations(local.rings[ring], domain)
         problems += [Problem("ring-unsound", f"ring {ring}: {violation}; report it") for violation in wrong]
-        problems += [] if reachable is None else _away(local, ring, reachable, advice)
     leased = local.leases.taken()
     for pool_slice in local.pools.spaces:
         problems += _accounts(local, pool_slice, leased.get(pool_slice.ring, ()))
@@ -73,21 +60,14 @@ def pod_problems(local: LocalState) -> list[Problem]:
     return problems
 
 
-def _away(
-    local: LocalState, ring: RingId, reachable: Collection[Peer], advice: Mapping[Peer, str]
-) -> list[Problem]:
+def owned_away(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
+    """For each owner that is not among `reachable`, the number of its addresses in all rings."""
     away: dict[Peer, int] = {}
-    for run in local.rings[ring]:
-        if run.owner not in reachable and (size := size_without_names(run.range)):
-            away[run.owner] = away.get(run.owner, 0) + size
-    usual = "it does not answer: start it again, or remove it if it is gone for good"
-    return [
-        Problem(
-            "owner-away",
-            f"ring {ring}: {away[owner]} addresses are owned by {owner}; {advice.get(owner, usual)}",
-        )
-        for owner in sorted(away)
-    ]
+    for ring in local.pools.rings():
+        for run in local.rings[ring]:
+            if run.owner not in reachable and (size := size_without_names(run.range)):
+                away[run.owner] = away.get(run.owner, 0) + size
+    return away
 
 
 def _accounts(local: LocalState, pool_slice: PoolSlice, allocated: Sequence[Range]) -> list[Problem]:

@@ -150,6 +150,17 @@ groups:
           description: Run `weaveipam check --all`. It names each node, and says what helps.
           runbook: docs/monitoring.md#weaveipamnetworkproblem
 
+      - alert: WeaveipamKubernetesProblem
+        # Two daemons look at the API server for the whole cluster.
+        expr: max by (job, kind) (weaveipam_kubernetes_findings) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: weaveipam has the problem {{ $labels.kind }} in Kubernetes.
+          description: Run `weaveipam check` in the pod of a daemon. It says what helps.
+          runbook: docs/monitoring.md#weaveipamkubernetesproblem
+
       - alert: WeaveipamMetricsMissing
         expr: >-
           max by (job) (weaveipam_members{state="alive"})

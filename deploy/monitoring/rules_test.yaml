@@ -264,3 +264,26 @@ tests:
               summary: 2 nodes have the network problem firewall-drops-pods.
               description: Run `weaveipam check --all`. It names each node, and says what helps.
               runbook: docs/monitoring.md#weaveipamnetworkproblem
+
+  - name: A problem in Kubernetes lasts, also if another daemon reports it later, but a short one does not
+    interval: 1m
+    input_series:
+      - series: weaveipam_kubernetes_findings{job="w",instance="a",kind="controller-down"}
+        values: 1x6 stale
+      - series: weaveipam_kubernetes_findings{job="w",instance="b",kind="controller-down"}
+        values: _x4 1x12 0x4
+      - series: weaveipam_kubernetes_findings{job="w",instance="b",kind="service-pending"}
+        values: 0x8 1x5 0x6
+      - series: weaveipam_kubernetes_findings{job="w",instance="b",kind="key-missing"}
+        values: 0x20
+    alert_rule_test:
+      - {alertname: WeaveipamKubernetesProblem, eval_time: 9m, exp_alerts: []}
+      - alertname: WeaveipamKubernetesProblem
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: w, kind: controller-down, severity: warning}
+            exp_annotations:
+              summary: weaveipam has the problem controller-down in Kubernetes.
+              description: Run `weaveipam check` in the pod of a daemon. It says what helps.
+              runbook: docs/monitoring.md#weaveipamkubernetesproblem
+      - {alertname: WeaveipamKubernetesProblem, eval_time: 19m, exp_alerts: []}

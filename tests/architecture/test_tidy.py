@@ -178,6 +178,10 @@ TESTED_THROUGH = {
     "weaveipam.core.transfer.leave": "tests/core/node/test_leaving.py",
     "weaveipam.core.transfer.node_block_claims": "tests/core/node/test_blocks_of_nodes.py",
     "weaveipam.core.transfer.search": "tests/core/requests/test_clients.py",
+    "weaveipam.daemon.http.check": "tests/e2e/test_kubernetes_check.py",
+    "weaveipam.daemon.kubernetes.check.checker": "tests/e2e/test_kubernetes_check.py",
+    "weaveipam.daemon.kubernetes.check.pods": "tests/daemon/kubernetes/check/test_look.py",
+    "weaveipam.daemon.kubernetes.check.reading": "tests/daemon/kubernetes/check/test_look.py",
 }
 """Modules that no test imports, and the test that runs them, often in another process."""
 

@@ -12,8 +12,9 @@ from simulations.testbeds.installation import NAMESPACE, install, install_contro
 from support.machine_claims import DEPLOY
 from support.manager import managing
 from support.patience import PATIENCE_S
-from weaveipam.cli.check.network_policies import policy_problems
 from weaveipam.controller import network_policies
+from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.kubernetes.check.objects import policy_findings
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import DAEMON_SETS, EVENTS, Client
 from weaveipam.kube.policies import DAEMON_SET, ENFORCED_BY, POLICIES, are_ignored
@@ -33,8 +34,12 @@ async def test_policies_are_reported_until_a_program_enforces_them(
         table["contexts"][0]["context"]["namespace"] = NAMESPACE
         (tmp_path / "node").write_text(yaml.safe_dump(table))
         (tmp_path / "controller").write_text(await install_controller(admin, DEPLOY / "kubernetes", text))
-        node = from_kubeconfig([tmp_path / "node"])
-        assert await asyncio.to_thread(policy_problems, node) == []
+
+        async def found() -> list[Finding]:
+            async with Client(from_kubeconfig([tmp_path / "node"])) as node:
+                return await policy_findings(node)
+
+        assert await found() == []
 
         async def warned() -> set[str]:
             events = (await admin.listing(EVENTS, "default", fields="reason=NotEnforced,type=Warning")).items
@@ -50,13 +55,13 @@ async def test_policies_are_reported_until_a_program_enforces_them(
                 )
             while await warned() != NAMES:  # noqa: ASYNC110 - the API server is asked
                 await asyncio.sleep(0.05)
-            (problem,) = await asyncio.to_thread(policy_problems, node)
-            assert problem["detail"].startswith("2 NetworkPolicy objects have no effect")
+            (problem,) = await found()
+            assert problem.cause.startswith("2 NetworkPolicy objects have no effect")
 
             for value, is_ignored in (("kube-router", False), (None, True)):
                 change = {"metadata": {"annotations": {ENFORCED_BY: value}}}
                 await admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE)
                 assert await are_ignored(client, NAMESPACE) is is_ignored
-                assert bool(await asyncio.to_thread(policy_problems, node)) is is_ignored
+                assert bool(await found()) is is_ignored
         for name in NAMES:
             await admin.delete(POLICIES, name, "default")

@@ -170,7 +170,21 @@ ANSWERS: dict[str, Schema] = {
         refill_below=(int, "With fewer free addresses, the member asks others for more. 0: it never does."),
     ),
     "ClusterCheck": record(
-        "A check.", members=(["MemberReport"], "Those that answered."), unanswered=UNANSWERED
+        "A check.",
+        None,
+        "findings",
+        members=(["MemberReport"], "Those that answered."),
+        unanswered=UNANSWERED,
+        findings=(["KubernetesFinding"], "What this daemon has found at the API server of Kubernetes."),
+    ),
+    "KubernetesFinding": record(
+        "One cause of trouble, with its consequences.",
+        kind=(str, "As in the table of `weaveipam check`. Later releases can have more."),
+        cure=(str, "What to do. Commands are in backticks."),
+        cause=(str, "What is wrong."),
+        detail=(str, "Both in one text."),
+        nodes=([str], "The nodes that it is about."),
+        services=([str], "The Services that have no address because of it, as `NAMESPACE/NAME`."),
     ),
     "MemberReport": record(
         "The state of a member.",
@@ -287,7 +301,7 @@ ANSWERS: dict[str, Schema] = {
         Problem,
         kind="`not-ready`, `ring-unsound`, `owner-away`, `identity-left-over`, `accounts-wrong`,"
         " `foreign-cluster`, `pod-gone`, `pod-unallocated`, `in-use-twice`, `foreign`, `foreign-unadopted`,"
-        " or a finding about the network. Later releases can have more.",
+        " or a finding about the network or Kubernetes. Later releases can have more.",
         detail="A sentence with the problem and its remedy.",
     ),
     "Conflicts": record(

@@ -42,6 +42,7 @@ SENTENCES: Mapping[str, str] = MappingProxyType(
         "name-in-use": "Two daemons have the same name: {detail}.",
         "clone": "Another daemon runs on a copy of this disk: {detail}.",
         "foreign-cluster": "Daemons of another cluster send packets: {detail}.",
+        "key-restored": "The key is in Kubernetes again: {detail}.",
         "member-joined": "{peer} has joined the cluster.",
         "member-alive": "{peer} answers again.",
         "member-dead": "{peer} does not answer. It keeps its addresses.",

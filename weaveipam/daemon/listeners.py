@@ -15,10 +15,12 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges
+from weaveipam.daemon.findings import Find
 from weaveipam.daemon.host_addresses import is_here
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
+from weaveipam.daemon.http.check import FIND
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.routes import TURNED, Turned
 from weaveipam.daemon.keyring import KeyringEditor
@@ -38,11 +40,12 @@ TOKEN_NAME = "http.token"  # noqa: S105 - of the file
 
 
 class LongPolls(NamedTuple):
-    """The sources of changes for the HTTP routes that can wait."""
+    """The sources for the HTTP routes that can wait."""
 
     turned: Turned
     announcements: PollAnnouncements
     changes: RecentChanges
+    find: Find
 
 
 async def open_listeners(
@@ -73,7 +76,7 @@ async def open_listeners(
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader)
-    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES] = polls
+    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES], local[FIND] = polls
     local[EVENTS], local[POOL_CHANGES] = reporter.recent, reporter.pools
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
@@ -86,7 +89,7 @@ async def open_listeners(
             token=token,
             public=lambda: reloader.running.http_public,
         )
-        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES] = polls
+        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES], remote[FIND] = polls
         remote[EVENTS], remote[POOL_CHANGES] = reporter.recent, reporter.pools
         tcp = listen_tcp(config.http, missing=True)
         _warn_of_missing(tcp.getsockname()[0], config.http, reporter)

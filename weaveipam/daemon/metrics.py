@@ -69,6 +69,8 @@ class Metrics:
     def __init__(self, ask: Ask, counts: Callable[[], Mapping[str, float]]) -> None:
         self.count_unannounced: Callable[[], int | None] = lambda: None
         """Counts the addresses of Services that lack a node. None: not known."""
+        self.count_findings: Callable[[], Mapping[str, int] | None] = lambda: None
+        """Counts the problems at the API server by kind. None: this daemon does not report them."""
         self._ask = ask
         self._registry = CollectorRegistry()
         self._snapshot = _Snapshot(counts)
@@ -113,6 +115,7 @@ class Metrics:
         self._snapshot.counts_of_pools = report.counts if isinstance(report, MemberReport) else ()
         self._snapshot.network = report.network if isinstance(report, MemberReport) else None
         self._snapshot.unannounced = self.count_unannounced()
+        self._snapshot.findings = self.count_findings()
         return generate_latest(self._registry)
 
 
@@ -125,6 +128,7 @@ class _Snapshot(Collector):
         self.counts_of_pools: Sequence[PoolCount] = ()
         self.network: NodeNetwork | None = None
         self.unannounced: int | None = None
+        self.findings: Mapping[str, int] | None = None
 
     def describe(self) -> Iterable[Metric]:
         """Returns nothing: the names are fixed, and the node cannot answer yet when this is registered."""
@@ -140,6 +144,9 @@ class _Snapshot(Collector):
         if self.unannounced is not None:
             documentation = "Addresses of Services with a ready endpoint that no node announces."
             yield _gauge("unannounced_addresses", documentation, self.unannounced)
+        if self.findings is not None:
+            documentation = "Problems of weaveipam's parts in Kubernetes, by kind."
+            yield _gauges("kubernetes_findings", documentation, "kind", self.findings)
         counts = self._counts()
         yield _gauge("pending_requests", "Requests that wait for an answer.", counts["pending"])
         yield _gauge("event_loop_lag_seconds", "By how much the last timer was late.", counts["lag_s"])

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -72,6 +73,7 @@ CONFIG_MAPS = Kind("configmaps", name="ConfigMap")
 EVENTS = Kind("events")
 IPAM_CLAIMS = Kind("ipamclaims", "k8s.cni.cncf.io", "v1alpha1", "IPAMClaim")
 LEASES = Kind("leases", "coordination.k8s.io", name="Lease")
+DEPLOYMENTS = Kind("deployments", "apps")
 DAEMON_SETS = Kind("daemonsets", "apps", name="DaemonSet")
 NAMESPACES = Kind("namespaces")
 NODES = Kind("nodes", name="Node")
@@ -330,7 +332,9 @@ async def refused(asked: str, response: aiohttp.ClientResponse) -> ApiError:
 
 def unreachable(asked: str, error: Exception) -> ApiUnreachableError:
     """The error for a failed connection."""
-    return ApiUnreachableError(f"{asked}: {str(error) or type(error).__name__}")
+    # aiohttp prints its TLS context, which tells an operator nothing.
+    why = re.sub(r" ssl:<[^>]*>", "", str(error)) or type(error).__name__
+    return ApiUnreachableError(f"{asked}: {why}")
 
 
 class ApiError(WeaveipamError):

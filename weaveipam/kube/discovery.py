@@ -102,12 +102,19 @@ class Discovery:
 
         They use the same port as this one, which is reached at `here`.
         """
+        return agents_of(await self._slices(), here)
+
+    async def list_nodes(self) -> set[str]:
+        """The names of the nodes on which the pod of a daemon has an address."""
+        slices = await self._slices()
+        return {node_of(endpoint) for part in slices for endpoint in part.get("endpoints") or ()} - {""}
+
+    async def _slices(self) -> list[Object]:
         labels = f"kubernetes.io/service-name={SERVICE}"
         try:
-            listing = await self._client.listing(SLICES[0], self._namespace, labels=labels)
+            return (await self._client.listing(SLICES[0], self._namespace, labels=labels)).items
         except NotFoundError:
-            listing = await self._client.listing(SLICES[1], self._namespace, labels=labels)
-        return agents_of(listing.items, here)
+            return (await self._client.listing(SLICES[1], self._namespace, labels=labels)).items
 
     async def count_agents(self) -> int | None:
         """How many daemons there will be; None if unknown, or if the right to read it is missing."""

@@ -39,6 +39,10 @@ class SecretContent:
     is_proposed: bool = False
 
 
+class DamagedError(ConfigError):
+    """The Secret has something else than a key ring."""
+
+
 class Role(Enum):
     """The ways in which a daemon may use the Secret."""
 
@@ -77,7 +81,7 @@ class KeySecret:
         self.name = f"{client.access.namespace}/{SECRET}"
 
     async def read(self) -> SecretContent:
-        """The present content. Raises `ConfigError` if it is no key ring."""
+        """The present content. Raises `DamagedError` if it is no key ring."""
         self._object = await self._client.get(SECRETS, SECRET, self._client.access.namespace)
         data = self._object.get("data") or {}
         if not data.get("keyring"):
@@ -85,7 +89,7 @@ class KeySecret:
         try:
             ring = parse_keyring(base64.b64decode(data["keyring"]).decode(errors="replace"))
         except ConfigError as error:
-            raise ConfigError(f"the key ring in Secret {self.name}: {error}") from None
+            raise DamagedError(f"the key ring in Secret {self.name}: {error}") from None
         return SecretContent(ring, "proposed" in data)
 
     async def write(self, shared: SecretContent) -> None:

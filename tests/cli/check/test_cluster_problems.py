@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.cli.check.cluster_problems import full_pools, member_problems, twice_problem, used_twice
+from weaveipam.cli.check.cluster_problems import member_problems, twice_problem, used_twice, with_full_pools
 
 
 def allocation(node: str, key: str, *ranges: str, network: str = "default") -> dict[str, Any]:
@@ -66,6 +66,32 @@ def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> N
     assert f"no answer from {expected}" in problem["detail"]
 
 
+AWAY = {"kind": "owner-away", "detail": "Start c, d again"}
+DEAD = [{"name": name, "state": "dead", "seconds_in_state": 5, "advice": "start c, d again"} for name in "cd"]
+
+
+@pytest.mark.parametrize("more", [{"findings": []}, {}], ids=["this release", "earlier release"])
+def test_silent_members_are_one_problem(more: dict[str, Any]) -> None:
+    """All members report them, also in other words, and the advice is printed once."""
+    members = [
+        {**member("a"), "problems": [AWAY]},
+        {**member("b"), "problems": [{**AWAY, "detail": "taint"}]},
+    ]
+    (problem,) = member_problems({"members": members, "unanswered": DEAD, **more}, "a")
+
+    assert ("no-answer", ["c", "d"]) == (problem["kind"], problem["nodes"])
+    assert 1 == problem["detail"].lower().count("start c, d again")
+
+
+def test_a_member_that_answers_is_not_to_be_started() -> None:
+    """If only another member does not hear it, the problem is the network of that one."""
+    members = [member("a"), {**member("b"), "problems": [AWAY]}, member("c"), member("d")]
+    (problem,) = member_problems({"members": members, "unanswered": [], "findings": []}, "a")
+
+    assert ("owner-away", ["b"]) == (problem["kind"], problem["nodes"])
+    assert "Start" not in problem["detail"]
+
+
 def test_members_that_differ_are_named() -> None:
     """The sentence has the value of each, and begins with that of most members."""
     members = [member("a", "2", preset="lan"), member("b", preset="lan"), member("c", preset="wan")]
@@ -96,4 +122,4 @@ def test_full_pools_are_found(counts: dict[str, int], is_full: bool) -> None:
     size = sum(numbers[name] for name in counted)
     pool = {"name": "p", "family": 4, "size": size, "nodes": [], **numbers}
 
-    assert is_full == bool(list(full_pools([pool])))
+    assert is_full == bool(with_full_pools([], [pool]))

@@ -11,10 +11,10 @@ from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from weaveipam.controller.services.other_controllers import CALM_S, LONGEST_S, REASON, Contests, Verdict
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import CONTESTED, Service, reduced
-from weaveipam.controller.services.settings import GROUPS, SETTINGS
+from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import CONFIG_MAPS, Object
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.service_status import LABEL, RECORD, SERVICES, Announced, text_of
+from weaveipam.kube.service_status import LABEL, RECORD, SERVICES, SETTINGS, Announced, text_of
 
 NODES = [{"ip": f"198.51.100.{number}"} for number in range(1, 6)]
 """The status that K3s writes."""

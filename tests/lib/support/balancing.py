@@ -15,7 +15,7 @@ from support.patience import PATIENCE_S
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import controller
 from weaveipam.controller.services.patches import CONDITION
-from weaveipam.controller.services.settings import GROUPS, SETTINGS
+from weaveipam.controller.services.settings import GROUPS
 from weaveipam.core.protocol.effects import Level
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
@@ -29,7 +29,7 @@ from weaveipam.kube.client import (
     Object,
 )
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.service_status import LABEL, SERVICES, announced_by
+from weaveipam.kube.service_status import LABEL, SERVICES, SETTINGS, announced_by
 
 
 def addresses_of(item: Object) -> list[str]:

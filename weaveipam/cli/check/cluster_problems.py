@@ -16,13 +16,15 @@ from itertools import islice
 from typing import Any, NamedTuple, TypeAlias
 
 from ring.address import parse_range
-from weaveipam.cli.cluster_requests import short_names, state_of
-from weaveipam.client.unanswered import advice_for, name_of
+from weaveipam.cli.cluster_requests import names_of, short_names
+from weaveipam.client.unanswered import advice_for
 
 Problem: TypeAlias = dict[str, Any]
 
 SORTED_AT_ONCE = 100_000
 """Addresses that are sorted in memory (about 50 MB). If there are more, each such part goes to a file."""
+_SILENT_KINDS = ("owner-away", "identity-left-over")
+"""A daemon's own problem with members that do not answer."""
 
 
 class RangeUse(NamedTuple):
@@ -38,20 +40,32 @@ class RangeUse(NamedTuple):
     node: str
 
 
-def member_problems(checked: Mapping[str, Any]) -> Iterator[Problem]:
-    """The problems that the members report, the silent members, and differences between the others."""
+def member_problems(checked: Mapping[str, Any], asked: str = "") -> Iterator[Problem]:
+    """
+    The findings of the daemon `asked`, the silent members, what members report, and their differences.
+
+    All members have a problem with those that are silent. It is listed once, as `asked` sees it.
+    """
+    found = [_finding(finding) for finding in checked.get("findings", ())]  # earlier releases have none
+    if not any(problem["kind"] == "no-answer" for problem in found):
+        found += _as_seen_by(asked, checked)
+    named = {name for problem in found if problem["kind"] == "no-answer" for name in problem["nodes"]}
+    yield from found
+    yield from silent_problems(member for member in checked["unanswered"] if member["name"] not in named)
     reported: dict[tuple[str, str], list[str]] = {}
     for member in checked["members"]:
         for problem in member["problems"]:
-            reported.setdefault((problem["kind"], problem["detail"]), []).append(member["name"])
+            if problem["kind"] not in _SILENT_KINDS:
+                reported.setdefault((problem["kind"], problem["detail"]), []).append(member["name"])
     yield from (_problem(nodes, kind, detail) for (kind, detail), nodes in reported.items())
-    yield from map(silent_problem, checked["unanswered"])
     members = checked["members"]
-    yield from _differences(members, "version", lambda member: member["version"], "Upgrade the others.")
+    yield from _differences(
+        members, "version", lambda member: member["version"], "Run the same release on all nodes."
+    )
     for option in sorted({option for member in members for option in member["options"]}):
         advice = f"Start all daemons with the same --{option.replace('_', '-')}."
         yield from _differences(members, option, lambda member, o=option: member["options"].get(o), advice)
-    advice = "Change the keys of the others as well: weaveipam keyring --help"
+    advice = "Give all daemons the same keys: `weaveipam keyring --help`."
     yield from _differences(members, "keys", lambda member: ",".join(member["keys"]), advice)
     for key in sorted({key for member in members for key in member.get("routes", ())}):
         using = [member for member in members if key in member.get("routes", ())]
@@ -59,16 +73,50 @@ def member_problems(checked: Mapping[str, Any]) -> Iterator[Problem]:
         yield from _differences(using, f"routes.{key}", lambda member, k=key: member["routes"][k], advice)
 
 
-def silent_problem(member: Mapping[str, Any]) -> Problem:
-    """The problem of a member that has not answered."""
-    name, detail = member["name"], f"no answer from {name_of(member)} ({state_of(member)})"
+def _finding(finding: Mapping[str, Any]) -> Problem:
+    problem = _problem(finding["nodes"], finding["kind"], finding["detail"])
+    return {**problem, "services": finding["services"]} if finding["services"] else problem
+
+
+def _as_seen_by(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
+    """One problem in place of those that all members have with silent ones."""
+    seen = {
+        member["name"]: problems
+        for member in checked["members"]
+        if (problems := [problem for problem in member["problems"] if problem["kind"] in _SILENT_KINDS])
+    }
+    dead = list(dict.fromkeys(member["name"] for member in checked["unanswered"] if member.get("advice")))
+    if dead:
+        # A daemon of an earlier release has no `findings`, and a problem for each owner and ring.
+        if asked in seen and "findings" in checked:
+            yield _problem(dead, "no-answer", seen[asked][0]["detail"])
+    elif asked in seen:
+        yield _problem(list(seen), seen[asked][0]["kind"], seen[asked][0]["detail"])
+    elif seen and not checked["unanswered"]:
+        names = short_names(list(seen))
+        detail = (
+            f"Wait a minute, and then check the network of {names}. All members answer this daemon, but not "
+            f"all answer {names}. To see which, run weaveipam members there"
+        )
+        yield _problem(list(seen), next(iter(seen.values()))[0]["kind"], detail)
+
+
+def silent_problems(unanswered: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
+    """One problem for all members that have not answered and need the same."""
+    alike: dict[str, list[Mapping[str, Any]]] = {}
+    for member in unanswered:
+        alike.setdefault(_advice(member), []).append(member)
+    for advice, members in alike.items():
+        nodes = list(dict.fromkeys(member["name"] for member in members))
+        yield _problem(nodes, "no-answer", f"no answer from {names_of(members)}{advice}")
+
+
+def _advice(member: Mapping[str, Any]) -> str:
     if member["state"] == "alive":
-        detail += ". Upgrade it if its release is older. If not, see its log."
-    elif member["state"] == "suspect":
-        detail += ". See its log."
-    elif member["seconds_in_state"] is not None:
-        detail += f"; {advice_for([member])}"
-    return _problem([name], "no-answer", detail)
+        return ". Upgrade it if its release is older. If not, see its log."
+    if member["state"] == "suspect":
+        return ". See its log."
+    return "" if member["seconds_in_state"] is None else f"; {advice_for([member])}"
 
 
 def _differences(
@@ -80,7 +128,7 @@ def _differences(
     if len(names) > 1:
         groups = sorted(names.items(), key=lambda group: -len(group[1]))
         listed = "; ".join(f"{found} on {short_names(nodes)}" for found, nodes in groups)
-        detail = f"the members differ in {what}: {listed}. {advice}"
+        detail = f"{advice} The members differ in {what}: {listed}"
         nodes = [name for _, others in groups[1:] for name in others]
         yield _problem(nodes, f"different-{what.replace('_', '-').replace('.', '-')}", detail)
 
@@ -89,19 +137,27 @@ def _problem(nodes: Sequence[str], kind: str, detail: str) -> Problem:
     return {"nodes": list(nodes), "kind": kind, "detail": detail}
 
 
-def full_pools(pools: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
-    """The pools without a free address."""
+def with_full_pools(problems: Iterable[Problem], pools: Iterable[Mapping[str, Any]]) -> list[Problem]:
+    """Adds the pools without a free address. Each takes the place of the Services that wait for it."""
+    others, full = list(problems), []
     for pool in pools:
         # Pools for names, and for particular addresses only, are reserved as a whole.
         if pool["free"] or pool["cooling"] or pool["size"] <= pool["reserved"]:
             continue
-        detail = f"pool {pool['name']} has no free IPv{pool['family']} address: {pool['used']} are in use"
-        advice = f"Add a range: weaveipam pool change {pool['name']} --help"
+        lacks = f"{pool['name']} has no free IPv{pool['family']} address"
+        cure = f"Add a range: `weaveipam pool change {pool['name']} --help`"
+        cause = f"Pool {lacks}: {pool['used']} are in use"
         if pool["unreachable"]:
-            detail += f", and {pool['unreachable']} belong to members that do not answer"
-            advice = "To see which, and what helps: weaveipam check"
-        nodes = [node["name"] for node in pool["nodes"]]
-        yield _problem(nodes, "pool-full", f"{detail}. {advice}")
+            cure = "See no-answer, or add a range"
+            cause += f", and {pool['unreachable']} belong to members that do not answer"
+        waiting = [it for it in others if it["kind"] == "service-pending" and f"pool {lacks}" in it["detail"]]
+        others = [problem for problem in others if problem not in waiting]
+        problem = _problem([node["name"] for node in pool["nodes"]], "pool-full", f"{cure}. {cause}")
+        if services := [name for each in waiting for name in each["services"]]:
+            problem["services"] = services
+            problem["detail"] += f". These Services wait for one: {short_names(services)}"
+        full.append(problem)
+    return others + full
 
 
 def used_twice(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -12,11 +11,11 @@ import click
 
 from weaveipam.cli.check.cluster_problems import (
     RangeUse,
-    full_pools,
     member_problems,
-    silent_problem,
+    silent_problems,
     twice_problem,
     used_twice,
+    with_full_pools,
 )
 from weaveipam.cli.check.network_probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.check.notices import notices
@@ -24,7 +23,6 @@ from weaveipam.cli.common import EXIT_PROBLEMS, Failure, ask, ask_entries, commo
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
 from weaveipam.client.blocking import query_of
-from weaveipam.errors import ConfigError
 
 PROBLEM_COLUMNS = "kind node? detail"
 PROBE_S = 20.0
@@ -51,7 +49,8 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
 
     Prints all problems, and exits with status 4 if there are any: conflicts, addresses in use twice,
     addresses of pods that are gone, owners that do not exist, totals that do not add up, and settings of the
-    host that keep packets from pods.
+    host that keep packets from pods. On Kubernetes also: a controller that does not work, a missing key,
+    Services without an address, and nodes without a daemon.
 
     With --all, these are the problems of all daemons, and also: members that do not answer, addresses that
     two keys have anywhere in the cluster, full pools, and daemons with another version, preset or keys.
@@ -70,15 +69,13 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
             answer = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)
             probed.update(network_document(answer))
             document[:] = [
-                *(_check_all(answer) if everywhere else member_problems(answer)),
+                *(_check_all(answer) if everywhere else member_problems(answer, _own_name())),
                 *probe_problems(answer),
             ]
         else:
             document[:] = (
                 _check_all(ask("GET", "/v1/cluster/check")) if everywhere else ask("GET", "/v1/check")
             )
-        nodes: dict[str, Any] = {"nodes": []} if everywhere or network else {}
-        document.extend({**nodes, **problem} for problem in _kubernetes_problems())
         return "there are problems" if document else ""
 
     repeat_until(attempt, timeout if wait else 0)
@@ -96,30 +93,14 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         raise click.exceptions.Exit(EXIT_PROBLEMS)
 
 
-def _kubernetes_problems() -> list[dict[str, Any]]:
-    """The problems at the API server, if the command runs in the pod of a daemon."""
-    if (
-        "KUBERNETES_SERVICE_HOST" not in os.environ
-        or not ask("GET", "/v1/config")["options"]["kubernetes"]["value"]
-    ):
-        return []
-    from weaveipam.cli.check.network_policies import policy_problems  # noqa: PLC0415 - slow to import
-    from weaveipam.kube.access import from_pod  # noqa: PLC0415 - as above
-
-    try:
-        return policy_problems(from_pod(os.environ))
-    except ConfigError:  # another pod on the node, without an account
-        return []
-
-
 def _one_or_number(nodes: Sequence[str] | None) -> str | None:
     """The name of a single node, or how many there are."""
     return nodes[0] if nodes and len(nodes) == 1 else f"{len(nodes)} nodes" if nodes else None
 
 
 def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
-    problems = list(member_problems(checked))
-    problems += full_pools(ask("GET", "/v1/cluster/pools")["pools"])
+    pools = ask("GET", "/v1/cluster/pools")["pools"]
+    problems = with_full_pools(member_problems(checked, _own_name()), pools)
     silent: list[dict[str, Any]] = []
 
     def allocations() -> Iterator[dict[str, Any]]:
@@ -127,7 +108,7 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
             if name == "allocations":
                 yield entry
             else:
-                silent.append(silent_problem(entry))
+                silent.append(entry)
 
     try:
         pairs = islice(filter(_is_present, used_twice(allocations())), TWICE_MAX)
@@ -136,8 +117,12 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
         raise Failure(f"cannot write a temporary file: {error}. Name another directory in $TMPDIR") from None
     known = {_contested(problem) for problem in problems}
     problems += (problem for problem in found if _contested(problem) not in known)
-    named = [problem["nodes"] for problem in problems if problem["kind"] == "no-answer"]
-    return problems + [problem for problem in silent if problem["nodes"] not in named]
+    named = {name for problem in problems if problem["kind"] == "no-answer" for name in problem["nodes"]}
+    return [*problems, *silent_problems(member for member in silent if member["name"] not in named)]
+
+
+def _own_name() -> str:
+    return str(ask("GET", "/v1/status")["name"])
 
 
 def _contested(problem: Mapping[str, Any]) -> str | None:

@@ -10,12 +10,13 @@ from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools.spec import INTEGER_MAX
 from weaveipam.controller.services.external import ExternalGroup
 from weaveipam.controller.services.inventory import Inventory
-from weaveipam.controller.services.settings import NAMESPACES_KEY, SETTINGS, ServiceSettings
+from weaveipam.controller.services.settings import NAMESPACES_KEY, ServiceSettings
 from weaveipam.controller.services.sources import AddressSource, GrpcPool
 from weaveipam.kube.client import NotFoundError
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Informer, Key
 from weaveipam.kube.objects import Condition, with_conditions
+from weaveipam.kube.service_status import SETTINGS
 from weaveipam.kube.workqueue import DONE, Result
 
 COUNT_S = 0.5

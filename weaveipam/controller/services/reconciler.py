@@ -16,13 +16,13 @@ from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.external import BusyError
 from weaveipam.controller.services.inventory import Inventory
 from weaveipam.controller.services.outages import Outages
-from weaveipam.controller.services.service import CLASSES, CONTESTED, Service, reduced
+from weaveipam.controller.services.service import CONTESTED, Service, reduced
 from weaveipam.controller.services.settings import ServiceSettings
 from weaveipam.kube.client import NotFoundError, Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, key_of
 from weaveipam.kube.objects import Condition
-from weaveipam.kube.service_status import SERVICES
+from weaveipam.kube.service_status import CLASSES, SERVICES
 from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 ATTEMPTS = 64

@@ -15,9 +15,6 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key, key_of
 from weaveipam.kube.objects import condition_of
 
-CLASSES = ("weaveipam.io/weaveipam", "purelb.io/purelb", "purelb.io/purelbv2")
-"""The values of `spec.loadBalancerClass` that are served."""
-
 _METALLB = ("metallb.io/", "metallb.universe.tf/")
 ADDRESSES = ("weaveipam.io/addresses", "purelb.io/addresses", *(f"{at}loadBalancerIPs" for at in _METALLB))
 GROUP = ("purelb.io/service-group", *(f"{at}address-pool" for at in _METALLB))

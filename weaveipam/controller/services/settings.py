@@ -10,11 +10,8 @@ from weaveipam.controller.services.node_agents import AGENTS, announcers_of
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.kube.objects import installed_kinds
-from weaveipam.kube.service_status import Announcers
+from weaveipam.kube.service_status import CLASSLESS_KEY, SETTINGS, Announcers
 
-SETTINGS = "weaveipam-services"
-"""The ConfigMap that switches Services on."""
-CLASSLESS_KEY = "without-class"
 NAMESPACES_KEY = "group-namespaces"
 PURELB_NAMESPACES = "purelb, purelb-system"
 GROUPS = Kind("servicegroups", "purelb.io", "v2", "ServiceGroup")

@@ -33,6 +33,7 @@ from weaveipam.core.protocol.values import RingId
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.announcements import routes as announcement_routes
 from weaveipam.daemon.http.changes import routes as change_routes
+from weaveipam.daemon.http.check import routes as check_routes
 from weaveipam.daemon.http.cluster import routes as cluster_routes
 from weaveipam.daemon.http.config import routes as config_routes
 from weaveipam.daemon.http.connections import LIMITS, Connection, ConnectionLimit, Limits, Tell, attended
@@ -47,7 +48,6 @@ from weaveipam.daemon.http.replies import NodeRefusalError, as_json, problem_rep
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.metrics import CONTENT_TYPE
-from weaveipam.daemon.network_check import inspect_here
 from weaveipam.daemon.reload import Reloader
 from weaveipam.errors import RequestError
 
@@ -75,10 +75,11 @@ _QUESTIONS: Mapping[str, Request] = {
     "list_keys": GetKeyring(),
     "get_decisions": GetDecisionProgress(),
     "list_conflicts": GetConflicts(),
-    "check": GetCheck(),
     "get_departure": GetLeaveProgress(),
 }
-QUESTIONS: Mapping[str, Request] = {OPERATIONS[name].path: question for name, question in _QUESTIONS.items()}
+QUESTIONS: Mapping[str, Request] = {
+    OPERATIONS[name].path: question for name, question in {**_QUESTIONS, "check": GetCheck()}.items()
+}
 """The node's request for each route without parameters."""
 
 
@@ -109,7 +110,7 @@ def application(
     api = web.Application(
         middlewares=[attended, problems, _authorization(token, public, login)], client_max_size=BODY_BYTES_MAX
     )
-    questions = {name: _answering(partial(_inquire, ask, question)) for name, question in _QUESTIONS.items()}
+    questions = {name: _answering(partial(ask, question)) for name, question in _QUESTIONS.items()}
     api.add_routes(
         [
             *routes_of(
@@ -134,6 +135,7 @@ def application(
                 get_openapi=_openapi,
             ),
             *pool_routes(ask),
+            *check_routes(ask),
             *cluster_routes(ask),
             *routing_routes(ask),
             *event_routes(),
@@ -148,13 +150,6 @@ def application(
     if editor is not None:
         api.add_routes(_keyring_routes(editor))
     return api
-
-
-async def _inquire(ask: Ask, question: Request) -> Answer:
-    """Asks the node. Before a check, the node inspects its network again."""
-    if isinstance(question, GetCheck):
-        await inspect_here(ask)
-    return await ask(question)
 
 
 async def _openapi(_request: web.Request, _query: Fields) -> web.Response:

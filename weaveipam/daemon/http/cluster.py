@@ -31,7 +31,9 @@ from weaveipam.core.protocol.requests.remote import (
     SilentMember,
 )
 from weaveipam.core.protocol.values import MemberState
+from weaveipam.daemon.findings import Find
 from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.check import find_of
 from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -128,18 +130,21 @@ class _Handlers:
         pools = [_pool(count, owners.get((count.pool, count.family), [])) for count in here.counts]
         return as_json({"pools": pools, "unanswered": _unanswered(answers)})
 
-    async def check(self, _request: web.Request, asked: Fields) -> web.Response:
+    async def check(self, request: web.Request, asked: Fields) -> web.Response:
         """The state and the problems of every member. Each inspects its network again, unless `cached`."""
         inspection = Inspection() if asked["cached"] else new_inspection(Depth.HOST)
-        return await self._inspected(inspection, asked["wait"])
+        return await self._inspected(inspection, asked["wait"], find_of(request))
 
-    async def probe(self, _request: web.Request, asked: Fields) -> web.Response:
+    async def probe(self, request: web.Request, asked: Fields) -> web.Response:
         """As `check`, after each member has sent packets to some others, which it chooses itself."""
-        return await self._inspected(new_inspection(Depth.PACKETS), asked["wait"])
+        return await self._inspected(new_inspection(Depth.PACKETS), asked["wait"], find_of(request))
 
-    async def _inspected(self, inspection: Inspection, wait_s: float) -> web.Response:
+    async def _inspected(self, inspection: Inspection, wait_s: float, find: Find) -> web.Response:
         query = GetReport(check=True, inspection=inspection)
-        answers = await inspect_members(self.ask, AskMembers(query, wait_s=wait_s))
+        answers, findings = await asyncio.gather(
+            inspect_members(self.ask, AskMembers(query, wait_s=wait_s)),
+            find(cached=inspection.depth is Depth.LAST),
+        )
         if isinstance(answers, Refusal):
             return await reply(answers)
         has_probes = inspection.depth is Depth.PACKETS
@@ -148,7 +153,8 @@ class _Handlers:
             for answer in answers.answers
             if isinstance(report := answer.answer, MemberReport)
         ]
-        return as_json({"members": members, "unanswered": _unanswered(answers)})
+        found = [{**finding._asdict(), "detail": finding.detail} for finding in findings]
+        return as_json({"members": members, "unanswered": _unanswered(answers), "findings": found})
 
     async def _peers(self, node: str | None, *, everywhere: bool) -> tuple[list[Peer], list[dict[str, Any]]]:
         """The members to list, and those that are gone and may still have allocations."""

@@ -26,7 +26,7 @@ from weaveipam.daemon.kubernetes.formation import LOOKS_PER_S, PAUSE_S
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT, Discovery
-from weaveipam.kube.keys import KeySecret, Role, to_write
+from weaveipam.kube.keys import KeySecret, Role, SecretContent, to_write
 
 READ_S = 8.0
 """Seconds between two reads of the Secret in a small cluster. The first reads of a daemon follow faster."""
@@ -52,6 +52,7 @@ class SharedKeys:
         # With these options, the cluster may have begun on hosts outside Kubernetes.
         is_directed = bool(config.join) or config.options["init"].source != "default"
         self._may_create = config.create_key and not is_directed
+        self._is_directed = is_directed
         self._own: KeyRing | None = None
         self.known = asyncio.Event()
         """Set once the daemon has its keys, or knows that the cluster has none."""
@@ -66,6 +67,11 @@ class SharedKeys:
     def first_ring(self) -> KeyRing:
         """The keys to start with. While they are unknown, a random key keeps all packets out."""
         return self._own or KeyRing((new_key(),))
+
+    @property
+    def needs_secret(self) -> bool:
+        """Whether a new daemon like this one waits for the Secret. An empty one says that there is no key."""
+        return not (self._is_directed and self._own == UNSEALED)
 
     async def follow(self, client: Client, ask: Ask) -> None:
         """Gives the node the keys of the Secret, until it is cancelled."""
@@ -108,10 +114,18 @@ class SharedKeys:
             if self._own is None and not is_member:
                 await self._use(UNSEALED, ask)
             raise
-        if (changed := to_write(shared, self._own, role, new_key())) is not None:
-            await secret.write(changed)
-            shared = changed
+        shared = await self.complete(secret, shared, role)
         await self._use(shared.ring or self._own or UNSEALED, ask)
+
+    async def complete(self, secret: KeySecret, shared: SecretContent, role: Role) -> SecretContent:
+        """Writes keys into the Secret if it needs them, and returns its content. `shared` was just read."""
+        if (changed := to_write(shared, self._own, role, new_key())) is None:
+            return shared
+        await secret.write(changed)
+        if role is Role.MEMBER and shared.ring is None:
+            detail = f"Secret {secret.name} was empty, so this daemon has written the cluster's key into it"
+            self._report(Report.warning("key-restored", detail=detail))
+        return changed
 
     async def _role_of_newcomer(self, client: Client) -> Role:
         entry = await Discovery(client).read_entry()

@@ -11,8 +11,10 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.daemon.advertise import AdvertisedEndpoint
+from weaveipam.daemon.findings import Find, find_nothing
 from weaveipam.daemon.http.announcements import PollAnnouncements, without_kubernetes
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
+from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch
@@ -35,6 +37,8 @@ class KubernetesParts(NamedTuple):
     """Returns problems of the Node, for `weaveipam check`."""
     tasks: Callable[[], dict[str, Work]] = dict
     """Returns the tasks that change the node, by name. Run them only while the driver runs."""
+    find: Find = find_nothing
+    """Looks at the API server for problems of the whole cluster."""
 
 
 async def start_kubernetes(
@@ -58,6 +62,9 @@ async def start_kubernetes(
     )
     advertised.is_of_service = services.has
     metrics.count_unannounced = services.outages
+    checker = Checker(client, keys, ask, is_quick=config.preset == "test")
+    stack.callback(checker.close)
+    metrics.count_findings = checker.counts
     run_beside(stack, pods.follow(), "pods of kubernetes")
     run_beside(stack, services.follow(), "services of kubernetes")
 
@@ -72,4 +79,4 @@ async def start_kubernetes(
             "node events": tell_why_waiting(client, config.name, ask),
         }
 
-    return KubernetesParts(pods, services.answer, findings, tasks)
+    return KubernetesParts(pods, services.answer, findings, tasks, checker.find)

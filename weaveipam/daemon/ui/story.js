@@ -9,15 +9,19 @@ export const isMember = member => !member.removed && !member.closed && member.st
 export const isSilent = member => !member.removed && (member.state === "suspect" || member.state === "dead");
 
 export function sentences({members = [], decisions, counts = [], pools = [], check, unanswered = []}) {
+  const findings = check?.findings ?? [];
+  const explained = new Set(findings.filter(({kind}) => kind === "no-answer").flatMap(({nodes}) => nodes));
+  const isTold = members.some(isSilent) || unanswered.some(member => member.earlier) || explained.size > 0;
   return [
     ...removals(decisions, members),
-    ...silences(members, decisions, unanswered),
-    ...earlierIdentities(unanswered),
+    ...silences(members, decisions, unanswered, explained),
+    ...findings.map(finding),
+    ...earlierIdentities(unanswered.filter(member => !explained.has(member.name))),
     ...states(check?.members ?? []),
-    ...fills(counts, pools),
+    ...fills(counts, pools, findings),
     ...refusals(members, unanswered),
     ...differences(check?.members ?? []),
-    ...problems(check?.members ?? []),
+    ...problems(check?.members ?? [], isTold ? [...TOLD, "identity-left-over"] : TOLD),
   ]
     .sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level))
     .map(withoutRepeatedAdvice);
@@ -30,6 +34,12 @@ function withoutRepeatedAdvice(sentence, place, all) {
 }
 
 const LEVELS = ["bad", "warn", "news"];
+
+// What the daemon has found in Kubernetes. Only the cure has commands: the cause can quote users.
+function finding({kind, cure, cause}) {
+  const [, text, rest] = cause.match(/^(.*?\.)(?: (.*))?$/s) ?? [null, cause];
+  return {level: kind === "kubernetes-unchecked" ? "warn" : "bad", text: ended(text), more: rest, cure};
+}
 
 function removals(decisions, members) {
   const closed = decisions?.closed ?? [],
@@ -66,11 +76,12 @@ const asSentence = why =>
 const are = list => (list.length === 1 ? "is" : "are");
 
 // Members that fell silent together are probably behind a cut. A single one is probably down.
-function silences(members, decisions, unanswered) {
+function silences(members, decisions, unanswered, explained) {
   const removing = new Set(decisions?.fenced.map(peer => peer.incarnation));
   const silent = members.filter(member => isSilent(member) && !removing.has(member.incarnation));
   const there = members.filter(isMember);
-  const told = together(silent).map(group => silence(group, unanswered));
+  const others = silent.filter(member => !explained.has(member.name));
+  const told = together(others).map(group => silence(group, unanswered));
   if (2 * silent.length > there.length) {
     const heard = there.length - silent.length;
     told.unshift({
@@ -156,7 +167,7 @@ export function grouped(items, keyOf) {
   return found;
 }
 
-function fills(counts, pools) {
+function fills(counts, pools, findings) {
   const off = new Set(pools.filter(pool => pool.disabled).map(pool => pool.name)),
     told = [],
     nearly = [];
@@ -171,6 +182,7 @@ function fills(counts, pools) {
             ` ${pool.used === 1 ? "is" : "are"} still in use.`,
         });
     } else if (pool.size && !pool.free) {
+      if (findings.some(({cause}) => cause.includes(`pool ${pool.name} has no free IPv${pool.family}`))) continue;
       told.push({
         level: "bad",
         text: `${name} has no free address.`,
@@ -224,14 +236,14 @@ function differences(members) {
   return told;
 }
 
-const TOLD = new Set(["not-ready", "owner-away"]); // kinds that other sentences are about
+const TOLD = ["not-ready", "owner-away"]; // kinds that other sentences are about
 
 const OF_A_KIND = 3; // each node of a large cluster can have its own sentence
 
-function problems(members) {
+function problems(members, toldKinds) {
   const all = members.flatMap(member => member.problems.map(problem => ({...problem, by: member.name})));
   const kinds = grouped(
-    all.filter(problem => !TOLD.has(problem.kind)),
+    all.filter(problem => !toldKinds.includes(problem.kind)),
     problem => problem.kind,
   );
   return [...kinds.values()].flatMap(alike => {

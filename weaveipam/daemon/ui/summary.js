@@ -4,7 +4,13 @@ import {Rows, command, el, get} from "./dom.js";
 import {isMember, sentences} from "./story.js";
 import {clock, count, noun, percent} from "./words.js";
 
-const words = sentence => [el("b", {}, sentence.text), " ", sentence.more ?? ""];
+const words = ({text, more, cure}) => [el("b", {}, text), " ", more ?? "", ...(cure ? [helping(cure)] : [])];
+
+// Every second part is between backticks, and so a command.
+function helping(cure) {
+  const parts = cure.split("`").map((part, place) => (place % 2 ? el("code", {}, part) : part));
+  return el("span", {class: "cure"}, "What to do: ", parts);
+}
 
 function item(sentence) {
   const help = sentence.command && command(sentence.command);
@@ -35,7 +41,7 @@ export class Summary {
     this.story.show(
       story,
       sentence => sentence.command ?? sentence.text,
-      sentence => [sentence.level, sentence.text, sentence.more].join(),
+      sentence => [sentence.level, sentence.text, sentence.more, sentence.cure].join(),
     );
     get("title").textContent = there.length ? noun(there.length, "member") : "Waiting for the daemon";
     const verdict = get("verdict"),

@@ -142,7 +142,7 @@ class ServiceCache:
                 reading = None
                 self._turn_off()
             if "services" not in self._objects:
-                self.trouble, self.is_refused = f"{_ADVICE}: this daemon may not list them", True
+                self.trouble, self.is_refused = f"{_ADVICE}: this daemon may not watch them", True
                 self._changed()
 
         def failed(error: ApiError | ConfigError) -> None:

@@ -1,5 +1,5 @@
 """
-Follows whether the daemon may read Services, without a request that the API server refuses.
+Follows whether the daemon may watch Services, without a request that the API server refuses.
 
 The daemon asks the API server whether it has the right, which every account may do. It asks again when the
 binding in `deploy/services` comes or goes. Roles of earlier releases do not let it watch that binding, and
@@ -65,7 +65,7 @@ class ServiceRights:
                     try:
                         await self._watch_binding(group)
                         self._changed.clear()
-                        is_allowed = await self._client.may("list", SERVICES)
+                        is_allowed = await self._client.may("watch", SERVICES)
                     except ForbiddenError:  # it may not even ask, so it has to try
                         await self._answered(True, False)
                         pause_s = min(pause_s, UNWATCHED_S)

@@ -35,6 +35,19 @@ rules:
     resources: [secrets]
     resourceNames: [weaveipam-gossip]
     verbs: [get, update]
+  # `weaveipam check` sees whether a controller leads, and which Services it serves.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [weaveipam-controller]
+    verbs: [get]
+  - apiGroups: [apps]
+    resources: [deployments]
+    resourceNames: [weaveipam-controller]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [weaveipam-services]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -87,6 +100,10 @@ rules:
   # `weaveipam check` counts the policies that have no effect.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
+    verbs: [list]
+  # It also finds Services that wait for an address.  Do not add `watch`: that turns on their announcement.
+  - apiGroups: [""]
+    resources: [services]
     verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

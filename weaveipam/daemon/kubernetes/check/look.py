@@ -1,0 +1,124 @@
+"""One look at the API server: reads all parts at once, and makes one finding of each cause."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections.abc import Awaitable, Iterator
+from typing import NamedTuple, TypeVar
+
+from weaveipam.core.protocol.wording import listed
+from weaveipam.daemon.findings import NO_ANSWER, Finding
+from weaveipam.daemon.kubernetes.check import nodes, objects, services
+from weaveipam.daemon.kubernetes.check.controller import APPLY, ControllerState, read_controller
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.errors import ConfigError
+from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, ForbiddenError
+
+T = TypeVar("T")
+
+UNCHECKED = "kubernetes-unchecked"
+KINDS = (
+    *(services.CONTROLLER_DOWN, services.PENDING, nodes.DAEMON_MISSING),
+    *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.POLICIES, UNCHECKED),
+)
+"""All kinds except `NO_ANSWER`."""
+LOOK_S = 8.0
+"""Most seconds for a look."""
+
+
+class Members(NamedTuple):
+    """The members, as this daemon sees them. The tuples are sorted."""
+
+    names: frozenset[str] = frozenset()
+    """Of all that are not removed."""
+    silent: tuple[str, ...] = ()
+    """Names of those that do not answer."""
+    earlier: tuple[str, ...] = ()
+    """Earlier identities that were never removed, as `NAME#INCARNATION`."""
+    closed: tuple[str, ...] = ()
+    """Names of those whose removal is decided, and waits for the others."""
+
+
+async def look(
+    client: Client, keys: SharedKeys | None, members: Members, limit_s: float = LOOK_S
+) -> list[Finding]:
+    """All findings, causes before their possible consequences. Parts that cannot be read are one of them."""
+    failures: dict[str, Exception] = {}
+
+    async def part(name: str, reading: Awaitable[T], otherwise: T) -> T:
+        try:
+            async with asyncio.timeout(limit_s):
+                return await reading
+        except TimeoutError:
+            failures[name] = ApiUnreachableError(f"no answer within {limit_s:g} s")
+        except (ApiError, ConfigError) as error:
+            failures[name] = error
+        return otherwise
+
+    async with asyncio.TaskGroup() as group:
+        start = group.create_task
+        controller = start(part("the controller", read_controller(client), ControllerState()))
+        pending = start(part("Services", services.read_pending(client), []))
+        states = start(part("Nodes", nodes.read_nodes(client, members.silent), {}))
+        newcomers = start(part("Nodes", nodes.read_newcomers(client, members.names), nodes.Newcomers()))
+        others = (
+            start(part("the key", objects.key_findings(client, keys), [])),
+            start(part("the ConfigMap", objects.cluster_findings(client), [])),
+            start(part("policies", objects.policy_findings(client), [])),
+        )
+    namespace, works = client.access.namespace, not controller.result().cure
+    of_nodes = nodes.findings(
+        members.silent, states.result(), newcomers.result(), namespace, has_controller=works
+    )
+    return [
+        *_unchecked(failures),
+        *_with_closed([*of_nodes, *_earlier(members)], members),
+        *services.findings(controller.result(), pending.result(), namespace),
+        *(finding for task in others for finding in task.result()),
+    ]
+
+
+def unanswered(cause: str) -> Finding:
+    """The finding that the API server does not answer."""
+    cure = "See whether the API server works, and whether this node reaches it through kube-proxy."
+    return Finding(UNCHECKED, cure, cause)
+
+
+def _unchecked(failures: dict[str, Exception]) -> Iterator[Finding]:
+    if not failures:
+        return
+    parts = sorted(failures, key=str.lower)
+    cause = f"This daemon could not look at {', '.join(parts)}: {failures[parts[0]]}"
+    if all(isinstance(error, ForbiddenError) for error in failures.values()):
+        yield Finding(UNCHECKED, f"{APPLY}, as the daemons lack a right.", cause)
+    else:
+        yield unanswered(cause)
+
+
+def _earlier(members: Members) -> Iterator[Finding]:
+    if not members.earlier:
+        return
+    names = tuple(dict.fromkeys(identity.rpartition("#")[0] for identity in members.earlier))
+    # A shell reads `#` as a comment only at the beginning of a word.
+    words = (
+        f"{shlex.quote(name)}#{rest}" for name, _, rest in (it.rpartition("#") for it in members.earlier)
+    )
+    cure = (
+        f"Once no pod on {listed(names)} has an address from an earlier identity, run "
+        f"`weaveipam peer remove {' '.join(words)}`."
+    )
+    cause = f"An earlier identity was never removed, as after the loss of a disk: {listed(members.earlier)}."
+    yield Finding(NO_ANSWER, cure, cause, names)
+
+
+def _with_closed(findings: list[Finding], members: Members) -> Iterator[Finding]:
+    """Adds the removals that wait to the first finding about silent members, which is their cause."""
+    closed = members.closed
+    for finding in findings:
+        if closed and finding.kind == NO_ANSWER:
+            waits = f"The removal of {listed(closed)} is decided, and its addresses wait for this."
+            yield finding._replace(cause=f"{finding.cause} {waits}", nodes=(*finding.nodes, *closed))
+            closed = ()
+        else:
+            yield finding

@@ -1,0 +1,63 @@
+"""Finds missing objects that new nodes need, and policies without effect. Functions raise as `Client`."""
+
+from __future__ import annotations
+
+from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.kubernetes.check.reading import get_or_none
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.kube import policies
+from weaveipam.kube.client import (
+    CONFIG_MAPS,
+    Client,
+    ConflictError,
+    ForbiddenError,
+    InvalidError,
+    NotFoundError,
+)
+from weaveipam.kube.discovery import OBJECT
+from weaveipam.kube.keys import SECRET, DamagedError, KeySecret, Role
+
+KEY_MISSING, OBJECT_MISSING, POLICIES = "key-missing", "cluster-object-missing", "policies-not-enforced"
+_EFFECT = "so new nodes cannot join."
+
+
+async def key_findings(client: Client, keys: SharedKeys | None) -> list[Finding]:
+    """Only for a member. If the Secret is empty, it writes its key back, which is the end of every cure."""
+    if keys is None or not keys.needs_secret:
+        return []
+    secret, kubectl = KeySecret(client), f"kubectl -n {client.access.namespace}"
+    create = f"`{kubectl} create secret generic {SECRET}`"
+    again = "Then run `weaveipam check`, which writes the cluster's key into it."
+    replace = f"Run `{kubectl} delete secret {SECRET}` and {create}. {again}"
+    try:
+        shared = await secret.read()
+    except NotFoundError:
+        return [Finding(KEY_MISSING, f"Run {create}. {again}", f"There is no Secret {SECRET}, {_EFFECT}")]
+    except DamagedError:
+        return [Finding(KEY_MISSING, replace, f"Secret {SECRET} has no valid key, {_EFFECT}")]
+    try:
+        await keys.complete(secret, shared, Role.MEMBER)
+    except ConflictError:
+        pass  # another member was faster
+    except (ForbiddenError, InvalidError) as error:
+        cause = f"Secret {SECRET} lacks the cluster's key, {_EFFECT} This daemon cannot write it: {error}"
+        return [Finding(KEY_MISSING, replace, cause)]
+    return []
+
+
+async def cluster_findings(client: Client) -> list[Finding]:
+    """The members fill in an empty ConfigMap."""
+    namespace = client.access.namespace
+    if await get_or_none(client, CONFIG_MAPS, OBJECT, namespace) is not None:
+        return []
+    cure = f"Run `kubectl -n {namespace} create configmap {OBJECT}`."
+    return [Finding(OBJECT_MISSING, cure, f"There is no ConfigMap {OBJECT}, {_EFFECT}")]
+
+
+async def policy_findings(client: Client) -> list[Finding]:
+    """One finding for all policies."""
+    namespace = client.access.namespace
+    found = await policies.count_ignored(client, namespace)
+    what = "1 NetworkPolicy has" if found == 1 else f"{found} NetworkPolicy objects have"
+    cause = f"{what} no effect, because weaveipam does not enforce policies."
+    return [Finding(POLICIES, f"{policies.advice(namespace)}.", cause)] if found else []

@@ -1,0 +1,97 @@
+"""Finds out why a pod of weaveipam does not work, and what helps."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import Enum, auto
+from typing import NamedTuple
+
+from weaveipam.daemon.kubernetes.check.reading import age_s, seconds_since
+from weaveipam.kube.client import ANY_VERSION, PODS, Client, Object
+
+PULL_S = 300.0
+"""Seconds for a new pod to get a node and its image."""
+START_S = 45.0
+"""Seconds for a program to start, once its container runs."""
+
+_IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
+_BESIDE = "routes"
+"""The container that the daemon does not need."""
+
+
+class Phase(Enum):
+    """How far a pod has come, in ascending order."""
+
+    MISSING = auto()
+    NO_IMAGE = auto()
+    CRASHES = auto()
+    STUCK = auto()
+    """It has not started in time."""
+    STARTING = auto()
+    RUNNING = auto()
+
+
+class PodState(NamedTuple):
+    """The state of a pod, with the names that advice needs."""
+
+    phase: Phase
+    name: str = ""
+    container: str = ""
+    """The one that crashes."""
+    image: str = ""
+    """The one that cannot be pulled."""
+
+
+async def read_pods(client: Client, application: str, node: str = "") -> list[PodState]:
+    """The states of our pods with this label, on one node or on all; the newest first."""
+    labels, fields = f"app.kubernetes.io/name={application}", f"spec.nodeName={node}" if node else ""
+    namespace = client.access.namespace
+    pods = (await client.listing(PODS, namespace, labels=labels, fields=fields, since=ANY_VERSION)).items
+    return [state_of(pod) for pod in sorted(pods, key=age_s)] or [PodState(Phase.MISSING)]
+
+
+def state_of(pod: Object) -> PodState:
+    """The state of one pod."""
+    name, status = pod["metadata"]["name"], pod.get("status") or {}
+    main = [each for each in status.get("containerStatuses") or () if each["name"] != _BESIDE]
+    for container in (*(status.get("initContainerStatuses") or ()), *main):
+        reason = _state(container, "waiting").get("reason")
+        if reason in _IMAGE_ERRORS:
+            return PodState(Phase.NO_IMAGE, name, image=container["image"])
+        if reason == "CrashLoopBackOff" or _state(container, "terminated").get("exitCode"):
+            return PodState(Phase.CRASHES, name, container["name"])
+    if ending := pod["metadata"].get("deletionTimestamp"):
+        return PodState(Phase.STARTING if seconds_since(ending) < START_S else Phase.STUCK, name)
+    if not main or not all(_state(container, "running") for container in main):
+        return PodState(Phase.STARTING if age_s(pod) < PULL_S else Phase.STUCK, name)
+    return PodState(Phase.STARTING if _runs_s(main) < START_S else Phase.RUNNING, name)
+
+
+def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
+    """
+    The cure for a pod that does not run, and its state as the end of a sentence that begins with "its pod".
+
+    `owner` is its DaemonSet or Deployment, as kubectl names it.
+    """
+    kubectl = f"kubectl -n {namespace}"
+    match pod.phase:
+        case Phase.NO_IMAGE:
+            back = f"`{kubectl} rollout undo {owner}`"
+            cure = f"Correct the image of {owner}, or make it available. To undo an upgrade, run {back}."
+            return cure, f"cannot get the image {pod.image}"
+        case Phase.CRASHES:
+            return f"Correct the error in `{kubectl} logs {pod.name} -c {pod.container}`.", "keeps ending"
+        case Phase.STUCK:
+            return f"See what the pod waits for: `{kubectl} describe pod {pod.name}`.", "does not start"
+        case Phase.STARTING:
+            return "Wait a minute.", "is starting"
+        case _:
+            return f"See why Kubernetes creates no pod: `{kubectl} describe {owner}`.", "does not exist"
+
+
+def _state(container: Object, name: str) -> Object:
+    return (container.get("state") or {}).get(name) or {}
+
+
+def _runs_s(containers: Sequence[Object]) -> float:
+    return min(seconds_since(_state(container, "running").get("startedAt")) for container in containers)

@@ -1,0 +1,111 @@
+"""Finds our Services that have no address. The controller's finding is here too, as it may be their cause."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from weaveipam.core.protocol.wording import listed
+from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.kubernetes.check.controller import CHANGE_S, NAME, ControllerState
+from weaveipam.daemon.kubernetes.check.reading import age_s, get_or_none
+from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Object
+from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import ASSIGNED, CLASSES, CLASSLESS_KEY, SERVICES, SETTINGS
+
+CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
+REASONS_MAX = 5
+"""Findings with a message of the controller. One more counts the other Services."""
+MESSAGE_CHARACTERS_MAX = 500
+
+_CURES = {
+    "Exhausted": "Add a range, or delete a Service",
+    "NoPool": "Create a pool for Services, or name one that exists",
+    "DaemonsNotReady": "Wait until all daemons answer",
+    "ManagerFailed": "Repair the address manager of the group",
+    "ManagerRefused": "Repair the address manager of the group",
+}
+_OTHER_CURE = "Correct the Service, or its pool or group"
+
+
+class Pending(NamedTuple):
+    """A Service without an address."""
+
+    name: str
+    """`NAMESPACE/NAME`."""
+    waits_s: float
+    """Since it was created, or Services were turned on."""
+    is_enabled: bool = True
+    """Whether Services are turned on."""
+    reason: str = ""
+    """From the controller. Empty: it has not looked at the Service."""
+    message: str = ""
+
+
+async def read_pending(client: Client) -> list[Pending]:
+    """The Services without an address that only weaveipam would serve; sorted. Raises as `Client`."""
+    settings = await get_or_none(client, CONFIG_MAPS, SETTINGS, client.access.namespace)
+    classes = {CLASSES[0]}
+    if settings is not None:
+        classless = (settings.get("data") or {}).get(CLASSLESS_KEY, "").strip().lower()
+        classes = {*CLASSES} if classless == "ignore" else {*CLASSES, ""}
+
+    def keep(item: Object) -> Object:
+        about, spec, said = item["metadata"], item["spec"], condition_of(item, ASSIGNED)
+        is_ours = spec.get("type") == "LoadBalancer" and spec.get("loadBalancerClass", "") in classes
+        has_address = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress")
+        if not is_ours or has_address or "deletionTimestamp" in about:
+            return {}
+        why = (said["reason"], said["message"]) if said.get("status") == "False" else ()
+        name, waits_s = f"{about['namespace']}/{about['name']}", min(age_s(item), age_s(settings))
+        return {"pending": Pending(name, waits_s, settings is not None, *why)}
+
+    try:
+        listing = await client.listing(SERVICES, fields="spec.type=LoadBalancer", keep=keep)
+    except InvalidError:  # before Kubernetes 1.31
+        listing = await client.listing(SERVICES, keep=keep)
+    return sorted(item["pending"] for item in listing.items if item)
+
+
+def findings(controller: ControllerState, pending: Sequence[Pending], namespace: str) -> Iterator[Finding]:
+    """One finding for each cause. Without a controller, its earlier messages about Services may be wrong."""
+    served = [service for service in pending if service.is_enabled]
+    if controller.cure and (controller.is_wanted or served):
+        cause = f"No controller works: {controller.why}. Deleted Nodes keep their addresses, and changes of "
+        cause += "WeavePools wait." + (f" {_lack(served)}." if served else "")
+        yield Finding(CONTROLLER_DOWN, controller.cure, cause, services=_names(served))
+    elif not controller.cure:
+        yield from _refused([service for service in served if service.reason])
+        leads_s = controller.leads_s or 0.0
+        if unseen := [it for it in served if not it.reason and min(it.waits_s, leads_s) >= CHANGE_S]:
+            cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
+            cause = f"{_lack(unseen)}. The controller leads, but has given no reason."
+            yield Finding(PENDING, cure, cause, services=_names(unseen))
+    if off := [service for service in pending if not service.is_enabled]:
+        cure = "Run `kubectl apply -k deploy/services`, or set the Helm value services.enabled=true."
+        cause = f"{_lack(off)}: the class is {CLASSES[0]}, but Services are not turned on."
+        yield Finding(PENDING, cure, cause, services=_names(off))
+
+
+def _refused(services: Sequence[Pending]) -> Iterator[Finding]:
+    """The Services for which the controller has given a reason, the most frequent one first."""
+    alike: dict[tuple[str, str], list[Pending]] = {}
+    for service in services:
+        alike.setdefault((service.reason, service.message), []).append(service)
+    groups = sorted(alike.values(), key=len, reverse=True)
+    for group in groups[:REASONS_MAX]:
+        cure = _CURES.get(group[0].reason, _OTHER_CURE)
+        message = group[0].message.removesuffix(f". {cure}")[:MESSAGE_CHARACTERS_MAX]
+        yield Finding(PENDING, f"{cure}.", f"{_lack(group)}: {message}", services=_names(group))
+    if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
+        cure = "See the reasons: `kubectl get events -A --field-selector reason=AllocationFailed`."
+        yield Finding(PENDING, cure, f"{_lack(rest)}.", services=_names(rest))
+
+
+def _names(services: Sequence[Pending]) -> tuple[str, ...]:
+    return tuple(service.name for service in services)
+
+
+def _lack(services: Sequence[Pending]) -> str:
+    names = listed(_names(services))
+    return f"Services {names} have no address" if services[1:] else f"Service {names} has no address"

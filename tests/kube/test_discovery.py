@@ -66,7 +66,7 @@ async def test_what_a_daemon_may_do(clients: tuple[Client, Client]) -> None:
 
 
 def test_the_manifest_grants_just_that() -> None:
-    """In its namespace, a daemon has only the rights that it needs to find the others."""
+    """In its namespace, a daemon has only the rights that it needs to find the others, and to check."""
     manifest = Path(__file__).parents[2] / "deploy" / "kubernetes" / "rbac.yaml"
     roles = (part for part in yaml.safe_load_all(manifest.read_text()) if part["kind"] == "Role")
     (role,) = [part for part in roles if part["metadata"]["namespace"] == NAMESPACE]
@@ -78,7 +78,10 @@ def test_the_manifest_grants_just_that() -> None:
     assert {
         ("", "configmaps", OBJECT, "get", "update"),
         ("", "secrets", "weaveipam-gossip", "get", "update"),
+        ("", "configmaps", "weaveipam-services", "get"),
         ("apps", "daemonsets", DAEMON_SET, "get"),
+        ("apps", "deployments", "weaveipam-controller", "get"),
+        ("coordination.k8s.io", "leases", "weaveipam-controller", "get"),
         ("discovery.k8s.io", "endpointslices", "list"),
     } == granted
 

@@ -61,7 +61,7 @@ test: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all tes
 	$(BIN)/python hatch_build.py
 	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(ARGS)
 
-kubernetes: $(KUBERNETES)/images/base.tar $(TOOLS) ## install Kubernetes, Helm and actionlint into .cache
+kubernetes: $(KUBERNETES)/bin/containerd $(TOOLS) ## install Kubernetes, containerd 2 and Helm into .cache
 
 image: $(VENV)/installed ## build deploy/Dockerfile into .cache, for the tests that need it; takes minutes
 	@exec $(BIN)/python -m simulations.testbeds.kubernetes.dockerfile $(ARGS)
@@ -254,6 +254,7 @@ $(TOOLS): $(KUBERNETES)/installed
 	micromamba install $(from_conda_forge) kubernetes-helm=$(HELM_VERSION) actionlint=$(ACTIONLINT_VERSION)
 	touch $@
 
-$(KUBERNETES)/images/base.tar: $(KUBERNETES)/installed | $(VENV)/installed
-	@$(BIN)/python -m simulations.testbeds.kubernetes.base_image $@
-	echo "Built $@, with the images pause and busybox"
+# If this fails, it says why, and nodes use the machine's containerd.
+$(KUBERNETES)/bin/containerd: | $(KUBERNETES)/installed $(VENV)/installed
+	@echo "Installing containerd 2 and the standard CNI plugins from Debian's testing into $(@D): 160 MB on disk"
+	$(BIN)/python -m simulations.testbeds.kubernetes.runtime $(@D) || true

@@ -1,7 +1,8 @@
 """
-Makes the files of Debian's slim container image with debootstrap, for machines that reach no image registry.
+Gets the files of other releases of Debian from this machine's mirror: single packages, or a whole system.
 
-The result has the packages of the official image, and those of its settings that a build notices.
+`bootstrap` stands in for Debian's slim container image, on machines that reach no image registry.
+Its result has the packages of the official image, and those of its settings that a build notices.
 In addition, it has this machine's mirrors, proxies and certificate authorities, for apt and pip.
 """
 
@@ -13,11 +14,14 @@ import re
 import shutil
 import subprocess
 import sys
+import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 _LEFT_OUT = ("doc", "info", "locale", "man")
 """The directories below /usr/share that a slim image keeps empty, except for the files `copyright`."""
 
+_KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 _AUTHORITIES = "usr/local/share/ca-certificates"
 _PIP_SETTINGS = ("index-url", "trusted-host", "proxy", "timeout", "default-timeout")
 """Those that name no file of this machine."""
@@ -30,7 +34,7 @@ def bootstrap(release: str, root: Path) -> None:
     Raises:
         subprocess.CalledProcessError: debootstrap has failed. The error has its output.
     """
-    found = mirrors(_output("apt-get", "indextargets", "--format", "$(LABEL) $(REPO_URI)"))
+    found = _own_mirrors()
     proxies = _output("apt-config", "dump", "Acquire::http::Proxy", "Acquire::https::Proxy")
     environ = {f"{scheme}_proxy": url for scheme, url in re.findall(r'(https?)::Proxy "(.+)"', proxies)}
     # Without a mirror, debootstrap takes Debian's own. Its mounts end with its namespace.
@@ -43,6 +47,35 @@ def bootstrap(release: str, root: Path) -> None:
     (root / "etc/pip.conf").write_text(pip_settings(_output(sys.executable, "-m", "pip", "config", "list")))
     if Path("/", _AUTHORITIES).is_dir():
         shutil.copytree(Path("/", _AUTHORITIES), root / _AUTHORITIES, dirs_exist_ok=True)
+
+
+def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
+    """
+    Puts the files of packages of a suite, such as `testing`, below a directory. Needs no root.
+
+    Raises:
+        OSError: this machine has no mirror of Debian, or apt has failed.
+    """
+    mirror = _own_mirrors().get("Debian")
+    if mirror is None:
+        raise OSError("apt knows no mirror of Debian on this machine. On Debian, run `apt-get update`")
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        (folder / "lists" / "partial").mkdir(parents=True)
+        (folder / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {mirror} {suite} main\n")
+        # Of the machine's settings only those count that reach the mirror, such as a proxy.
+        settings = {
+            "Dir::Etc::SourceList": folder / "sources.list",
+            "Dir::Etc::SourceParts": "-",
+            "Dir::State::Lists": folder / "lists",
+            "Dir::State::Status": os.devnull,
+            "Dir::Cache": folder,
+        }
+        apt = ["apt-get", "--quiet", *(f"--option={key}={value}" for key, value in settings.items())]
+        _run([*apt, "update", "--error-on=any"], folder)
+        _run([*apt, "download", *packages], folder)
+        for archive in folder.glob("*.deb"):
+            _run(["dpkg-deb", "--extract", archive.name, str(root.absolute())], folder)
 
 
 def mirrors(targets: str) -> dict[str, str]:
@@ -61,6 +94,10 @@ def pip_settings(listed: str) -> str:
     return "[global]\n" + "".join(f"{name} = {value}\n" for name, value in settings.items())
 
 
+def _own_mirrors() -> dict[str, str]:
+    return mirrors(_output("apt-get", "indextargets", "--format", "$(LABEL) $(REPO_URI)"))
+
+
 def _write_sources(root: Path, release: str, security: str | None) -> None:
     """Replaces the list that debootstrap writes by one in the format of the official image."""
     listed = root / "etc/apt/sources.list"
@@ -70,8 +107,7 @@ def _write_sources(root: Path, release: str, security: str | None) -> None:
     listed.unlink()
     (root / "etc/apt/sources.list.d/debian.sources").write_text(
         "\n".join(
-            f"Types: deb\nURIs: {url}\nSuites: {names}\nComponents: main\n"
-            "Signed-By: /usr/share/keyrings/debian-archive-keyring.gpg\n"
+            f"Types: deb\nURIs: {url}\nSuites: {names}\nComponents: main\nSigned-By: {_KEYRING}\n"
             for names, url in suites.items()
         )
     )
@@ -86,6 +122,12 @@ def _make_slim(root: Path) -> None:
         for path in list((root / folder).rglob("*")):
             if not path.is_dir() and path.name != "copyright":
                 path.unlink()
+
+
+def _run(command: Sequence[str], folder: Path) -> None:
+    done = subprocess.run(command, check=False, capture_output=True, text=True, cwd=folder)
+    if done.returncode != 0:
+        raise OSError(f"{command[0]} has failed: {done.stderr.strip()}")
 
 
 def _output(*command: str) -> str:

@@ -1,18 +1,13 @@
-"""
-Build the image for sandboxes and test pods from this machine's busybox: no builder, nothing to download.
-
-Run `python -m simulations.testbeds.kubernetes.base_image ARCHIVE`, as `make kubernetes` does.
-"""
+"""Build the image for sandboxes and test pods from this machine's busybox: no builder, no download."""
 
 from __future__ import annotations
 
 import subprocess
-import sys
 import tempfile
 from pathlib import Path, PurePosixPath
 
 from simulations.testbeds.kubernetes import archives, layers
-from simulations.testbeds.kubernetes.programs import CannotStartError, find
+from simulations.testbeds.kubernetes.programs import CannotStartError
 
 PAUSE = "registry.k8s.io/pause:3.6"
 BUSYBOX = "docker.io/library/busybox:1"
@@ -45,10 +40,3 @@ def save(archive: Path, busybox: str | None) -> None:
 
 def _output(*command: str) -> str:
     return subprocess.run(command, check=False, capture_output=True, text=True).stdout
-
-
-if __name__ == "__main__":
-    try:
-        save(Path(sys.argv[1]), find("busybox"))
-    except CannotStartError as error:
-        sys.exit(str(error))

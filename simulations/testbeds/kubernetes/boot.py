@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 from simulations.testbeds.kubernetes.entering import CLONE_NEWNS, CLONE_NEWUTS, unshare
-from simulations.testbeds.kubernetes.programs import program
+from simulations.testbeds.kubernetes.programs import RUNTIME_PROGRAMS, program
 
 OWN_DIRECTORIES = ("/var/lib", "/var/log", "/opt", "/run")
 """A node has its own; everything else is the machine's, and /etc is the machine's with the node's changes."""
@@ -30,7 +30,7 @@ _KERNEL_SETTINGS = {
 }
 """Values that a kubelet requires, or sets for the whole machine; it sees files that have them."""
 
-NODE_PROGRAMS = ("kubelet", "kube-proxy")
+NODE_PROGRAMS = ("kubelet", "kube-proxy", *RUNTIME_PROGRAMS)
 """Programs that are linked into the node's directory `bin`, wherever they are on the machine."""
 
 

@@ -47,7 +47,7 @@ def images_option(function: F) -> F:
         "--images",
         type=click.Path(exists=True, file_okay=False, path_type=Path),
         metavar="DIR",
-        help="The directory with base.tar: pause and busybox. Default: `images` beside that of the programs.",
+        help="The directory with base.tar: pause and busybox. Default: they are built from busybox.",
     )(function)
 
 
@@ -125,7 +125,8 @@ def kubernetes(
 
     Each node has its own network, mounts and processes, containerd, kubelet and kube-proxy. Needs root on
     Linux. $KUBEBUILDER_ASSETS names the directory with kube-apiserver, kube-controller-manager,
-    kube-scheduler, kubelet, kube-proxy and kubectl; the other programs come from Debian packages.
+    kube-scheduler, kubelet, kube-proxy and kubectl. Other programs, such as containerd, come from
+    Debian's packages unless that directory has them.
 
     A cluster's directory is /var/tmp/weaveipam-kubernetes/NAME. The scripts in it, `kubectl ...` and
     `node NUMBER COMMAND...`, use the cluster.

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from simulations.testbeds.kubernetes import controlgroups, image, scripts
+from simulations.testbeds.kubernetes import base_image, controlgroups, image, runtime, scripts
 from simulations.testbeds.kubernetes.certificates import Authority
 from simulations.testbeds.kubernetes.control import ControlPlane
 from simulations.testbeds.kubernetes.layout import CLUSTERS, Layout, Variant
@@ -83,7 +83,7 @@ class Cluster:
         Args:
             nodes_count: How many nodes there are at first.
             say: Called with a sentence about each step.
-            images: The directory of image archives; None: the one beside the programs.
+            images: The directory of image archives; None: the one beside the programs, if there is one.
             with_image: Whether the nodes have weaveipam's image.
             variant: None: the default one.
 
@@ -95,7 +95,7 @@ class Cluster:
             raise CannotStartError("nft is missing: apt-get install nftables")
         self._prepare(variant)
         self.control.start()
-        archives = [images_directory(images) / BASE_IMAGES]
+        archives = [self._base_images(images)]
         if with_image:
             archives.append(self.layout.directory / _WEAVEIPAM)
             image.Image().save(archives[-1])
@@ -103,7 +103,7 @@ class Cluster:
         self._note_images(archives)
         numbers = range(1, nodes_count + 1)
         self._boot_all([self.node(number) for number in numbers])
-        say("containerd runs on every node")
+        say(f"containerd {runtime.version()} runs on every node")
         self.control.wait_ready()
         say("the API server is ready")
         for number in numbers:
@@ -145,6 +145,14 @@ class Cluster:
         authority.admit("proxy", "/CN=system:kube-proxy")
         self.network.build()
         scripts.write(self.layout, self.network)
+
+    def _base_images(self, images: Path | None) -> Path:
+        """The archive with `pause` and `busybox`. It is built if the directory of images has none."""
+        archive = images_directory(images) / BASE_IMAGES
+        if not archive.exists():
+            archive = self.layout.directory / BASE_IMAGES
+            base_image.save(archive, find("busybox"))
+        return archive
 
     def _boot_all(self, nodes: Sequence[Node]) -> None:
         """Boots the first node with all images, and the others with links to its files."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import subprocess
@@ -16,7 +17,7 @@ from simulations.testbeds.kubernetes.entering import CLONE_NEWPID, in_network, i
 from simulations.testbeds.kubernetes.layout import Layout, node_address, node_address_6, node_name
 from simulations.testbeds.kubernetes.network import Network
 from simulations.testbeds.kubernetes.processes import Records, spawn
-from simulations.testbeds.kubernetes.programs import PLUGINS, CannotStartError, program
+from simulations.testbeds.kubernetes.programs import CannotStartError, node_plugins, program
 
 CONTAINERD, KUBELET, PROXY = "containerd", "kubelet", "kube-proxy"
 _INIT = "init"
@@ -34,6 +35,7 @@ class Node:
         self.address = node_address(number)
         self.directory = layout.directory / self.name
         self.logs = self.directory / "log"
+        self._programs = self.directory / "bin"
         self._layout = layout
         self._network = network
         self.group = f"{layout.network}/{self.name}"
@@ -54,7 +56,7 @@ class Node:
         """
         plugins = self.directory / "disk" / "opt" / "cni" / "bin"
         if not plugins.exists():
-            shutil.copytree(PLUGINS, plugins)
+            shutil.copytree(node_plugins(), plugins)
         self._network.add_node(self.number)
         controlgroups.create(self.group)
         command = [
@@ -74,8 +76,12 @@ class Node:
 
     def start_containerd(self) -> None:
         """Starts the container runtime and waits until it answers; errors as of `boot`."""
-        self._launch(CONTAINERD, program(CONTAINERD), f"--config={self.directory / nodefiles.CONTAINERD}")
-        self._wait(lambda: self.run([program("ctr"), "version"]).returncode == 0, "containerd.log")
+        # containerd looks for its shim on PATH, where the machine may have that of another release.
+        path = f"PATH={self._programs}{os.pathsep}{os.environ.get('PATH', os.defpath)}"
+        config = f"--config={self.directory / nodefiles.CONTAINERD}"
+        self._launch(CONTAINERD, program("env"), path, CONTAINERD, config)
+        ask = [str(self._programs / "ctr"), "version"]
+        self._wait(lambda: self.run(ask).returncode == 0, "containerd.log")
 
     def stop_containerd(self) -> None:
         """Stops the container runtime cleanly, so that its files are complete."""
@@ -98,7 +104,7 @@ class Node:
         second = f",{node_address_6(self.number)}" if self._layout.variant.is_dual_stack else ""
         self._launch(
             KUBELET,
-            str(self.directory / "bin" / KUBELET),
+            str(self._programs / KUBELET),
             f"--config={self.directory / nodefiles.KUBELET}",
             f"--kubeconfig={self._layout.kubeconfig(user)}",
             "--container-runtime-endpoint=unix:///run/containerd/containerd.sock",
@@ -111,7 +117,7 @@ class Node:
         """Starts kube-proxy, which implements Services, and returns at once."""
         self._launch(
             PROXY,
-            str(self.directory / "bin" / PROXY),
+            str(self._programs / PROXY),
             f"--kubeconfig={self._layout.kubeconfig('proxy')}",
             f"--hostname-override={self.name}",
             f"--proxy-mode={self._layout.variant.proxy_mode}",
@@ -153,7 +159,7 @@ class Node:
             CannotStartError: containerd refuses it.
         """
         with archive.open("rb") as stream:
-            command = [program("ctr"), "--namespace=k8s.io", "images", "import", "-"]
+            command = [str(self._programs / "ctr"), "--namespace=k8s.io", "images", "import", "-"]
             done = self._within(
                 lambda: subprocess.run(command, check=False, stdin=stream, capture_output=True, text=True)
             )

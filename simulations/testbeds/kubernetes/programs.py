@@ -22,9 +22,10 @@ KUBERNETES_PROGRAMS = (
     "kubelet",
 )
 
+RUNTIME_PROGRAMS = ("containerd", "containerd-shim-runc-v2", "ctr")
+
 DEBIAN_PACKAGES = {
-    "containerd": "containerd",
-    "ctr": "containerd",
+    **dict.fromkeys(RUNTIME_PROGRAMS, "containerd"),
     "etcd": "etcd-server",
     "ip": "iproute2",
     "iptables": "iptables",
@@ -37,6 +38,9 @@ DEBIAN_PACKAGES = {
 
 PLUGINS = Path("/usr/lib/cni")
 """Where Debian's `containernetworking-plugins` puts the standard CNI plugins."""
+
+PLUGINS_IN_ASSETS = "cni"
+"""The directory below that of `ASSETS` with other standard plugins for the nodes, if it exists."""
 
 
 class CannotStartError(Exception):
@@ -64,6 +68,12 @@ def program(name: str) -> str:
     raise CannotStartError(f"{name} is missing: {remedy}")
 
 
+def node_plugins() -> Path:
+    """The directory with the standard CNI plugins that each node has."""
+    assets = os.environ.get(ASSETS)
+    return own if assets and (own := Path(assets, PLUGINS_IN_ASSETS)).is_dir() else PLUGINS
+
+
 def images_directory(named: Path | None = None) -> Path:
     """The directory with image archives: the one named, or else `images` beside the programs."""
     if named is not None:
@@ -81,11 +91,13 @@ def why_unavailable(images: Path | None = None) -> str | None:
     packages = sorted({package for name, package in DEBIAN_PACKAGES.items() if find(name) is None})
     if not (PLUGINS / "loopback").exists():
         packages.append("containernetworking-plugins")
+    has_images = (images_directory(images) / BASE_IMAGES).exists()
+    if images is not None and not has_images:
+        return f"{images / BASE_IMAGES} is missing. Without --images, it is built from this machine's busybox"
+    if not has_images and find("busybox") is None:
+        packages.append("busybox-static")
     if packages:
         return f"programs are missing: apt-get install {' '.join(packages)}"
     if os.geteuid() != 0:
         return "making nodes needs root"
-    archive = images_directory(images) / BASE_IMAGES
-    if not archive.exists():
-        return f"{archive} is missing: `make kubernetes` builds one, and --images names its directory"
     return None

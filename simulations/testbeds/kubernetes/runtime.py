@@ -1,0 +1,70 @@
+"""
+Install containerd 2 and the standard CNI plugins from Debian's testing, beside the programs of Kubernetes.
+
+Run `python -m simulations.testbeds.kubernetes.runtime DIRECTORY`, as `make kubernetes` does. It needs no root,
+and changes none of the machine's packages. Nodes use the machine's own programs if the directory has none.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from simulations.testbeds import debian
+from simulations.testbeds.kubernetes.programs import (
+    PLUGINS,
+    PLUGINS_IN_ASSETS,
+    RUNTIME_PROGRAMS,
+    CannotStartError,
+    program,
+)
+
+_SUITE = "testing"
+_PACKAGES = ("containerd", "containernetworking-plugins")
+
+
+def version() -> str:
+    """
+    The version of the containerd that nodes run, such as `2.1.9`.
+
+    Raises:
+        CannotStartError: there is none.
+    """
+    output = subprocess.run([program("containerd"), "--version"], check=False, capture_output=True, text=True)
+    found = re.search(r"\d+\.\d+\.\d+", output.stdout)
+    if found is None:
+        raise CannotStartError(f"{program('containerd')} does not run: {output.stderr.strip()}")
+    return found[0]
+
+
+def install(directory: Path) -> None:
+    """
+    Downloads 40 MB, and puts the programs into a directory, and the plugins into one below it.
+
+    Raises:
+        OSError: the packages cannot be had, or their programs do not run here. The directory is as before.
+    """
+    with tempfile.TemporaryDirectory() as folder:
+        root = Path(folder)
+        debian.unpack(_SUITE, _PACKAGES, root)
+        programs = [root / "usr" / "bin" / name for name in RUNTIME_PROGRAMS]
+        plugins = root / PLUGINS.relative_to("/")
+        for path in (*programs, plugins / "loopback"):
+            # They may need a newer C library than this machine has.
+            done = subprocess.run([path, "-v"], check=False, capture_output=True, text=True)
+            if done.returncode != 0:
+                raise OSError(f"{path.name} does not run on this machine: {done.stderr.strip()}")
+        shutil.copytree(plugins, directory / PLUGINS_IN_ASSETS, dirs_exist_ok=True)
+        for path in programs:
+            shutil.copy(path, directory)
+
+
+if __name__ == "__main__":
+    try:
+        install(Path(sys.argv[1]))
+    except OSError as error:
+        sys.exit(f"containerd 2 is not installed, so nodes use this machine's containerd: {error}")

@@ -12,8 +12,10 @@ from random import Random
 from simulations.testbeds.kubernetes import controlgroups
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.looking import objects
+from simulations.testbeds.kubernetes.mistakes import MISTAKES
 from simulations.testbeds.kubernetes.node import CONTAINERD, KUBELET, Node
-from simulations.testbeds.kubernetes.outages import OUTAGES, Say
+from simulations.testbeds.kubernetes.outages import OUTAGES
+from simulations.testbeds.kubernetes.steps import Say
 
 Fault = Callable[[Cluster, Random, Say], None]
 
@@ -96,6 +98,7 @@ def _rolling_update(cluster: Cluster, _chance: Random, say: Say) -> None:
 
 
 FAULTS: Mapping[str, Fault] = {
+    **MISTAKES,
     **OUTAGES,
     "api-server": _stop_api_server,
     "containerd": _kill_containerd,

@@ -12,6 +12,7 @@ from typing import NamedTuple
 CLUSTERS = Path("/var/tmp/weaveipam-kubernetes")  # noqa: S108 - a fixed place is how leftovers are found
 """Every cluster of this machine has a directory here."""
 
+NODES_RANGE = "192.0.2.0/24"
 CONTROL_ADDRESS = IPv4Address("192.0.2.1")
 """The control plane's address; nodes have those from `_FIRST_NODE` on. Each cluster is on its own network."""
 

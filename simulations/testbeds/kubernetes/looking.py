@@ -60,6 +60,11 @@ def pods(cluster: Cluster) -> list[Pod]:
     ]
 
 
+def address_of(cluster: Cluster, name: str) -> str:
+    """The address of a pod in the namespace `default`; empty if it has none. Errors as of `objects`."""
+    return next((pod.address for pod in pods(cluster) if pod.name == f"default/{name}"), "")
+
+
 def views(cluster: Cluster, addresses: Collection[str]) -> dict[str, NodeView]:
     """
     What each running node reports, by its name.

@@ -12,7 +12,8 @@ from simulations.testbeds.kubernetes import checks, installing, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.faults import FAULTS
 from simulations.testbeds.kubernetes.layout import Variant
-from simulations.testbeds.kubernetes.outages import NODES_MIN, OUTAGES, OutageError
+from simulations.testbeds.kubernetes.outages import NODES_MIN, OUTAGES
+from simulations.testbeds.kubernetes.steps import FaultError
 
 PODS_A_NODE = 3
 
@@ -70,7 +71,7 @@ def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
         say(f"all is well: {pods_count} pods reach each other and their Service")
         try:
             FAULTS[name](cluster, chance, say)
-        except (OutageError, OSError) as error:
+        except (FaultError, OSError) as error:
             return _judge(f"during the fault {name}", [str(error)])
         _replace_pods(cluster, chance)
         wrong = _judge(f"after the fault {name}", checks.wait_well(cluster, pods_count))

@@ -1,8 +1,8 @@
 """
 Install containerd 2 and the standard CNI plugins from Debian's testing, beside the programs of Kubernetes.
 
-Run `python -m simulations.testbeds.kubernetes.runtime DIRECTORY`, as `make kubernetes` does. It needs no root,
-and changes none of the machine's packages. Nodes use the machine's own programs if the directory has none.
+Run `python -m simulations.testbeds.kubernetes.runtime DIRECTORY`, as `make kubernetes` does. It needs no
+root, and installs no package. Nodes use the machine's own programs if the directory has none.
 """
 
 from __future__ import annotations

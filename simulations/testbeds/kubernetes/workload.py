@@ -40,11 +40,18 @@ def apply(cluster: Cluster, documents: list[dict[str, Any]]) -> None:
 
 def sticky_pod(name: str, node: str) -> dict[str, Any]:
     """A pod on a certain node, whose address belongs to its name."""
+    pod = idle_pod(name, node)
+    pod["metadata"]["annotations"] = {"weaveipam.io/sticky": "true"}
+    return pod
+
+
+def idle_pod(name: str, node: str) -> dict[str, Any]:
+    """A pod on a certain node, which only sleeps."""
     container = {"name": "idle", "image": BUSYBOX, "imagePullPolicy": "Never", "command": ["sleep", "86400"]}
     return {
         "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": {"name": name, "namespace": "default", "annotations": {"weaveipam.io/sticky": "true"}},
+        "metadata": {"name": name, "namespace": "default"},
         "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0, "containers": [container]},
     }
 

@@ -9,13 +9,11 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from threading import Event
 
 import pytest
 
-from simulations.testbeds.kubernetes import looking, probing, workload
+from simulations.testbeds.kubernetes import looking, undisturbed, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from support.chart import ROOT, check_out_previous, needs_helm
 from support.kubernetes_page import (
@@ -75,24 +73,11 @@ def user(tmp_path: Path) -> Iterator[User]:
 @contextlib.contextmanager
 def pinging(user: User) -> Iterator[None]:
     """The pod of each running node pings that of the next one meanwhile, and no ping may be lost."""
-    nodes = {node.name: node for node in user.nodes}
+    nodes = {node.name for node in user.nodes}
     pods = [pod for pod in looking.pods(user.cluster) if "/pods-" in pod.name and pod.node in nodes]
     assert len(pods) == len(nodes)
-    stop = Event()
-    with ThreadPoolExecutor(len(pods)) as threads:
-        counts = [
-            threads.submit(
-                probing.count_lost, looking.network_namespace(nodes[pod.node], pod), to.address, stop
-            )
-            for pod, to in zip(pods, [*pods[1:], pods[0]], strict=True)
-        ]
-        try:
-            yield
-        finally:
-            stop.set()
-    sent, lost = map(sum, zip(*(count.result() for count in counts), strict=True))
-    sys.stdout.write(f"{lost} of {sent} pings were lost\n")
-    assert (True, 0) == (sent > 0, lost)
+    with undisturbed.pinging(user.cluster, pods, print):
+        yield
 
 
 def create_objects(user: User) -> None:
@@ -119,9 +104,7 @@ def key(user: User) -> str:
 
 def new_pod_starts(user: User, node: str) -> None:
     """A new pod on this node gets an address. It is deleted again."""
-    pod = workload.sticky_pod("new", node)
-    del pod["metadata"]["annotations"]
-    workload.apply(user.cluster, [pod])
+    workload.apply(user.cluster, [workload.idle_pod("new", node)])
     user.run("kubectl wait --for=condition=Ready pod/new --timeout=4m; kubectl delete pod/new")
     (runs_on,) = (each for each in user.nodes if each.name == node)
     until(lambda: len(looking.allocated(runs_on)) == 1)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import re
+import shutil
 import subprocess
 import sys
 from dataclasses import replace
@@ -9,9 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.kubernetes import runtime
 from simulations.testbeds.kubernetes.faults import FAULTS
 from simulations.testbeds.kubernetes.outages import OUTAGES
 from simulations.testbeds.kubernetes.play import Plan, draw
+from simulations.testbeds.kubernetes.programs import KUBERNETES_PROGRAMS, program
 
 ROOT = Path(__file__).resolve().parents[4]
 PLAN = Plan(seed=1, nodes=3, faults=tuple(FAULTS), count=len(FAULTS), manifests=ROOT, images=None)
@@ -35,21 +40,59 @@ def test_there_may_be_no_faults() -> None:
     assert [] == draw(replace(PLAN, count=0))
 
 
-@pytest.mark.slow
-@pytest.mark.cluster
-@pytest.mark.root
-@pytest.mark.timeout(900)  # takes minutes; the default limit would kill it and leave a cluster
-@pytest.mark.skipif(not (ROOT / "deploy" / "kubernetes").exists(), reason="the manifests are not here")
-@pytest.mark.usefixtures("kubernetes_machine")
-def test_a_small_run_holds() -> None:
-    """A cluster of three nodes with the shipped manifests survives a few faults."""
-    command = [sys.executable, "-m", "simulations", "kubernetes", "--seed", "1", "--count", "4"]
+def run(faults: str, **environ: str) -> str:
+    """The progress of a run that has each of these faults once, and holds."""
+    if not (ROOT / "deploy" / "kubernetes").exists():
+        pytest.skip("the manifests are not here")
+    command = [sys.executable, "-m", "simulations", "kubernetes", "--seed", "1", "--faults", faults]
     done = subprocess.run(
-        [*command, "--faults", "daemon,routes,partition,away-pools"],
+        [*command, "--count", str(len(faults.split(",")))],
         check=False,
         capture_output=True,
         text=True,
         cwd=ROOT,
+        env={**os.environ, **environ},
     )
-
     assert 0 == done.returncode, done.stdout + done.stderr
+    return done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.root
+@pytest.mark.timeout(900)  # takes minutes; the default limit would kill it and leave a cluster
+@pytest.mark.usefixtures("kubernetes_machine")
+def test_a_small_run_holds() -> None:
+    """A cluster of three nodes with the shipped manifests survives a few faults."""
+    progress = run("daemon,routes,partition,away-pools,no-leases,second-network")
+
+    assert f"containerd {runtime.version()} runs on every node" in progress
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.root
+@pytest.mark.timeout(900)
+@pytest.mark.usefixtures("kubernetes_machine")
+def test_the_programs_of_kubernetes_are_enough(tmp_path: Path) -> None:
+    """With only them, nodes run the machine's containerd: 1.6 on Debian 12, and 1.7 on Debian 13."""
+    if shutil.which("containerd") is None:
+        pytest.skip("programs are missing: apt-get install containerd")
+    for name in KUBERNETES_PROGRAMS:
+        (tmp_path / name).symlink_to(program(name))
+    own = subprocess.run(["containerd", "--version"], check=True, capture_output=True, text=True).stdout
+
+    progress = run("containerd", KUBEBUILDER_ASSETS=str(tmp_path))
+
+    (version,) = re.findall(r"containerd (\S+) runs on every node", progress)
+    assert version in own
+
+
+@pytest.mark.nightly
+@pytest.mark.cluster
+@pytest.mark.root
+@pytest.mark.timeout(1800)
+@pytest.mark.usefixtures("kubernetes_machine")
+def test_pods_outlast_a_wrong_image() -> None:
+    """A node without a daemon stays Ready for longer than Kubernetes would need to evict its pods."""
+    assert "none of 9 pods was restarted" in run("wrong-image")

@@ -1,0 +1,103 @@
+"""Faults that operators and their tools cause every day. Running pods must notice nothing of them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from ipaddress import ip_address, ip_network
+from random import Random
+
+from simulations.testbeds.kubernetes import workload
+from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.layout import NODES_RANGE
+from simulations.testbeds.kubernetes.looking import address_of, ask, is_true, objects
+from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.steps import FaultError, Say, apply_pool, delete_pool, kubectl, until
+from simulations.testbeds.kubernetes.undisturbed import undisturbed
+
+NO_DAEMON_MINUTES = 12
+"""Longer than Kubernetes needs to call a node NotReady after 5 minutes of failures, and evict its pods."""
+
+_OURS = "--namespace=kube-system"
+_DAEMONS, _CONTROLLER = "daemonset/weaveipam", "weaveipam-controller"
+
+
+def wrong_image(cluster: Cluster, _chance: Random, say: Say) -> None:
+    """An update to an image that does not exist stops at the first node, and that node stays Ready."""
+    with undisturbed(cluster, say):
+        say("update the DaemonSet to an image that does not exist")
+        kubectl(cluster, "set", "image", _OURS, _DAEMONS, "*=weaveipam:no-such-tag")
+        node, *_ = until("a node has no daemon", lambda: _without_daemon(cluster), say)
+        for minute in range(1, NO_DAEMON_MINUTES + 1):
+            _stay_ready(cluster, 60)
+            if node.name not in {each.name for each in _without_daemon(cluster)}:
+                raise FaultError(f"{node.name} has a daemon again, so this run shows nothing")
+            say(f"{node.name} is Ready without a daemon: {minute} of {NO_DAEMON_MINUTES} minutes")
+        kubectl(cluster, "rollout", "undo", _OURS, _DAEMONS)
+        until("every node has a daemon", lambda: not _without_daemon(cluster), say)
+
+
+def no_leases(cluster: Cluster, _chance: Random, say: Say) -> None:
+    """Controllers start without a Lease, as if Argo CD had installed them, and later lose it to a prune."""
+    deployment, selector = f"deployment/{_CONTROLLER}", f"--selector=app.kubernetes.io/name={_CONTROLLER}"
+    (before,) = objects(cluster, "deployments", selector)
+    with undisturbed(cluster, say):
+        kubectl(cluster, "scale", _OURS, deployment, "--replicas=0")
+        until("no controller runs", lambda: not objects(cluster, "pods", selector), say)
+        say("delete the Lease, and start the controllers")
+        kubectl(cluster, "delete", _OURS, f"lease/{_CONTROLLER}", "--ignore-not-found")
+        kubectl(cluster, "scale", _OURS, deployment, f"--replicas={before['spec']['replicas']}")
+        apply_pool(cluster, "gitops", ["10.201.0.0/24"], say)
+        say("delete the Lease while a controller leads")
+        kubectl(cluster, "delete", _OURS, f"lease/{_CONTROLLER}")
+        named = f"--field-selector=metadata.name={_CONTROLLER}"
+        until("there is a Lease again", lambda: objects(cluster, "leases", named), say)
+        delete_pool(cluster, "gitops", cluster.nodes[0], say)
+
+
+def second_network(cluster: Cluster, chance: Random, say: Say) -> None:
+    """A pool for the nodes' own network lacks `manual`. Ordinary pods start, with addresses as before."""
+    with undisturbed(cluster, say):
+        apply_pool(cluster, "lan", [NODES_RANGE], say, manual=False)
+        for node in cluster.nodes:
+            address = _new_pod(cluster, node, f"ordinary-{chance.getrandbits(32)}", say)
+            if ip_address(address) in ip_network(NODES_RANGE):
+                raise FaultError(f"an ordinary pod on {node.name} has {address}, of the second network")
+        delete_pool(cluster, "lan", cluster.nodes[0], say)
+
+
+MISTAKES: Mapping[str, Callable[[Cluster, Random, Say], None]] = {
+    "no-leases": no_leases,
+    "second-network": second_network,
+    "wrong-image": wrong_image,
+}
+"""By the names that `--faults` takes. They raise `FaultError`, or `OSError` if a daemon refuses."""
+
+
+def _without_daemon(cluster: Cluster) -> list[Node]:
+    silent = []
+    for node in cluster.nodes:
+        try:
+            ask(node, "/v1/status")
+        except OSError:
+            silent.append(node)
+    return silent
+
+
+def _stay_ready(cluster: Cluster, for_s: float) -> None:
+    """Raises `FaultError` as soon as a node is not Ready."""
+    deadline = time.monotonic() + for_s
+    while time.monotonic() < deadline:
+        for node in objects(cluster, "nodes"):
+            if not is_true(node, "Ready"):
+                raise FaultError(f"{node['metadata']['name']} is not Ready, so its pods will be evicted")
+        time.sleep(5)
+
+
+def _new_pod(cluster: Cluster, node: Node, name: str, say: Say) -> str:
+    """The address of a pod that starts when its node knows the pool `lan`. The pod is deleted again."""
+    until(f"{node.name} knows the pool", lambda: NODES_RANGE in str(ask(node, "/v1/pools")), say)
+    workload.apply(cluster, [workload.idle_pod(name, node.name)])
+    address = until(f"a new pod runs on {node.name}", lambda: address_of(cluster, name), say)
+    kubectl(cluster, "delete", "pod", name)
+    return address

@@ -1,0 +1,39 @@
+"""Nodes run containerd 2, or the tests say that they do not."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.kubernetes import runtime
+from simulations.testbeds.kubernetes.programs import node_plugins
+
+
+@pytest.mark.usefixtures("kubernetes_machine")
+def test_nodes_have_the_plugins_that_containerd_2_needs() -> None:
+    """It can call plugins in version 1.1.0. If this test is skipped, its reason names the older containerd."""
+    if runtime.version().startswith("1."):
+        pytest.skip(f"nodes run containerd {runtime.version()}; `make kubernetes` installs containerd 2")
+
+    said = subprocess.run([node_plugins() / "loopback"], check=True, capture_output=True, text=True).stderr
+
+    assert "1.1.0" in said
+
+
+@pytest.mark.slow
+def test_without_a_mirror_nothing_is_installed(tmp_path: Path) -> None:
+    """The message says which containerd the nodes use instead, and why."""
+    done = subprocess.run(
+        [sys.executable, "-m", runtime.__name__, tmp_path],
+        check=False,
+        capture_output=True,
+        text=True,
+        env={"PATH": str(tmp_path)},
+    )
+
+    assert 1 == done.returncode
+    assert "nodes use this machine's containerd: apt knows no mirror of Debian" in done.stderr
+    assert [] == list(tmp_path.iterdir())

@@ -131,16 +131,15 @@ class ExternalManager(Manager):
             try:
                 answer = await call(request, timeout=began + self._deadline_s - time.monotonic())
             except grpc.aio.AioRpcError as error:
-                is_away = (
-                    error.code() == grpc.StatusCode.UNAVAILABLE
-                    and channel.get_state() != grpc.ChannelConnectivity.READY
-                )
-                if not is_away:
+                if error.code() != grpc.StatusCode.UNAVAILABLE:
+                    raise self._error(error) from None
+                # A broken connection ends the call first, and changes the state of the channel later.
+                await asyncio.sleep(RETRY_S)
+                if channel.get_state() == grpc.ChannelConnectivity.READY:
                     raise self._error(error) from None
                 if time.monotonic() - began > RECONNECT_S:
                     advice = "Start it, or correct the socket in the service group"
                     raise AbsentError(f"no address manager answers at {self._socket}. {advice}") from None
-                await asyncio.sleep(RETRY_S)
                 continue
             if answer is None:  # grpcio's result for bytes that it cannot decode
                 raise AbsentError(f"{self._server} has sent an invalid answer to {name}. See its log")

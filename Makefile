@@ -34,7 +34,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Many images set it, and then every daemon that a test starts compiles all its sources first.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test kubernetes check bench bench-compare bench-scale sim sim-nightly
+.PHONY: help demo test test-all kubernetes check bench bench-compare bench-scale sim sim-nightly
 .PHONY: wheel image release generate lock clean
 
 help: ## this list
@@ -44,9 +44,13 @@ help: ## this list
 demo: $(if $(WHEEL),$(INSTALLED)/runtime,$(VENV)/installed) ## a cluster of three is cut in two, and heals
 	@exec $(if $(WHEEL),$(INSTALLED)/bin,$(BIN))/weaveipam demo $(ARGS)
 
+# A later -m in ARGS replaces this one.
+test: SELECTED := -m "not slow or essential"
+test: test-all ## the quick tests, and a real one of each process; at most 5 minutes
+
 # Of the sources the CNI program first: workers that find it missing would each build it.
 # Of a wheel the tests get everything but the packages, so that these come from the wheel.
-test: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all tests that this machine can run
+test-all: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all tests but the nightly ones
 	@if [ -n "$(WHEEL)" ]; then
 	  rm -rf $(CHECKOUT)
 	  mkdir $(CHECKOUT)
@@ -56,10 +60,10 @@ test: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all tes
 	  done
 	  PATH="$(CURDIR)/$(INSTALLED)/bin:$$PATH"
 	  cd $(CHECKOUT)
-	  exec pytest --numprocesses=logical --dist=worksteal $(ARGS)
+	  exec pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
 	fi
 	$(BIN)/python hatch_build.py
-	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(ARGS)
+	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
 
 kubernetes: $(KUBERNETES)/bin/containerd $(TOOLS) ## install Kubernetes, containerd 2 and Helm into .cache
 

@@ -11,6 +11,7 @@ from hypothesis import HealthCheck, settings
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.processes import Daemon
+from support import skips
 from weaveipam.daemon.lazy_imports import lasting
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
@@ -45,6 +46,16 @@ def pytest_collection() -> Generator[None, object, object]:
     """Hide the collected tests from the garbage collector, whose pauses would break short time limits."""
     with lasting():
         return (yield)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Name the skipped tests, in one line for each reason."""
+    skipped = {
+        (report.nodeid, report.longrepr[2].removeprefix("Skipped: "))
+        for report in terminalreporter.stats.get("skipped", ())
+    }
+    for line in skips.lines(skipped):
+        terminalreporter.write_line(line, yellow=True)
 
 
 def _number_of_seed(item: pytest.Function) -> int:

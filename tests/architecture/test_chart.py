@@ -171,6 +171,7 @@ def test_cleaning_leaves_only_the_cleaner_and_what_describes_the_data(tmp_path: 
     assert kustomize(["kubernetes/uninstall"], tmp_path) == others
 
 
+@pytest.mark.essential("chart")
 def test_the_package_passes_the_linter_and_equals_the_directory(tmp_path: Path) -> None:
     """The package needs no file outside the chart."""
     assert 0 == helm("package", CHART, "--destination", tmp_path).returncode

@@ -60,6 +60,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "help",
         "demo",
         "test",
+        "test-all",
         "kubernetes",
         "image",
         "check",
@@ -177,6 +178,18 @@ def test_each_target_installs_what_it_needs(
         assert 0 == make(tmp_path, target, path, KUBEBUILDER_ASSETS=str(path)).returncode
 
     assert locks == installed(tmp_path)
+
+
+@pytest.mark.parametrize(("target", "selection"), [("test", " -m not slow or essential"), ("test-all", "")])
+def test_only_test_all_runs_every_slow_test(
+    tmp_path: Path, path: Path, python: Path, target: str, selection: str
+) -> None:
+    """The arguments come last, so that a `-m` among them counts."""
+    assert python.exists()
+
+    make(tmp_path, target, path, "ARGS=-x")
+
+    assert (tmp_path / "calls").read_text().endswith(f"--dist=worksteal{selection} -x\n")
 
 
 def test_a_compiler_is_installed_only_where_none_works(tmp_path: Path, path: Path, python: Path) -> None:

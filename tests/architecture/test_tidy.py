@@ -47,12 +47,14 @@ TESTED_THROUGH = {
     "simulations.testbeds.kubernetes.installing": "tests/simulations/testbeds/kubernetes/test_play.py",
     "simulations.testbeds.kubernetes.looking": "tests/simulations/testbeds/kubernetes/test_play.py",
     "simulations.testbeds.kubernetes.measuring": "tests/simulations/testbeds/kubernetes/test_play.py",
+    "simulations.testbeds.kubernetes.mistakes": "tests/simulations/testbeds/kubernetes/test_play.py",
     "simulations.testbeds.kubernetes.network": "tests/simulations/testbeds/kubernetes/test_cluster.py",
     "simulations.testbeds.kubernetes.node": "tests/simulations/testbeds/kubernetes/test_cluster.py",
     "simulations.testbeds.kubernetes.nodefiles": "tests/simulations/testbeds/kubernetes/test_cluster.py",
     "simulations.testbeds.kubernetes.reference": "tests/simulations/testbeds/kubernetes/test_play.py",
     "simulations.testbeds.kubernetes.scripts": "tests/simulations/testbeds/kubernetes/test_cluster.py",
     "simulations.testbeds.kubernetes.session": "tests/simulations/testbeds/kubernetes/test_play.py",
+    "simulations.testbeds.kubernetes.steps": "tests/simulations/testbeds/kubernetes/test_play.py",
     "simulations.testbeds.kubernetes.workload": "tests/simulations/testbeds/kubernetes/test_play.py",
     "simulations.simulator.removal": "tests/simulations/simulator/test_faults.py",
     "simulations.simulator.trouble": "tests/simulations/simulator/test_faults.py",
@@ -185,6 +187,13 @@ TESTED_THROUGH = {
 }
 """Modules that no test imports, and the test that runs them, often in another process."""
 
+ESSENTIAL = {
+    *("agent", "routes", "controller", "docker", "grpc", "netbox", "demo", "simulator"),
+    *("command", "http", "python", "cni", "main plugin", "page", "fill", "import", "chart"),
+    *("pod annotations", "weavepool", "service", "machine claim", "network instance"),
+}
+"""The processes and the ways in. `make test` runs a real test of each."""
+
 STORIES = ROOT / "simulations" / "scenarios"
 """Scenarios, which are loaded by name. test_scenarios.py runs all of them."""
 
@@ -268,6 +277,13 @@ def test_every_module_has_a_test() -> None:
 def test_no_exception_is_stale() -> None:
     """All modules in the list of exceptions exist."""
     assert set(TESTED_THROUGH) <= {dotted(path) for path in modules()}
+
+
+def test_make_test_has_a_real_test_of_each_process() -> None:
+    """Each has a test with the marker `essential`, and no other name has one."""
+    marker = re.compile(r'pytest\.mark\.essential\("([a-z ]+)"\)')
+
+    assert {name for path in checks() for name in marker.findall(path.read_text())} == ESSENTIAL
 
 
 def test_tests_say_the_property() -> None:

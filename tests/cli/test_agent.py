@@ -151,6 +151,7 @@ def addresses(document: Any) -> list[str]:
     return [item["address"] for item in document["addresses"]]
 
 
+@pytest.mark.essential("command")
 def test_an_address_is_allocated_and_released(agent: Agent) -> None:
     """Each command that shows or changes an allocation works."""
     agent.is_forked = False

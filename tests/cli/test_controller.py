@@ -156,6 +156,7 @@ async def are_bound(client: Client) -> bool:
     return len(data.get("bindings", "").splitlines()) == len(HOSTS)
 
 
+@pytest.mark.essential("controller")
 async def test_the_daemon_of_a_deleted_node_is_removed(
     client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
 ) -> None:

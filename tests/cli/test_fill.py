@@ -94,6 +94,7 @@ def snapshot() -> dict[Path, tuple[bytes, int]]:
     }
 
 
+@pytest.mark.essential("fill")
 @pytest.mark.sources
 def test_the_example_of_the_manual_works(site: Site) -> None:
     """Each command prints what the page shows."""

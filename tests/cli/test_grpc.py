@@ -45,6 +45,7 @@ def server(path: Path, *options: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
+@pytest.mark.essential("grpc")
 async def test_it_replaces_a_stale_socket_and_stops_cleanly(path: Path) -> None:
     """It serves without a daemon, lets its group in, and removes its socket on SIGTERM."""
     with socket.socket(socket.AF_UNIX) as stale:

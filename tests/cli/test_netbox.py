@@ -108,6 +108,7 @@ def test_the_exit_status_names_the_cause(site: Site, tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.essential("netbox")
 def test_the_unit_runs_until_it_is_stopped(site: Site) -> None:
     """The command of the systemd unit writes in the background, logs no token, and ends on SIGTERM."""
     unit = (ROOT / "deploy" / "systemd" / "weaveipam-netbox.service").read_text()

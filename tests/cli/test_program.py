@@ -152,6 +152,7 @@ def test_a_file_in_place_of_the_socket_is_no_daemon(tmp_path: Path) -> None:
     assert (3, 1) == (ran.returncode, len(ran.stderr.splitlines()))
 
 
+@pytest.mark.slow
 def test_a_configuration_can_be_checked(tmp_path: Path) -> None:
     """--check-config prints OK or all problems, and starts no daemon."""
     file = tmp_path / "c.toml"

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import click
+import pytest
 
 import weaveipam
 from weaveipam.cli.program import program
@@ -33,6 +34,7 @@ def strings(file: Path) -> Iterator[str]:
             yield node.value
 
 
+@pytest.mark.slow
 def test_no_text_names_a_page_of_the_sources() -> None:
     """The installed package has no manual, so neither help nor messages refer to it."""
     package = Path(weaveipam.__file__).parent

@@ -72,6 +72,7 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
         yield running
 
 
+@pytest.mark.essential("python")
 async def test_an_allocation_has_objects_and_is_frozen(connect: Connect, daemon: Daemon) -> None:
     """It has the settings of its pool, can be found and released, and works as any value does."""
     ipam = connect(daemon.socket)

@@ -71,6 +71,7 @@ def test_a_release_has_small_static_programs(machine: str) -> None:
     assert not segments(elf) & {PT_INTERP, PT_DYNAMIC}
 
 
+@pytest.mark.slow
 @pytest.mark.sources
 @pytest.mark.skipif(shutil.which("cc") is None, reason="there is no cc")
 def test_only_what_is_stale_is_built(checkout: Path) -> None:
@@ -89,6 +90,7 @@ def test_only_what_is_stale_is_built(checkout: Path) -> None:
     assert [program] == list(program.parent.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.sources
 @pytest.mark.parametrize("linking", ["static", "dynamic"])
 @pytest.mark.skipif(shutil.which("cc") is None, reason="there is no cc")
@@ -115,6 +117,7 @@ def test_a_missing_compiler_is_named(checkout: Path) -> None:
     assert [] == list((checkout / "cni" / "bin").iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.sources
 @pytest.mark.parametrize(
     ("environ", "needed"),
@@ -141,6 +144,7 @@ def test_the_build_asks_for_a_compiler_only_if_it_needs_one(
     assert f"{needed} []\n" == done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.sources
 @pytest.mark.skipif(shutil.which("cc") is None, reason="there is no cc")
 def test_a_wheel_is_tagged_for_the_program_in_it(checkout: Path, tmp_path: Path) -> None:

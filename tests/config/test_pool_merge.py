@@ -170,6 +170,7 @@ def shared_links(draw: st.DrawFn) -> dict[str, Any]:
     return {"name": "p", "ranges": ranges, **draw(st.sampled_from(more))}
 
 
+@pytest.mark.slow
 @given(shared_links())
 def test_gateways_survive_printing_and_merging(said: dict[str, Any]) -> None:
     """This holds for shared, named and default gateways."""

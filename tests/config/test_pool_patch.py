@@ -143,6 +143,7 @@ def entries(draw: st.DrawFn, third: int) -> dict[str, Any]:
     return entry | ({"gateway": draw(st.sampled_from(gateways))} if draw(st.booleans()) else {})
 
 
+@pytest.mark.slow
 @given(
     st.tuples(*(entries(third) for third in range(3))),
     st.none() | st.integers(1, 300),

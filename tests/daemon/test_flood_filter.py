@@ -161,6 +161,7 @@ def test_without_filters_nothing_happens() -> None:
     shut_out(sock, ["127.0.0.1"])
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the filter is Linux's")
 async def test_a_real_flood() -> None:
     """The kernel blocks a host that floods the socket. All datagrams of another host arrive."""

@@ -92,6 +92,7 @@ def test_repeats_are_suppressed_and_said_so() -> None:
     assert log.reporter.counts["member-dead"] == module.LINES_PER_WINDOW_MAX + 413
 
 
+@pytest.mark.slow
 def test_a_flood_has_one_line_a_minute() -> None:
     """An event that continues for long has one line a minute, with the number of reports."""
     log = _Log()

@@ -249,6 +249,7 @@ async def test_asyncio_is_asked_for_small_buffers(node: _Node) -> None:
         assert not hasattr(transport, "max_size")
 
 
+@pytest.mark.slow
 async def test_closing_sends_what_is_queued_and_leaves_nothing_behind(peer: socket.socket) -> None:
     """`close` sends the queue, closes the socket, and leaves no task and no warning."""
     node = await _Node().open()

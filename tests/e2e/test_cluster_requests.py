@@ -9,6 +9,7 @@ from simulations.testbeds.hosts.cluster import Cluster
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.essential("http")
 def test_any_daemon_finds_and_releases(trio: Cluster) -> None:
     """Another daemon finds an allocation by address, key and pod, and releases it."""
     labels = {"namespace": "db", "pod": "web-0"}

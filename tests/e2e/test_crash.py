@@ -115,6 +115,7 @@ def test_a_lost_store_means_a_new_incarnation(trio: Cluster, *, corrupt: bool) -
     assert trio.answers.duplicates == []
 
 
+@pytest.mark.essential("cni")
 def test_a_deletion_with_the_daemon_down_is_kept(build_cluster: Callable[..., Cluster]) -> None:
     """The DEL succeeds. The daemon applies the spooled deletion before its first request."""
     cluster = build_cluster("a")

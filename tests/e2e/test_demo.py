@@ -36,6 +36,7 @@ def missing_from(output: str) -> list[str]:
 
 
 @pytest.mark.nightly
+@pytest.mark.essential("demo")
 def test_on_loopback_addresses_every_claim_holds() -> None:
     """The demonstration needs no privileges."""
     done = demonstrate("--loopback")

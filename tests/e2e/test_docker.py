@@ -176,6 +176,7 @@ def test_the_examples_of_the_page_work(build: Build) -> None:
     assert int(address.rpartition(".")[2]) in {192, *range(194, 255)}
 
 
+@pytest.mark.essential("docker")
 @pytest.mark.slow
 def test_a_running_container_keeps_its_address(build: Build) -> None:
     """A late release does not free it, and the driver allocates it again if an operator has released it."""

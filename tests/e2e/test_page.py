@@ -37,6 +37,7 @@ async def page(tmp_path: Path) -> AsyncIterator[Page]:
         assert [problem for problem in opened.problems if not re.search(" (401|502) ", problem)] == []
 
 
+@pytest.mark.essential("page")
 async def test_an_operator_sees_the_cluster(trio: Cluster, page: Page) -> None:
     """The page shows pools, members and the pod of an address. A link leads to the same view."""
     ask = trio.daemons["b"].ask

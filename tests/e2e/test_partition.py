@@ -12,6 +12,7 @@ from simulations.testbeds.hosts.relay import Relay
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.essential("agent")
 def test_both_sides_allocate_and_converge(trio: Cluster, relay: Relay) -> None:
     """During a cut each daemon allocates, and one needs more than its own addresses. Later all agree."""
     trio.wait_agreed()

@@ -44,6 +44,7 @@ PATIENCE_S = 60.0
 NAMESPACES = Path("/run/netns")
 
 
+@pytest.mark.essential("pod annotations")
 @pytest.mark.slow
 @pytest.mark.root
 def test_pods_and_claims(tmp_path: Path) -> None:

@@ -118,6 +118,7 @@ def forwarded(cluster: RoutedCluster, host: str) -> int:
     return int(values[names.index("ForwDatagrams")])
 
 
+@pytest.mark.essential("routes")
 @pytest.mark.parametrize(
     ("hosts", "arguments"),
     [(ONE_SEGMENT, ("--mode", "direct")), (ONE_SEGMENT, ("--mode", "vxlan"))],

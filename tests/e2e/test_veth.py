@@ -137,6 +137,7 @@ def node(daemon: Daemon, programs: Path, tmp_path: Path) -> Iterator[Node]:
         yield Node(lab, Path(lab.add_pod()).name, daemon, (programs, DEBIAN_PLUGINS), tmp_path)
 
 
+@pytest.mark.essential("main plugin")
 def test_a_pod_is_the_same_as_with_ptp(node: Node) -> None:
     """The result, and the interfaces, addresses, routes and settings on both sides, are equal."""
 

@@ -86,6 +86,7 @@ def test_the_manifest_grants_just_that() -> None:
     } == granted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("here", "expected"), [("192.0.2.9", "192.0.2.1"), ("2001:db8::9", "2001:db8::1")])
 def test_a_node_in_two_slices_is_one_daemon(here: str, expected: str) -> None:
     """It is listed once, with the address of this daemon's family, in the daemons' notation."""

@@ -52,6 +52,7 @@ async def answering(
         yield Access(f"http://127.0.0.1:{server.port}", token=token), requests
 
 
+@pytest.mark.slow
 async def test_a_busy_server_is_asked_again_when_it_says() -> None:
     """If the wait is longer than a request may take, the error has the server's reason."""
     async with answering(busy(1), web.json_response(node("a")), busy(600)) as (access, requests):

@@ -120,6 +120,7 @@ def test_waits_grow_to_a_limit() -> None:
     assert backoff.next_s() <= 1
 
 
+@pytest.mark.slow
 async def test_a_watch_ends_when_it_is_cancelled() -> None:
     """It ends at whatever moment it is cancelled, for example just when an answer arrives."""
 

@@ -58,6 +58,7 @@ def documents(text: str) -> list[dict[str, Any]]:
     return found
 
 
+@pytest.mark.essential("simulator")
 @pytest.mark.slow
 def test_a_run_that_holds() -> None:
     """The exit status is 0, and standard output has only the summary."""

@@ -60,6 +60,7 @@ def allocated(socket: Path) -> dict[str, list[str]]:
     }
 
 
+@pytest.mark.essential("import")
 def test_an_import_can_be_repeated(place: Path) -> None:
     """A dry run claims nothing, an import claims all, and the next one finds all of them held."""
     text = "10.32.0.7 vm\nfd00::7 vm\n10.32.0.8\n"

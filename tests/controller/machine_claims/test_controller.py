@@ -461,7 +461,7 @@ SCENES = (
     machine_with_two_networks,
     full_pool,
     oldest_first,
-    certain_address,
+    pytest.param(certain_address, marks=pytest.mark.essential("machine claim")),
     foreign_users,
     shared_addresses,
     pauses,

@@ -172,6 +172,7 @@ async def plans(any_kubeconfig: Path, tmp_path: Path) -> AsyncIterator[Plans]:
     assert not [report for report in cluster.reports if report.level is Level.ERROR]
 
 
+@pytest.mark.essential("network instance")
 async def test_waiting_and_changes(plans: Plans) -> None:
     """Objects wait for what they need, follow their parents, and leave nothing behind."""
     await plans.add(claim("vpc", "first", NET))

@@ -144,6 +144,7 @@ def new(name: str, **spec: Any) -> Object:
     return {"apiVersion": "weaveipam.io/v1", "metadata": {"name": name}, "spec": spec}
 
 
+@pytest.mark.essential("weavepool")
 async def test_pools_and_objects_are_equal(own_api_server: ApiServer, daemon: Daemon, tmp_path: Path) -> None:
     """The last change wins, whether it was made with kubectl, with a command, or in a file."""
     async with controlled(own_api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:

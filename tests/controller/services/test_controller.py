@@ -32,6 +32,7 @@ async def annotate(cluster: ServiceCluster, name: str, notes: dict[str, str | No
     await cluster.change(SERVICES, name, metadata={"annotations": notes})
 
 
+@pytest.mark.essential("service")
 async def test_the_life_of_services(any_kubeconfig: Path, daemon: Daemon) -> None:
     """Services wait with a reason, get the lowest address, move when asked to, and release it."""
     async with serving_services(any_kubeconfig, daemon, "life") as cluster:

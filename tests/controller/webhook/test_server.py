@@ -132,6 +132,7 @@ V4 = {"addresses": ["10.0.0.9"], "prefix": 24}
 V6 = {"prefixes": ["fd00::/48"]}
 
 
+@pytest.mark.slow
 async def test_definitions_refuse_what_needs_no_calculation(any_kubeconfig: Path, tmp_path: Path) -> None:
     """So these mistakes are refused without the webhook, too."""
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig", count=0) as cluster:
@@ -174,6 +175,7 @@ async def test_definitions_refuse_what_needs_no_calculation(any_kubeconfig: Path
             assert not await cluster.delete(kind, "fixed")
 
 
+@pytest.mark.slow
 async def test_pools_keep_the_addresses_in_use(any_kubeconfig: Path, tmp_path: Path) -> None:
     """They can grow, and lose other addresses. Only pools of Metal3 can be deleted."""
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
@@ -214,6 +216,7 @@ async def test_pools_keep_the_addresses_in_use(any_kubeconfig: Path, tmp_path: P
         assert not await cluster.delete(METAL3_POOLS, "c")
 
 
+@pytest.mark.slow
 async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
     any_kubeconfig: Path, tmp_path: Path
 ) -> None:
@@ -237,6 +240,7 @@ async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
         assert len({webhook["clientConfig"]["caBundle"] for webhook in configuration["webhooks"]}) == 1
 
 
+@pytest.mark.slow
 async def test_pools_are_stored_while_no_controller_runs(any_kubeconfig: Path, tmp_path: Path) -> None:
     """Otherwise Clusters could not be created or moved meanwhile."""
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
@@ -245,6 +249,7 @@ async def test_pools_are_stored_while_no_controller_runs(any_kubeconfig: Path, t
         assert not await Cluster(client, 0).is_refused()
 
 
+@pytest.mark.slow
 async def test_the_webhook_outlasts_an_outage(any_kubeconfig: Path, tmp_path: Path) -> None:
     """The port stays open while the controller cannot read the certificate from the API server."""
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig", count=1) as cluster:

@@ -57,6 +57,7 @@ def beginning(peers: tuple[Peer, ...]) -> State:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 3])
 def test_no_order_of_events_makes_two_clusters(count: int) -> None:
     """Votes may be late, repeated or lost, and daemons may restart."""

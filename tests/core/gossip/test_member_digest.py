@@ -72,6 +72,7 @@ def test_the_digest_follows_each_change(rumours: list[Rumour]) -> None:
     assert table.digest.count(0, PLACES) == 1 + len(there)
 
 
+@pytest.mark.slow
 @given(RUMOURS, RUMOURS)
 def test_a_full_exchange_makes_tables_equal(one: list[Rumour], other: list[Rumour]) -> None:
     """Afterwards both daemons know the same live members."""

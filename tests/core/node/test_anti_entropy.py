@@ -140,6 +140,7 @@ def test_a_restarted_node_finds_the_only_member_that_runs(five: Cluster) -> None
     assert five.ring("e", V4).runs == five.ring("a", V4).runs
 
 
+@pytest.mark.slow
 def test_a_late_denial_of_its_name_does_not_keep_a_node_from_serving(five: Cluster) -> None:
     """Members that saw a node at its old endpoint deny its name first, and one denial comes late."""
     for name in NAMES:
@@ -162,6 +163,7 @@ def test_a_late_denial_of_its_name_does_not_keep_a_node_from_serving(five: Clust
     assert five.status("z").ready
 
 
+@pytest.mark.slow
 def test_an_isolated_node_goes_on_working(five: Cluster) -> None:
     """It knows thousands of members, asks a few at a time for news, and pings some others."""
     for number in range(5000):
@@ -238,6 +240,7 @@ def test_nodes_that_restart_together_serve_without_waiting(five: Cluster) -> Non
     assert "serving-alone" not in five.events()
 
 
+@pytest.mark.slow
 def test_both_sides_of_a_partition_agree_again(five: Cluster) -> None:
     """After a partition in which both sides transferred addresses, all nodes know all transfers."""
     five.cut = {"a", "b"}
@@ -306,6 +309,7 @@ def test_comparisons_end_after_any_history(five: Cluster, seed: int) -> None:
     assert kinds <= {Ping, Ack, Rumour}
 
 
+@pytest.mark.slow
 def test_corrupted_statements_in_memory_are_repaired(five: Cluster) -> None:
     """If a flipped bit changes a statement in memory, the node gets it again from other members."""
     move_space(five)
@@ -323,6 +327,7 @@ def test_corrupted_statements_in_memory_are_repaired(five: Cluster) -> None:
     assert len(fingerprints(five)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [
@@ -347,6 +352,7 @@ def test_a_corrupted_member_in_memory_is_learned_again(five: Cluster, change: di
     assert len(fingerprints(five)) == 1
 
 
+@pytest.mark.slow
 def test_corrupted_sums_in_memory_are_corrected(five: Cluster) -> None:
     """Otherwise the node would compare its members with others for ever."""
     digest = five.hosts["e"].node._gossip.member_digest

@@ -165,6 +165,7 @@ def test_a_crash_half_way_loses_nothing(three: Any) -> None:
     assert range_of(three.allocate("c", "net", block("net", 24))).size == 256
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_of_competing_daemons_one_gets_the_block(
     cluster: MakeCluster, make_pool: MakePool, seed: int

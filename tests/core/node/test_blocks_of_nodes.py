@@ -128,6 +128,7 @@ def test_a_request_waits_for_the_first_block(cluster: MakeCluster) -> None:
     assert "10.244.3.0/24" == blocks(made, "d")["d"]
 
 
+@pytest.mark.slow
 def test_a_block_is_kept(cluster: MakeCluster) -> None:
     """A node keeps its block after restarts, and when other nodes leave or are removed."""
     made = formed(cluster, "abcd", SMALL)
@@ -165,6 +166,7 @@ def test_a_block_survives_a_loss_of_power(cluster: MakeCluster) -> None:
     assert {"a": "10.244.0.0/24", "b": "10.244.1.0/24", "c": "10.244.2.0/24"} == blocks(made, "a")
 
 
+@pytest.mark.slow
 def test_a_removed_node_gets_its_block_again(cluster: MakeCluster) -> None:
     """Its pods still run there, and use the gateway of that block."""
     large = divided(["10.244.0.0/20"], 24)
@@ -251,6 +253,7 @@ def test_sticky_addresses_need_another_pool(cluster: MakeCluster, make_pool: Mak
         assert "cannot be sticky" in refusal.detail
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_nodes_that_join_together_get_a_block_each(cluster: MakeCluster, seed: int) -> None:
     """This also holds on a bad network."""

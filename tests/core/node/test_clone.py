@@ -64,6 +64,7 @@ def test_a_copy_of_a_running_daemon_does_not_serve(world: Cluster) -> None:
     assert all(world.states(name)["a"].name == "ALIVE" for name in NAMES)
 
 
+@pytest.mark.slow
 def test_the_copy_takes_the_name_once_the_original_is_dead(world: Cluster) -> None:
     """It has another identity then, which owns nothing of the first."""
     copy(world, "a", "e")
@@ -79,6 +80,7 @@ def test_the_copy_takes_the_name_once_the_original_is_dead(world: Cluster) -> No
     assert {world.hosts["a"].peer, world.hosts["e"].peer} <= owners
 
 
+@pytest.mark.slow
 def test_a_daemon_that_moved_goes_on(world: Cluster) -> None:
     """A daemon at another endpoint keeps its identity once its old endpoint does not answer."""
     identity = world.hosts["a"].peer
@@ -94,6 +96,7 @@ def test_a_daemon_that_moved_goes_on(world: Cluster) -> None:
     assert len(given(world, "e")) == 10
 
 
+@pytest.mark.slow
 def test_copies_that_both_served_take_new_identities(world: Cluster) -> None:
     """A copy that served in a partition and its original both stop, so that no address is allocated twice."""
     identity = world.hosts["a"].peer
@@ -112,6 +115,7 @@ def test_copies_that_both_served_take_new_identities(world: Cluster) -> None:
     assert set(after).isdisjoint(before)
 
 
+@pytest.mark.slow
 def test_copies_of_several_daemons_displace_none_of_them(world: Cluster) -> None:
     """The running daemons keep their names, however many copies there are."""
     identities = {name: world.hosts[name].peer for name in "abc"}
@@ -132,6 +136,7 @@ def test_copies_of_several_daemons_displace_none_of_them(world: Cluster) -> None
     assert len(addresses) == len(set(addresses)) == 40
 
 
+@pytest.mark.slow
 def test_an_isolated_copy_that_was_denied_waits(world: Cluster) -> None:
     """It has heard of its original, so it does not serve alone."""
     world.drop = lambda name, send: name == "a" and send.target.host in "bcd"  # so that no call is answered
@@ -148,6 +153,7 @@ def test_an_isolated_copy_that_was_denied_waits(world: Cluster) -> None:
     assert len(addresses) == len(set(addresses)) == 10
 
 
+@pytest.mark.slow
 def test_a_waiting_daemon_does_not_take_the_name_of_a_restarting_member(world: Cluster) -> None:
     """The member keeps its name, however long it is away."""
     settings = replace(
@@ -168,6 +174,7 @@ def test_a_waiting_daemon_does_not_take_the_name_of_a_restarting_member(world: C
         assert "give this" in world.status("e").why_not_ready
 
 
+@pytest.mark.slow
 def test_two_copies_without_other_members_both_wait(world: Cluster) -> None:
     """They were started from one image, and wait until one of them is gone."""
     for name in NAMES:

@@ -43,6 +43,7 @@ def test_each_daemon_gives_the_same(named: Cluster) -> None:
     assert [answer.node and answer.node.name for answer in answers] == [None, "a", "a", None, "a"]  # type: ignore[union-attr]
 
 
+@pytest.mark.slow
 def test_requests_at_the_same_time_get_one_allocation(named: Cluster) -> None:
     """Three daemons are asked at once, ten times."""
     for number in range(10):

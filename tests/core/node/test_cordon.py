@@ -40,6 +40,7 @@ def made(cluster: MakeCluster) -> Cluster:
     return formed
 
 
+@pytest.mark.slow
 def test_only_allocations_stay(made: Cluster) -> None:
     """Durable ones stay too. A released address follows at once, and nothing comes back."""
     made.allocate("a", "pod")
@@ -108,6 +109,7 @@ def test_nothing_goes_to_a_member_that_is_off_or_cordoned(made: Cluster) -> None
     assert [0, before, 0, 1024 - before] == [_owned(made, name) for name in "abcd"]
 
 
+@pytest.mark.slow
 def test_if_all_are_cordoned_each_keeps_its_addresses(made: Cluster) -> None:
     """They go on asking, and give to the first member that is uncordoned."""
     _cordon(made, "abcd", wait_s=20)
@@ -128,6 +130,7 @@ def test_a_daemon_that_leaves_gives_nothing_to_a_cordoned_one(made: Cluster) -> 
     assert 1024 == _owned(made, "d")
 
 
+@pytest.mark.slow
 def test_the_gaps_between_many_pods_stay_until_the_pods_go(made: Cluster) -> None:
     """So a node that is cordoned and not drained adds few ranges to the ring."""
     for number in range(120):

@@ -287,6 +287,7 @@ def test_a_list_of_seeds_replaces_a_vote(cluster: MakeCluster, make_pool: MakePo
     assert 1 == len(ids(made))
 
 
+@pytest.mark.slow
 def test_two_clusters_report_how_to_become_one(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Both name the two clusters and what to do. Doing it leaves one."""
     made = cluster()
@@ -330,6 +331,7 @@ def test_both_clusters_report_each_other(cluster: MakeCluster, make_pool: MakePo
         assert all(cluster_id in problem.detail for cluster_id in ids(made))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("join", ["", "d"])
 def test_the_only_seed_forms_no_second_cluster_without_its_disk(
     cluster: MakeCluster, make_pool: MakePool, join: str

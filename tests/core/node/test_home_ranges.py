@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from ring.address import Family, Range
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.messages.transfer import Need, SpaceRequest
@@ -24,6 +26,7 @@ def asked(cluster: Any) -> list[tuple[str, str]]:
     ]
 
 
+@pytest.mark.slow
 def test_owners_without_free_addresses_are_asked_rarely(three: Any) -> None:
     """The pauses between requests get longer."""
     for address in range(NET + 248, NET + 256):

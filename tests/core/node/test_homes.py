@@ -77,6 +77,7 @@ def test_addresses_in_use_follow_after_their_release(pods: Any) -> None:
     assert owned(pods, "a") == USABLE.size
 
 
+@pytest.mark.slow
 def test_a_shared_range_stays_shared(pods: Any) -> None:
     """Nodes whose clients all name one range have some of it each, and nothing moves without requests."""
     for name in "abcabc":

@@ -63,6 +63,7 @@ def test_a_restored_key_keeps_its_address(world: Cluster) -> None:
     assert "next-life" in world.events("a")
 
 
+@pytest.mark.slow
 def test_lost_statements_cause_a_new_identity(world: Cluster) -> None:
     """Other members know what the daemon has stated of its addresses, and its disk does not."""
     before, was = saved(world, "a"), world.hosts["a"].peer

@@ -284,6 +284,7 @@ def test_a_daemon_that_has_left_comes_back_with_a_new_identity(three: Cluster) -
     assert three.states("b")["a"] is MemberState.ALIVE
 
 
+@pytest.mark.slow
 def test_an_elector_waits_until_others_are_chosen(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Half of the electors are away. Without the last ones, no newcomer could be admitted."""
     it = cluster()

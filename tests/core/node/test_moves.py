@@ -77,6 +77,7 @@ def test_two_daemons_can_swap_addresses(world: Cluster) -> None:
     assert world.events().isdisjoint({"next-life", "clone", "name-in-use"})
 
 
+@pytest.mark.slow
 def test_most_daemons_can_move(world: Cluster) -> None:
     """They find each other through those that have not moved yet."""
     for host, to in (("a", "w"), ("b", "x"), ("c", "y"), ("d", "z")):
@@ -86,6 +87,7 @@ def test_most_daemons_can_move(world: Cluster) -> None:
     assert {"ALIVE"} == {state.name for name in "wxyz" for state in world.states(name).values()}
 
 
+@pytest.mark.slow
 def test_peers_learn_a_new_endpoint_under_loss(cluster: MakeCluster, make_pool: MakePool) -> None:
     """One packet in ten is lost."""
     made = cluster(7, loss=0.1)
@@ -114,6 +116,7 @@ def test_a_copy_cannot_pretend_to_have_moved(world: Cluster) -> None:
     assert world.status("a").ready
 
 
+@pytest.mark.slow
 def test_a_copy_that_served_is_detected_when_it_moves(world: Cluster) -> None:
     """The original still answers at the old endpoint."""
     host = world.hosts["a"]
@@ -132,6 +135,7 @@ def test_a_copy_that_served_is_detected_when_it_moves(world: Cluster) -> None:
     assert len(given) == len({allocation.addresses[0].range.start for allocation in given})
 
 
+@pytest.mark.slow
 def test_addresses_swapped_while_daemons_were_down(world: Cluster) -> None:
     """After a restart, both daemons serve with their identities, and no name counts as in use."""
     identities = {name: world.hosts[name].peer for name in "ab"}

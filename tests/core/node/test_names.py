@@ -148,6 +148,7 @@ def test_a_name_waits_for_its_grant(three: Cluster) -> None:
     assert first == given(three, "b", sticky("pod-3"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_address_of_a_moving_name_goes_to_no_other_key(three: Cluster, restarts: bool) -> None:
     """The receiver hears of the address from others, and the grant takes far longer than a cooldown."""
@@ -168,6 +169,7 @@ def test_the_address_of_a_moving_name_goes_to_no_other_key(three: Cluster, resta
     assert first == given(three, "b", sticky("pod-3"))
 
 
+@pytest.mark.slow
 def test_two_nodes_ask_for_one_name(three: Cluster) -> None:
     """One gets it, and the other refuses its client and names the first."""
     given(three, "a", sticky("pod-1"))

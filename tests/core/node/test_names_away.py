@@ -83,6 +83,7 @@ def upgrade(it: Cluster) -> None:
         it.start(name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("off_s", [0, 30])
 def test_new_names_are_served_while_their_owner_is_off(off_s: int) -> None:
     """Also before gossip knows that it is off, and at several daemons at once."""
@@ -96,6 +97,7 @@ def test_new_names_are_served_while_their_owner_is_off(off_s: int) -> None:
     assert len({address(it.answers.get(number)) for number in numbers}) == 40
 
 
+@pytest.mark.slow
 def test_a_name_in_use_stays_with_its_absent_owner() -> None:
     """Asking for it again and again makes no decisions."""
     it = formed()
@@ -115,6 +117,7 @@ def test_a_name_in_use_stays_with_its_absent_owner() -> None:
     assert address(ask(it, "b", cluster_key("old"))) == had
 
 
+@pytest.mark.slow
 def test_a_running_daemon_is_not_blamed_for_its_earlier_identity() -> None:
     """After a disk is lost, the refusal for one of its names says so, also at that daemon."""
     it = formed()
@@ -128,6 +131,7 @@ def test_a_running_daemon_is_not_blamed_for_its_earlier_identity() -> None:
         assert f"at {earlier}, an earlier identity of e" in ask(it, daemon, cluster_key("old")).detail
 
 
+@pytest.mark.slow
 def test_a_daemon_that_is_cut_off_makes_no_new_name() -> None:
     """The others may take its unused names. Afterwards both sides give the same answer."""
     it = formed()
@@ -157,6 +161,7 @@ def test_a_released_key_is_new_again() -> None:
     address(ask(it, "b", cluster_key("k")))
 
 
+@pytest.mark.slow
 def test_a_refused_name_leaves_no_record() -> None:
     """The name was stored before the request failed."""
     it = formed()
@@ -169,6 +174,7 @@ def test_a_refused_name_leaves_no_record() -> None:
     assert not any(records(it, name) for name in "abcde")
 
 
+@pytest.mark.slow
 def test_new_electors_get_all_names() -> None:
     """After all first electors are gone, a name in use is still not taken for a new one."""
     it = formed("abc")
@@ -184,6 +190,7 @@ def test_new_electors_get_all_names() -> None:
     address(ask(it, "d", cluster_key("new")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_sticky_name_keeps_its_address_when_its_node_is_removed(*, is_running: bool) -> None:
     """No other key gets it meanwhile, even if the pool is full."""
@@ -203,6 +210,7 @@ def test_a_sticky_name_keeps_its_address_when_its_node_is_removed(*, is_running:
     assert address(ask(it, "c", sticky("db", "next"))) == had
 
 
+@pytest.mark.slow
 def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
     """The address is not in use twice: the others have only kept it for the name."""
     it = formed()
@@ -247,6 +255,7 @@ def test_a_key_that_is_released_during_a_start_ends_its_record() -> None:
     assert not any(records(it, name) for name in "abc")
 
 
+@pytest.mark.slow
 def test_a_name_that_moves_during_the_switch_to_a_majority_is_stored() -> None:
     """Its new owner promises before the move, and the former one after it."""
     it = formed("abcde", previous="e")
@@ -274,6 +283,7 @@ def test_a_name_that_moves_during_the_switch_to_a_majority_is_stored() -> None:
     assert "has its addresses at c" in ask(it, "d", sticky("db", "third")).detail
 
 
+@pytest.mark.slow
 def test_a_late_record_does_not_bring_back_exchanged_addresses() -> None:
     """After a removal, the name has the addresses that it had last."""
     it = formed()
@@ -328,6 +338,7 @@ def test_new_names_are_served_if_their_grant_to_a_running_daemon_is_lost() -> No
     assert number(it, "c") == before + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("daemons", ["b", "bcd"])
 def test_waiting_clients_do_not_interrupt_a_slow_decision(daemons: str) -> None:
     """With thousands of names, it takes seconds to list them."""

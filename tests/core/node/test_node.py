@@ -713,6 +713,7 @@ def test_a_search_waits_for_a_member_that_is_not_ready(cluster: MakeCluster, mak
     assert isinstance(two.answers[number], Allocated)
 
 
+@pytest.mark.slow
 def test_both_sides_find_each_other_after_restarts(cluster: MakeCluster, make_pool: MakePool) -> None:
     """They forgot each other during a partition, and no daemon is alone."""
     four = cluster()

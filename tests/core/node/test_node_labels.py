@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.cluster import MakeCluster
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -31,6 +33,7 @@ def test_a_changed_label_selects_other_pools(cluster: MakeCluster) -> None:
     assert "all" == made.allocate("b", "pod-9").addresses[0].pool
 
 
+@pytest.mark.slow
 def test_a_node_that_is_no_longer_selected_gives_up_its_block(cluster: MakeCluster) -> None:
     """It keeps the block until its last pod there has ended. Then another node can have it."""
     pool = parse_pool({"name": "p", "ranges": "10.1.0.0/24", "node_selector": "zone=a", "per_node": "/25"})

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from ring.address import Family
 from ring.invariants import violations
 from ring.ring import Ring
@@ -243,6 +245,7 @@ def test_an_accepted_change_is_not_called_withdrawn(three: Cluster, make_pool: M
     assert PoolChanged(fresh) == it.answers[number]
 
 
+@pytest.mark.slow
 def test_withheld_addresses_are_allocated_again(three: Cluster, make_pool: MakePool) -> None:
     """The proposer of a change has died, and only one other member heard of it."""
     it = three

@@ -177,6 +177,7 @@ def test_a_removal_survives_a_restart_of_its_proposer(three: Cluster) -> None:
     assert ["c"] == [peer.name for peer in it.answer("a", GetDecisionProgress(("c",))).removed]
 
 
+@pytest.mark.slow
 def test_both_sides_of_a_partition_cannot_both_remove(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Operators remove members of the other side. Nothing happens before the partition ends."""
     it = cluster()

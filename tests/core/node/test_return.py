@@ -44,6 +44,7 @@ def give_to_another(it: Cluster, address: int) -> None:
                 it.answer(name, Release(allocation.key))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("request_", [Allocate("box"), Allocate("box", durable=True)])
 def test_a_key_gets_another_address_if_its_own_was_given_away(three: Cluster, request_: Allocate) -> None:
     """After the next request of the key, its old address has one user."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ring.address import Family, Range, subtract
 from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
@@ -93,6 +95,7 @@ def test_owner_and_user_report_a_lent_address(three: Cluster, make_pool: MakePoo
     assert not any(member.lent for name in "ab" for member in routing(three, name).members)
 
 
+@pytest.mark.slow
 def test_former_members_are_not_reported(three: Cluster) -> None:
     """While a daemon leaves, its state says so."""
     for name in "de":

@@ -81,6 +81,7 @@ def test_all_packets_are_encrypted(sealed: Cluster) -> None:
     assert all(sealed.status(name).sealed for name in "abc")
 
 
+@pytest.mark.slow
 def test_rumours_fill_an_encrypted_datagram(cluster: MakeCluster) -> None:
     """It is exactly as large as allowed."""
     one = cluster(keyring=KeyRing((OLD,)))

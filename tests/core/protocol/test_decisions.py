@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol.decisions import (
@@ -54,6 +56,7 @@ def test_pools_are_replaced_by_name() -> None:
     assert (p, other) == config.pools
 
 
+@pytest.mark.slow
 def test_the_list_of_removals_is_limited() -> None:
     """The oldest are dropped."""
     config = ClusterConfig(0, (A,), ())

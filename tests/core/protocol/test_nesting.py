@@ -253,6 +253,7 @@ def parent_among(prefixes: list[Prefix], child: Prefix) -> Prefix | None:
     return min(above, key=lambda prefix: prefix.range.size, default=None)
 
 
+@pytest.mark.slow
 @given(st.lists(some_prefix(), max_size=8))
 def test_prefixes_without_clashes_obey_the_table(prefixes: list[Prefix]) -> None:
     """There is a clash exactly if a prefix has the wrong parent, or the same addresses as another one."""

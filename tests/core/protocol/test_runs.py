@@ -21,6 +21,7 @@ def some_runs(draw: st.DrawFn) -> tuple[Run, ...]:
     return tuple(Run(a, b, Token(draw(st.integers(0, 2)), 1), draw(PEERS), draw(PEERS)) for a, b in pairs)
 
 
+@pytest.mark.slow
 @given(some_runs())
 def test_round_trip(runs: tuple[Run, ...]) -> None:
     """The same runs are restored."""
@@ -47,6 +48,7 @@ def test_unsorted_runs_are_refused(second: Run | None) -> None:
         flattened((first, last))
 
 
+@pytest.mark.slow
 def test_a_large_ring_is_short() -> None:
     """A new member gets 100,000 runs of 1,000 owners in 1.5 MB."""
     owners = [Peer(f"node-{number:04}", (1 << 60) + number) for number in range(1000)]

@@ -61,6 +61,7 @@ OWNERS = st.sampled_from([A, B, C])
 EDGES = st.lists(st.integers(1, 1023), max_size=8, unique=True).map(sorted)
 
 
+@pytest.mark.slow
 @given(EDGES, st.data())
 def test_a_claim_makes_the_block_the_owners(edges: list[int], data: st.DataObject) -> None:
     """The blocks of all others stay the same."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -44,6 +45,7 @@ def found(
     return candidates(query, ring_of(owners), [Range(0, SIZE)], space_of(owners, used), ME, there)
 
 
+@pytest.mark.slow
 @given(OWNERS, USED, st.sampled_from([2, 4, 8, 16, 32, 64]))
 def test_candidates_are_the_aligned_blocks_of_several(owners: list[Peer], used: set[int], size: int) -> None:
     """All aligned blocks with several owners are found, unless addresses here are in use."""

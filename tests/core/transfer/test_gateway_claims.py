@@ -51,6 +51,7 @@ def test_a_gateway_is_reserved_when_its_owner_is_back() -> None:
     assert "10.0.0.1" not in all_others(both, "a")
 
 
+@pytest.mark.slow
 def test_a_gateway_that_its_owner_has_reserved_stays_there() -> None:
     """It has one key in the cluster."""
     both = two()

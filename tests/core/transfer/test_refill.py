@@ -29,6 +29,7 @@ def grants(cluster: Cluster) -> int:
     return sum(report.event == "space-granted" for _, report in cluster.reports)
 
 
+@pytest.mark.slow
 def test_each_daemon_fetches_once_and_in_its_turn(cluster: Cluster) -> None:
     """Most of them have not asked after a third of the time, and all have addresses soon after it."""
     cluster.run(TURNS_S / 3)
@@ -38,6 +39,7 @@ def test_each_daemon_fetches_once_and_in_its_turn(cluster: Cluster) -> None:
     assert grants(cluster) == len(NAMES) - 1
 
 
+@pytest.mark.slow
 def test_a_client_does_not_wait_for_the_turn(cluster: Cluster) -> None:
     """Its daemon asks at once."""
     cluster.run(0.5)

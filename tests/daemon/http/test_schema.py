@@ -200,6 +200,7 @@ FIELDS = (
 )
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5), st.text(max_size=5))
 def test_any_document_is_read_or_refused(document: dict[str, object], key: str) -> None:
     """Any values in known fields give a request or an RequestError."""

@@ -219,6 +219,7 @@ async def test_a_missing_right_is_reported(client: Client, tmp_path: Path) -> No
     assert 'cannot list resource "nodes"' in str(dict(report.fields)["detail"])
 
 
+@pytest.mark.slow
 def test_a_damaged_file_is_ignored(tmp_path: Path) -> None:
     """The labels and `podCIDRs` are then read from the API server again."""
     for text in ("", "[]", "{"):

@@ -74,6 +74,7 @@ def calls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Calls]:
         yield Calls(daemon, driver)
 
 
+@pytest.mark.essential("docker")
 def test_a_network_gets_the_subnet_and_gateway_of_its_pool(calls: Calls) -> None:
     """Without options, both families come from the named pools. Their gateways need no allocation."""
     for name, is_v6, gateway in (

@@ -82,6 +82,7 @@ async def events(watch: Any, count: int) -> list[tuple[str, str]]:
     return [(event.Type.Name(event.type), event.allocation.key) for event in read]
 
 
+@pytest.mark.essential("grpc")
 @pytest.mark.parametrize("key", ["vm/ü 100%?#", "..", "a//b/"])
 async def test_allocate_look_up_release(ipam: Caller, key: str) -> None:
     """Any key gets the same answer twice, can be found, and can be released twice."""

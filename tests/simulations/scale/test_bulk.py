@@ -11,6 +11,7 @@ from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.policies import POLICIES
 
 
+@pytest.mark.slow
 def test_halves_differ_and_agree_again(fleet: Fleet) -> None:
     """During a partition, each half only knows its own changes. After it, all nodes agree."""
     readings = split(fleet, Random(1), 10.0)
@@ -22,6 +23,7 @@ def test_halves_differ_and_agree_again(fleet: Fleet) -> None:
     assert len({host.fingerprint for host in fleet.running()}) == 1
 
 
+@pytest.mark.slow
 def test_a_newcomer_is_told_all(large_ring: Fleet) -> None:
     """A new node gets the ring and serves. It receives about as many bytes as the ring has."""
     readings = newcomer(large_ring, Random(1))

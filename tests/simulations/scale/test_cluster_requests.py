@@ -25,6 +25,7 @@ def ask(fleet: Fleet, host: Host, number: int, request: Any) -> tuple[Any, float
     return answers[0].answer, fleet.now - began
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [20, pytest.param(1000, marks=pytest.mark.nightly)])
 def test_a_look_up_takes_few_round_trips(nodes: int) -> None:
     """A search by address or key takes one round trip. Each answer is complete, also that with all counts."""

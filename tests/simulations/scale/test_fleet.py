@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from simulations.scale.fleet import Fleet
 from weaveipam.core.protocol.requests import Answer
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
@@ -18,6 +20,7 @@ def test_all_serve_know_each_other_and_agree(fleet: Fleet) -> None:
     assert len({host.fingerprint for host in hosts}) == 1
 
 
+@pytest.mark.slow
 def test_nothing_is_under_way(fleet: Fleet) -> None:
     """In a minute, each node sends about two small datagrams a second, and nothing on streams."""
     before = fleet.network.total.copy()
@@ -65,6 +68,7 @@ def test_a_node_starts_again_with_few_acquaintances(fleet: Fleet) -> None:
     assert host.gossip.members.alive_count == 11
 
 
+@pytest.mark.slow
 def test_large_rings_are_large(large_ring: Fleet) -> None:
     """The ring has as many runs as requested, and all nodes know them."""
     assert len({host.fingerprint for host in large_ring.running()}) == 1

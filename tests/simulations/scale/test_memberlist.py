@@ -111,6 +111,7 @@ def test_a_cluster_spreads_by_ticks(memberlist: Fleet) -> None:
     assert 0.1 < last < 2.0
 
 
+@pytest.mark.slow
 def test_only_exchanges_repair(memberlist: Fleet) -> None:
     """A node that was cut off during a change gets it by the next exchanges, within a minute."""
     author, deaf = memberlist.hosts["node-0001"], memberlist.hosts["node-0005"]
@@ -125,6 +126,7 @@ def test_only_exchanges_repair(memberlist: Fleet) -> None:
     assert memberlist.run_until(lambda: deaf.fingerprint == author.fingerprint, 60.0)
 
 
+@pytest.mark.slow
 def test_an_exchange_ships_everything_both_ways(memberlist: Fleet) -> None:
     """In a minute, each node exchanges its whole state twice. Both sides send all runs and members."""
     before = memberlist.network.total.copy()

@@ -34,6 +34,7 @@ def test_a_crash_and_a_return_are_known_to_all(fleet: Fleet) -> None:
     assert readings["false_deaths"] == 0
 
 
+@pytest.mark.slow
 def test_a_death_that_is_none_is_counted(fleet: Fleet) -> None:
     """All nodes declare an isolated member dead. The member itself declares none of them dead."""
     others = [name for name in fleet.hosts if name != "node-0003"]

@@ -25,6 +25,7 @@ def failing(_fleet: Fleet, _rng: Random) -> Readings:
     raise ZeroDivisionError
 
 
+@pytest.mark.slow
 def test_runs_begin_with_the_same_cluster_and_are_kept(tmp_path: Path) -> None:
     """Each run starts with the same cluster and its own random numbers. The file has all runs."""
     results = Results(tmp_path / "scale.json")

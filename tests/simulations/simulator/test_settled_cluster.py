@@ -50,6 +50,7 @@ def test_all_addresses_have_an_owner(world: World) -> None:
     assert sum(run.stop - run.start for run in runs_of(world.machines["n1"], v6)) == 8
 
 
+@pytest.mark.slow
 def test_clients_are_served(world: World) -> None:
     """Clients get addresses of their own daemon."""
     heard: list[Answer | None] = []
@@ -61,6 +62,7 @@ def test_clients_are_served(world: World) -> None:
     assert sum(isinstance(answer, Allocated) for answer in heard) == 6
 
 
+@pytest.mark.slow
 def test_restarts_find_the_others(world: World) -> None:
     """A killed daemon restarts, and finds the cluster with the data on its disk."""
     machine = world.machines["n5"]

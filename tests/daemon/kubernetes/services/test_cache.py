@@ -130,6 +130,7 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
             await until(lambda services: services.snapshot() == Snapshot((), {}))
 
 
+@pytest.mark.slow
 def test_facts_on_the_disk(tmp_path: Path) -> None:
     """They are read as they were written. Without Services there is no file, and a damaged one is ignored."""
     file = tmp_path / "facts"

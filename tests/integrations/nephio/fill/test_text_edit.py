@@ -97,6 +97,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(NAMES, VALUES),
     st.dictionaries(NAMES, VALUES),

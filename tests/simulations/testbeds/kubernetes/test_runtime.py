@@ -14,7 +14,7 @@ from simulations.testbeds.kubernetes.programs import node_plugins
 
 @pytest.mark.usefixtures("kubernetes_machine")
 def test_nodes_have_the_plugins_that_containerd_2_needs() -> None:
-    """It can call plugins in version 1.1.0. If this test is skipped, its reason names the older containerd."""
+    """It can call plugins in version 1.1.0. If this is skipped, the reason names the older containerd."""
     if runtime.version().startswith("1."):
         pytest.skip(f"nodes run containerd {runtime.version()}; `make kubernetes` installs containerd 2")
 

@@ -1,6 +1,6 @@
 /*
  * The order of the steps of each command.  The daemon chooses addresses, gateways, routes and DNS settings,
- * `veth.c` gives them to the kernel, and `portmap.c` opens host ports.
+ * `veth.c` gives them to the kernel, and `hostports.c` opens host ports.
  *
  * A pod has its addresses before anything uses them, and until nothing does.
  */
@@ -19,10 +19,12 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "hostports.h"
 #include "portmap.h"
 #include "veth.h"
 
 static const char *const CORRECT = "correct the network configuration";
+static const struct json ABSENT;
 
 /* ---- results ---- */
 
@@ -109,11 +111,10 @@ static int add(struct veth *veth, struct json network, const char *version)
     veth->routes = json_member(result, "routes");
     if (dns.size <= strlen("{}"))
         dns = json_member(result, "dns");
-    if (veth_create(veth) == EXIT_SUCCESS) {
-        if (portmap(ADD, network, veth->ips) == EXIT_SUCCESS &&
-            print_result(veth, version, dns) == EXIT_SUCCESS)
+    if (hostports_collect(veth->ips, ABSENT) == EXIT_SUCCESS && veth_create(veth) == EXIT_SUCCESS) {
+        if (hostports_open(network, veth) == EXIT_SUCCESS && print_result(veth, version, dns) == EXIT_SUCCESS)
             return EXIT_SUCCESS;
-        portmap(DEL, network, veth->ips);
+        hostports_close(network, veth, 0); /* `portmap` may refuse this configuration for ever */
         if (veth_delete(veth) != EXIT_SUCCESS)
             return EXIT_FAILURE;
     }
@@ -153,7 +154,7 @@ static int has_entries(struct json network, const char *name)
 }
 
 /*
- * GC, which releases only addresses: the interfaces have gone with their namespaces.
+ * GC, which releases addresses and closes host ports: the interfaces have gone with their namespaces.
  *
  * An empty list does not count while pods are connected.  At each start, CRI-O sends one to all networks but
  * its first.  Behind Multus, this network is among them, and has all pods of the node.
@@ -163,8 +164,8 @@ static int collect(struct json network)
     struct json answer;
     if (!has_entries(network, "cni.dev/valid-attachments") && !has_entries(network, "cni.dev/attachments") &&
         veth_any_exists())
-        return EXIT_SUCCESS;
-    return ask_daemon(GC, &answer);
+        return hostports_collect(ABSENT, ABSENT);
+    return ask_daemon(GC, &answer) || hostports_collect(ABSENT, network);
 }
 
 int main_plugin(enum verb verb, struct json network, const char *version, const char *socket_path)
@@ -174,6 +175,7 @@ int main_plugin(enum verb verb, struct json network, const char *version, const 
     const char *name = getenv("CNI_IFNAME");
     if (verb == STATUS)
         return status(network, socket_path);
+    hostports_locate(socket_path);
     if (verb == GC)
         return collect(network);
     if (name == NULL || name[0] == '\0' || strlen(name) >= sizeof veth.pod.name)
@@ -186,5 +188,6 @@ int main_plugin(enum verb verb, struct json network, const char *version, const 
     read_previous(&veth, json_member(network, "prevResult"));
     if (verb == CHECK)
         return ask_daemon(CHECK, &answer) || veth_check(&veth) || portmap(CHECK, network, veth.ips);
-    return portmap(DEL, network, veth.ips) || veth_delete(&veth) || release_addresses();
+    return hostports_close(network, &veth, 1) || veth_delete(&veth) || release_addresses() ||
+           hostports_collect(ABSENT, ABSENT);
 }

@@ -58,8 +58,16 @@ static int write_input(int fd, struct json network, struct json ips, int other_f
     return !failed && dprintf(fd, "]}}") > 0 && lseek(fd, 0, SEEK_SET) == 0;
 }
 
-/* Whether the program has run and succeeded. */
-static int run(char *path, enum verb verb, int input, int output)
+/* Replaces the variables of this call, which may be a GC; whether that worked. */
+static int name_container(const char *container)
+{
+    /* `portmap` needs the name of an interface, and does not use it. */
+    return setenv("CNI_CONTAINERID", container, 1) == 0 && setenv("CNI_IFNAME", "eth0", 1) == 0 &&
+           unsetenv("CNI_NETNS") == 0 && unsetenv("CNI_ARGS") == 0;
+}
+
+/* Whether the program has run and succeeded.  `container` is NULL for that of this call. */
+static int run(char *path, enum verb verb, const char *container, int input, int output)
 {
     int status;
     signal(SIGCHLD, SIG_DFL); /* if the runtime ignores it, there is no status */
@@ -68,7 +76,8 @@ static int run(char *path, enum verb verb, int input, int output)
         /* If the runtime kills this program and calls DEL, no rules must be added after that. */
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         signal(SIGPIPE, SIG_DFL);
-        if ((verb != DEL || setenv("CNI_COMMAND", "DEL", 1) == 0) && dup2(input, STDIN_FILENO) >= 0 &&
+        if ((verb != DEL || setenv("CNI_COMMAND", "DEL", 1) == 0) &&
+            (container == NULL || name_container(container)) && dup2(input, STDIN_FILENO) >= 0 &&
             dup2(output, STDOUT_FILENO) >= 0)
             execv(path, (char *[]){path, NULL});
         dprintf(output, "%s", strerror(errno));
@@ -96,7 +105,7 @@ static int call(char *path, enum verb verb, struct json network, struct json ips
     snprintf(needless, sizeof needless, "could not check ipv%c dnat", '0' + other_family);
     if (input < 0 || output < 0 || !write_input(input, network, ips, other_family))
         status = fail(TRY_LATER, "try again", "cannot write the input of portmap: %s", strerror(errno));
-    else if (!run(path, verb, input, output) && strstr(message_in(output), needless) == NULL)
+    else if (!run(path, verb, NULL, input, output) && strstr(message_in(output), needless) == NULL)
         status = fail(NOT_CONNECTED, "check the pod's host ports, and iptables or nftables on the node",
                       "%s has failed: %s", path, message_in(output));
     close(input);
@@ -104,11 +113,32 @@ static int call(char *path, enum verb verb, struct json network, struct json ips
     return status;
 }
 
+int portmap_is_needed(struct json network)
+{
+    struct json mappings = json_member(json_member(network, "runtimeConfig"), "portMappings");
+    return json_next(mappings, (struct json){0}).at != NULL;
+}
+
+const char *portmap_delete_other(const char *container, struct json network, struct json ips)
+{
+    static char path[PATH_MAX];
+    const char *problem = NULL;
+    if (!find_program(path))
+        return "it is not in CNI_PATH";
+    int input = memfd_create("input", MFD_CLOEXEC), output = memfd_create("output", MFD_CLOEXEC);
+    if (input < 0 || output < 0 || !write_input(input, network, ips, 0))
+        problem = strerror(errno);
+    else if (!run(path, DEL, container, input, output))
+        problem = message_in(output);
+    close(input);
+    close(output);
+    return problem;
+}
+
 int portmap(enum verb verb, struct json network, struct json ips)
 {
     static char path[PATH_MAX];
-    struct json mappings = json_member(json_member(network, "runtimeConfig"), "portMappings");
-    if (json_next(mappings, (struct json){0}).at == NULL)
+    if (!portmap_is_needed(network))
         return EXIT_SUCCESS;
     if (!find_program(path)) /* a pod whose ADD has failed for this reason must be able to go */
         return verb == DEL ? EXIT_SUCCESS

@@ -14,4 +14,10 @@
  */
 int portmap(enum verb verb, struct json network, struct json ips);
 
+/* Whether the runtime asks for host ports. */
+int portmap_is_needed(struct json network);
+
+/* Passes a DEL for another container to `portmap`.  Returns NULL, or why that failed; records no error. */
+const char *portmap_delete_other(const char *container, struct json network, struct json ips);
+
 #endif

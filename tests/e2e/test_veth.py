@@ -14,8 +14,10 @@ import shutil
 import socket
 import subprocess
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import count, product
 from pathlib import Path
 from typing import Any
@@ -427,6 +429,83 @@ def test_gc_with_an_empty_list_spares_connected_pods(node: Node, nothing: list[s
     run(pod.netns, "ip link del eth0")
     node.call("GC", **lists)
     assert not node.remains()
+
+
+def targets(node: Node) -> set[str]:
+    """The addresses to which host ports lead."""
+    rules = run(node.namespace, "iptables -t nat -S; ip6tables -t nat -S")
+    return set(re.findall(r"--to-destination \[?([0-9a-f.:]+?)\]?:80$", rules, re.MULTILINE))
+
+
+def vanish(node: Node, pod: Attachment, result: Mapping[str, Any]) -> None:
+    """Ends a pod without a DEL."""
+    node.lab.remove_pod(pod.netns)
+    name = result["interfaces"][0]["name"]
+    node.daemon.wait(lambda: name not in run(node.namespace, "ip -o link"), "without the interface")
+
+
+@pytest.mark.parametrize("verb", ["ADD", "DEL", "GC"])
+def test_the_next_call_closes_the_ports_of_a_vanished_pod(node: Node, verb: str) -> None:
+    """A live pod keeps its ports, even if its interface on the host has another name now."""
+    live, gone = node.pod(), node.pod()
+    kept, lost = (node.call("ADD", pod, runtimeConfig=PORTS) for pod in (live, gone))
+    name = kept["interfaces"][0]["name"]
+    run(node.namespace, f"ip link set {name} down; ip link set {name} name veth00000000")
+    vanish(node, gone, lost)
+    assert targets(node) == {*addresses_of(kept), *addresses_of(lost)}
+
+    node.call(verb, None if verb == "GC" else node.pod())
+    assert targets(node) == set(addresses_of(kept))
+
+
+def test_the_next_pod_gets_the_port_of_a_vanished_one(node: Node) -> None:
+    """This also holds if it has the same container ID, and while other pods start."""
+    pod = node.pod()
+    vanish(node, pod, node.call("ADD", pod, runtimeConfig=PORTS))
+    pods = [replace(node.pod(), container_id=pod.container_id), node.pod(), node.pod()]
+    with ThreadPoolExecutor() as threads:
+        others = threads.map(partial(node.call, "ADD"), pods[1:])
+        result = node.call("ADD", pods[0], runtimeConfig=PORTS)
+        assert all(others)
+    node.call("ADD", node.pod())
+
+    assert targets(node) == set(addresses_of(result))
+    run(node.namespace, "ip link set lo up; ip address add 192.0.2.1/32 dev lo")
+    with (
+        within(Path(pods[0].netns).name, lambda: socket.create_server(("", 80))),
+        within(node.namespace, socket.socket) as client,
+    ):
+        client.settimeout(5)
+        assert client.connect_ex(("192.0.2.1", 8080)) == 0
+
+
+def test_gc_closes_the_ports_of_forgotten_pods(node: Node) -> None:
+    """It does so although their namespaces exist. Listed pods and those of other networks keep theirs."""
+    listed = node.pod()
+    kept = node.call("ADD", listed, runtimeConfig=PORTS)
+    other = node.call("ADD", node.pod(), runtimeConfig=PORTS, name=f"other-{node.namespace}")
+    node.call("ADD", node.pod(), runtimeConfig=PORTS)
+    node.call("GC", **{"cni.dev/valid-attachments": [{"containerID": listed.container_id, "ifname": "eth0"}]})
+
+    assert targets(node) == {*addresses_of(kept), *addresses_of(other)}
+
+
+def test_no_old_port_leads_to_the_next_user_of_an_address(node: Node) -> None:
+    """The old pod is still connected here. While `portmap` is missing, only the new user cannot start."""
+    old, paths = node.pod(args="IP=10.32.0.252"), node.paths
+    gone = node.pod()
+    node.call("ADD", old, runtimeConfig=PORTS)
+    vanish(node, gone, node.call("ADD", gone, runtimeConfig=PORTS))
+    key = f"cni/{node.namespace}/{old.container_id}/eth0"
+    assert forks.run("--socket", node.daemon.socket, "release", "--key", key).returncode == 0
+
+    node.paths = paths[:1]
+    node.call("ADD", node.pod())
+    with pytest.raises(PluginError, match=f"code 106: host ports of the old container {old.container_id}"):
+        node.call("ADD", node.pod(args=old.args))
+    node.paths = paths
+    node.call("ADD", node.pod(args=old.args))
+    assert not targets(node)
 
 
 def test_without_the_daemon(node: Node) -> None:

@@ -8,6 +8,7 @@ from functools import lru_cache
 from cni.codes import CniError, Code
 from cni.fields import wrong
 from cni.ipam import Ipam
+from cni.lastroutes import LastRoutes
 from cni.netconf import Network
 from ring.address import Family, Range, format_address, parse_cidr
 from weaveipam.config.options import DEFAULT_SOCKET
@@ -119,20 +120,35 @@ def refuse_without_gateway(ipam: Ipam, allocation: Allocation) -> None:
 
 def routes_of(network: Network) -> State | None:
     """
-    The state of `weaveipam routes`, if it has routes and the pod needs them, as with the plugin `ptp`.
+    The state of `weaveipam routes`, if it has routes and the pod needs them.
 
-    The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `shim.c`.  If the process does
-    not run on this host, another program keeps the routes, and every address is accepted.
+    If the process is not ready, another program may keep the routes, and every address is accepted.
     """
-    if network.document.get("type") != "ptp":
+    if not _needs_routes(network):
         return None
     # The daemon's two sockets and this file are in one directory.
     state = read_state(network.document.table("ipam").text("socket") or DEFAULT_SOCKET)
     return state if state.prefixes else None
 
 
+def preferred_ranges(
+    network: Network, state: State | None, last: LastRoutes | None
+) -> tuple[tuple[Family, Range], ...]:
+    """The value of `Allocate.routed`: from the `state` of `routes_of`, or else the last known one."""
+    if last is not None and _needs_routes(network):
+        last.refresh()
+        if state is None:
+            return _routed_ranges(last.prefixes)
+    return () if state is None else _routed_ranges(state.prefixes)
+
+
+def _needs_routes(network: Network) -> bool:
+    """The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `shim.c`."""
+    return bool(network.document.get("type") == "ptp")
+
+
 @lru_cache(1)
-def routed_ranges(prefixes: tuple[str, ...]) -> tuple[tuple[Family, Range], ...]:
+def _routed_ranges(prefixes: tuple[str, ...]) -> tuple[tuple[Family, Range], ...]:
     """The prefixes of a state, as in `Allocate.routed`."""
     return tuple(parse_cidr(prefix)[:2] for prefix in prefixes)
 
@@ -148,7 +164,7 @@ def refuse_unrouted(state: State | None, allocation: Allocation) -> None:
     """
     if state is None:
         return
-    routed = routed_ranges(state.prefixes)
+    routed = _routed_ranges(state.prefixes)
     for given in allocation.given:
         if not any(family is given.family and given.range.start in part for family, part in routed):
             address = format_address(given.family, given.range.start)

@@ -24,12 +24,13 @@ from cni.environ import Environment, Verb, parse_environment
 from cni.framing import Call, CniReply
 from cni.gateways import (
     may_have_default_gateway,
+    preferred_ranges,
     refuse_unrouted,
     refuse_without_gateway,
-    routed_ranges,
     routes_of,
     without_default_gateways,
 )
+from cni.lastroutes import LastRoutes
 from cni.latepods import LatePod, LatePods
 from cni.machines import machine_of
 from cni.netconf import (
@@ -112,6 +113,8 @@ class Plugin:
         """Gets the results of ADDs with a claim."""
         self.late: LatePods | None = None
         """Gets pods that have addresses although the API server did not describe them. None: these wait."""
+        self.last_routes: LastRoutes | None = None
+        """Says which pools to prefer while `weaveipam routes` is not ready."""
 
     async def answer(self, call: Call) -> CniReply:
         """
@@ -205,7 +208,7 @@ class Plugin:
                 subject=pod.subject,
                 other_families=wanted.other_families,
                 other_pools=wanted.other_pools,
-                routed=() if routes is None else routed_ranges(routes.prefixes),
+                routed=preferred_ranges(plain.network, routes, self.last_routes),
                 dry_run=True,
             )
             answer = await self._ask(request)
@@ -240,7 +243,7 @@ class Plugin:
             gateways=wanted.gateways,
             other_families=wanted.other_families,
             other_pools=wanted.other_pools,
-            routed=() if routes is None else routed_ranges(routes.prefixes),
+            routed=preferred_ranges(wanted.network, routes, self.last_routes),
         )
         named = any(want.within for want in wanted.wants)
         try:

@@ -45,7 +45,7 @@ class Spool:
 
     def __init__(self, directory: Path, disk: Path, report: Tell = lambda _: None) -> None:
         self.directory = directory
-        self._disk = disk
+        self.disk = disk
         self._directories: tuple[Path, ...] = (directory,)
         """Where deletions may be, as last seen by `prepare`."""
         self._report = report
@@ -61,8 +61,8 @@ class Spool:
         Raises:
             OSError: another file has this name.
         """
-        on_disk = keep_on_disk(self.directory, self._disk)
-        more = () if on_disk else (self._disk,)
+        on_disk = keep_on_disk(self.directory, self.disk)
+        more = () if on_disk else (self.disk,)
         self._directories = (self.directory, fallback_of(self.directory), *more)
 
     def waiting(self) -> tuple[Path, ...]:

@@ -24,6 +24,7 @@ from typing import Any
 
 import pytest
 
+from cni import lastroutes
 from cni.conflists import MAIN_PROGRAM, PROGRAM, STATUS_GRACE_S, Example, NetworkKind
 from simulations.demo import why_no_namespaces
 from simulations.testbeds.hosts import forks
@@ -39,6 +40,7 @@ from simulations.testbeds.hosts.conflist import (
 from simulations.testbeds.hosts.namespaces import Lab, ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
+from weaveipam.routing import state
 from weaveipam.routing.state import State, StateFile
 
 SOURCES = sorted((Path(__file__).parents[2] / "cni").glob("*.c"))
@@ -581,3 +583,24 @@ def test_a_pool_without_routes_is_passed_over(node: Node) -> None:
                 node.call("ADD", node.pod(), ipam={"pools": ["lan"]})
 
     assert [address[:5] for address in addresses_of(result)] == ["10.32", "fd00:"]
+
+
+def test_a_pool_without_routes_is_passed_over_after_a_reboot(node: Node) -> None:
+    """This needs no earlier pod, and no `weaveipam routes`. A pod that names the pool starts meanwhile."""
+    with start(node.lab, node.directory) as node.daemon:
+        node.daemon.wait_ready()
+        created = forks.run("--socket", node.daemon.socket, "pool", "create", "lan", "--range=192.0.2.0/24")
+        routes = StateFile(str(node.daemon.socket))
+        assert (created.returncode, routes.lock()) == (0, True)
+        with closing(routes):
+            routes.say(State(ready=True, detail="", prefixes=("10.32.0.0/24", "fd00:32::/112")))
+            node.daemon.wait(lambda: any(node.directory.rglob(lastroutes.NAME)), "that has stored the routes")
+        node.daemon.kill()
+        Path(node.daemon.socket).with_name(state.NAME).unlink()
+        node.daemon.start()
+        node.daemon.wait_ready()
+        ordinary = node.call("ADD", node.pod(), ipam={"pools": None, "family": None})
+        named = node.call("ADD", node.pod(), ipam={"pools": ["lan"]})
+
+    assert [address[:5] for address in addresses_of(ordinary)] == ["10.32", "fd00:"]
+    assert addresses_of(named)[0].startswith("192.0.2.")

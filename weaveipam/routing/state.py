@@ -10,11 +10,13 @@ import fcntl
 import json
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 NAME = "routes.json"
 """Name of the file, in the directory of the daemon's socket."""
+_REMOVED = json.dumps({"ready": False, "detail": "the routes were removed"}).encode()
 
 
 class State(NamedTuple):
@@ -70,6 +72,20 @@ class StateFile:
         if self._file is not None:
             self._file.close()
             self._file = None
+
+
+def say_removed(socket: str) -> None:
+    """Writes that the routes were removed on purpose. It counts until the file is locked again."""
+    with suppress(FileNotFoundError):
+        Path(socket).with_name(NAME).write_bytes(_REMOVED)
+
+
+def was_removed(socket: str) -> bool:
+    """Whether the file has the text of `say_removed`."""
+    try:
+        return Path(socket).with_name(NAME).read_bytes() == _REMOVED
+    except OSError:
+        return False
 
 
 def read_state(socket: str) -> State:

@@ -1,0 +1,42 @@
+"""The last known routes of a host."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from cni.lastroutes import NAME, LastRoutes
+from weaveipam.routing.state import State, StateFile, say_removed
+
+PODS = ("10.32.0.0/24", "fd00:32::/112")
+
+
+def test_routes_are_known_until_they_are_removed(tmp_path: Path) -> None:
+    """They stay while the process is not ready or does not run, and when the daemon restarts."""
+    socket = tmp_path / "cni.sock"
+
+    def known() -> tuple[str, ...]:
+        LastRoutes(socket, tmp_path).refresh()
+        return LastRoutes(socket, tmp_path).prefixes
+
+    assert known() == ()
+    with closing(StateFile(str(socket))) as routes:
+        assert routes.lock()
+        for prefixes in (("10.33.0.0/24",), PODS):
+            routes.say(State(ready=True, detail="", prefixes=prefixes))
+            assert known() == prefixes
+        routes.say(State(ready=False, detail="the rules of iptables are not set yet"))
+        assert known() == PODS
+    assert known() == PODS
+
+    say_removed(str(socket))
+    assert known() == ()
+
+
+@pytest.mark.parametrize("content", ["", "7", '["pods"]', "[null]"])
+def test_a_damaged_file_is_ignored(tmp_path: Path, content: str) -> None:
+    """Pods then start as on a new node."""
+    (tmp_path / NAME).write_text(content)
+    assert LastRoutes(tmp_path / "cni.sock", tmp_path).prefixes == ()

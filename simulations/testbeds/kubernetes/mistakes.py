@@ -50,8 +50,8 @@ def no_leases(cluster: Cluster, _chance: Random, say: Say) -> None:
         apply_pool(cluster, "gitops", ["10.201.0.0/24"], say)
         say("delete the Lease while a controller leads")
         kubectl(cluster, "delete", _OURS, f"lease/{_CONTROLLER}")
-        named = f"--field-selector=metadata.name={_CONTROLLER}"
-        until("there is a Lease again", lambda: objects(cluster, "leases", named), say)
+        until("a controller leads again", lambda: _has_leader(cluster), say)
+        apply_pool(cluster, "gitops", ["10.201.0.0/24", "10.201.1.0/24"], say)
         delete_pool(cluster, "gitops", cluster.nodes[0], say)
 
 
@@ -82,6 +82,11 @@ def _without_daemon(cluster: Cluster) -> list[Node]:
         except OSError:
             silent.append(node)
     return silent
+
+
+def _has_leader(cluster: Cluster) -> bool:
+    leases = objects(cluster, "leases", f"--field-selector=metadata.name={_CONTROLLER}")
+    return any(lease.get("spec", {}).get("holderIdentity") for lease in leases)
 
 
 def _stay_ready(cluster: Cluster, for_s: float) -> None:

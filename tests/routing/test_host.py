@@ -155,6 +155,18 @@ def test_a_pool_that_would_cut_hosts_off_is_left_out(kernel: Kernel) -> None:
     assert {"hosts": kernel.events()["pool-not-routed"]} == kernel.unrouted
 
 
+def test_a_manual_pool_for_the_network_of_the_hosts_is_no_problem(kernel: Kernel) -> None:
+    """`*` cannot leave it out. So the remedy is `manual`, and that ends the finding."""
+    lan, config = RoutedPool("lan", (ip_network("172.30.0.0/16"),)), RoutesConfig(pools=("pods", "*"))
+
+    assert kernel.follow(replace(VIEW, pools=(lan._replace(manual=True), *VIEW.pools)), config) == ALL
+    assert "pool-not-routed" not in kernel.events()
+    assert "only for further interfaces" in kernel.unrouted["lan"]
+
+    assert kernel.follow(replace(VIEW, pools=(lan, *VIEW.pools)), config) == ALL
+    assert "weaveipam pool change lan --manual" in kernel.events()["pool-not-routed"]
+
+
 def test_a_network_that_comes_later_costs_no_routes(kernel: Kernel) -> None:
     """The host gets a network inside a routed pool. Pods keep their routes, and the log has the problem."""
     kernel.follow(VIEW)

@@ -393,6 +393,7 @@ ANSWERS: dict[str, Schema] = {
         network=NETWORK,
         ranges=(["RoutedRange"], "Its ranges."),
         masquerade=(bool | None, "Null if the pool does not set it."),
+        manual=(bool, "Whether it serves only requests that name it."),
     ),
     "RoutedRange": record(
         "A range of a pool.",

@@ -13,10 +13,11 @@ from typing import NamedTuple
 from ring.address import Family, blocks
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.requests.routing import ALL
 from weaveipam.routing.chains import POD_DEVICES, Pods
 from weaveipam.routing.forwarding import keep_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
-from weaveipam.routing.model import Address, NodeRoute, Prefix, View
+from weaveipam.routing.model import Address, NodeRoute, Prefix, RoutedPool, View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.plan import wanted
 from weaveipam.routing.prefixes import prefix_of
@@ -32,7 +33,7 @@ from weaveipam.routing.tunnel import (
 )
 from weaveipam.routing.tunnel_choice import NextHops
 from weaveipam.routing.tunnel_peers import Remotes
-from weaveipam.routing.underlay import Underlay, contains, read_underlay, why_unroutable
+from weaveipam.routing.underlay import Underlay, api_service, contains, read_underlay, why_unroutable
 from weaveipam.routing.uplinks import read_uplinks
 from weaveipam.system.log import PlainLog
 
@@ -102,7 +103,9 @@ class Host:
         own = self._config.node_address or view.nodes.get(view.name)
         tunnel = find_device(self._netlink)
         underlay = read_underlay(self._netlink, own, tunnel)
+        optional = {pool.name for pool in view.pools if self._may_lack_routes(pool)}
         view, overlaps = self._routable(view, underlay)
+        second_networks = optional.intersection(view.unrouted)
         older = {node for name in view.older if (node := view.nodes.get(name)) is not None}
         hops = NextHops(self._config.mode, underlay, own, sources, older=older)
         others = {node for name, node in view.nodes.items() if node is not None and name != view.name}
@@ -122,7 +125,7 @@ class Host:
         if no_ipv6 := why_no_ipv6(mtu, has_tunnel=hops.tunnel > 0):
             view = _without_ipv6(view, no_ipv6)
             hops.sources = {version: source for version, source in sources.items() if version == Family.V4}
-        self._tell_pools(view.unrouted, overlaps)
+        self._tell_pools(view.unrouted, overlaps, second_networks)
         prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
         keep_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
         if hops.tunnel and own is not None:
@@ -210,7 +213,7 @@ class Host:
         time. The second result has the threat of each such pool.
         """
         nodes = [node for node in view.nodes.values() if node is not None]
-        threats = {pool.name: why_unroutable(pool.prefixes, underlay, nodes) for pool in view.pools}
+        threats = {pool.name: self._threat(pool, underlay, nodes) for pool in view.pools}
         routed = {installed.prefix for installed in self._table.read()} if any(threats.values()) else set()
         pools, unrouted, overlaps = [], dict(view.unrouted), {}
         for pool in view.pools:
@@ -224,10 +227,36 @@ class Host:
                 unrouted[pool.name] = why
         return replace(view, pools=tuple(pools), unrouted=unrouted), overlaps
 
-    def _tell_pools(self, unrouted: Mapping[str, str], overlaps: Mapping[str, str]) -> None:
+    def _threat(self, pool: RoutedPool, underlay: Underlay, nodes: Collection[Address]) -> str | None:
+        """As `why_unroutable`, with a cure that fits the configuration."""
+        if self._is_named(pool):
+            return why_unroutable(pool.prefixes, underlay, nodes)
+        cure = (
+            f"If it is for a second network, run: weaveipam pool change {pool.name} --manual. "
+            "Otherwise give it ranges that are in no network of the hosts"
+        )
+        if pool.manual:
+            cure = "Use it only for further interfaces of pods"
+        return why_unroutable(pool.prefixes, underlay, nodes, cure)
+
+    def _is_named(self, pool: RoutedPool) -> bool:
+        """False if only `*` has chosen the pool. Then the configuration cannot leave it out."""
+        return ALL not in self._config.pools or pool.name in self._config.pools
+
+    def _may_lack_routes(self, pool: RoutedPool) -> bool:
+        """Whether the pool is for a second network, if it contains a network of the hosts."""
+        service = api_service()
+        has_services = service is not None and any(service in prefix for prefix in pool.prefixes)
+        return pool.manual and not self._is_named(pool) and not has_services
+
+    def _tell_pools(
+        self, unrouted: Mapping[str, str], overlaps: Mapping[str, str], second_networks: Collection[str]
+    ) -> None:
         reports = {pool: Report.error("pool-overlaps", pool=pool, why=why) for pool, why in overlaps.items()}
         reports |= {
-            pool: Report.error("pool-not-routed", pool=pool, why=why) for pool, why in unrouted.items()
+            pool: Report.error("pool-not-routed", pool=pool, why=why)
+            for pool, why in unrouted.items()
+            if pool not in second_networks
         }
         self._log.update_all("pool", reports)
 

@@ -49,6 +49,8 @@ class RoutedPool(NamedTuple):
     """All its addresses, sorted, IPv4 first."""
     masquerade: bool | None = None
     """None: the configuration of this node decides."""
+    manual: bool = False
+    """Whether it serves only requests that name it."""
 
 
 class Piece(NamedTuple):

@@ -198,7 +198,9 @@ def _pool(document: Any) -> RoutedPool:
     prefixes = [
         prefix_of(family, block) for family, addresses in sorted(ranges) for block in blocks(addresses)
     ]
-    return RoutedPool(document["name"], tuple(prefixes), document.get("masquerade"))
+    return RoutedPool(
+        document["name"], tuple(prefixes), document.get("masquerade"), document.get("manual", False)
+    )
 
 
 def _pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:

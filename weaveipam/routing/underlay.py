@@ -166,7 +166,12 @@ def gateway_of(values: dict[int, bytes]) -> Address | None:
     return ip_address(values[_GATEWAY]) if _GATEWAY in values else None
 
 
-def why_unroutable(prefixes: Iterable[Prefix], underlay: Underlay, nodes: Iterable[Address]) -> str | None:
+def why_unroutable(
+    prefixes: Iterable[Prefix],
+    underlay: Underlay,
+    nodes: Iterable[Address],
+    cure: str = "Take the pool out of routes.pools, or give it ranges that are in no network of the hosts",
+) -> str | None:
     """
     Why routes to a pool would cut off hosts, and what to do about it; None if they would not.
 
@@ -174,6 +179,7 @@ def why_unroutable(prefixes: Iterable[Prefix], underlay: Underlay, nodes: Iterab
         prefixes: The addresses of the pool.
         underlay: The networks of this host.
         nodes: The addresses of all nodes.
+        cure: What to do if the pool has a network of the hosts.
     """
     known, service = list(nodes), api_service()
     for prefix in prefixes:
@@ -193,10 +199,7 @@ def why_unroutable(prefixes: Iterable[Prefix], underlay: Underlay, nodes: Iterab
         }
         threats |= {f"{node}, the address of a node": node in prefix for node in known}
         for threat in (text for text, is_so in threats.items() if is_so):
-            return (
-                f"its range {prefix} contains {threat}, so routes would cut hosts off. Take the pool out of "
-                "routes.pools, or give it ranges that are in no network of the hosts"
-            )
+            return f"its range {prefix} contains {threat}, so routes would cut hosts off. {cure}"
     return None
 
 

@@ -307,7 +307,8 @@ def _routed_pool(pool: Pool) -> dict[str, Any]:
         }
         for part in pool.ranges
     ]
-    return {"name": pool.name, "network": pool.network, "ranges": ranges, "masquerade": pool.masquerade}
+    settings = {"masquerade": pool.masquerade, "manual": pool.manual}
+    return {"name": pool.name, "network": pool.network, "ranges": ranges, **settings}
 
 
 def _holder(holder: KeyHolder) -> dict[str, Any]:

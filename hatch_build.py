@@ -32,7 +32,11 @@ RELEASE_PLATFORMS = ("manylinux_2_17", "musllinux_1_1")
 
 _COMPILERS = ("cc", "gcc", "clang")
 # Frames and messages are checked by hand at every step; the stack protector adds a second look.
-_FLAGS = ("-std=c11", "-Wall", "-Wextra", "-Os", "-s", "-fstack-protector-strong")
+_FLAGS = (
+    *("-std=c11", "-Wall", "-Wextra", "-Os", "-s", "-fstack-protector-strong"),
+    # Nothing unwinds the stack of this program, and the tables are a sixth of its size.
+    *("-fno-unwind-tables", "-fno-asynchronous-unwind-tables"),
+)
 _PATIENCE_S = 10.0
 
 

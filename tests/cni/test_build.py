@@ -63,11 +63,11 @@ def test_the_program_runs_on_this_machine(program: Path) -> None:
 @pytest.mark.skipif((ROOT / "cni").exists(), reason="programs of a release are in a wheel: make test WHEEL=1")
 @pytest.mark.parametrize("machine", MACHINES)
 def test_a_release_has_small_static_programs(machine: str) -> None:
-    """Each has less than 110 KiB, no interpreter, and no libraries."""
+    """Each has less than 100 KiB, no interpreter, and no libraries."""
     elf = program_path(machine).read_bytes()
 
     assert MACHINES[machine] == struct.unpack_from("<H", elf, 18)[0]
-    assert len(elf) < 110 << 10
+    assert len(elf) < 100 << 10
     assert not segments(elf) & {PT_INTERP, PT_DYNAMIC}
 
 

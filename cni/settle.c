@@ -11,6 +11,7 @@
 #include "settle.h"
 
 #include <arpa/inet.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <net/if.h>
 #include <netinet/in.h>
@@ -117,8 +118,10 @@ int settle(const char *netns, const char *interface, const char *host_interface)
     size_t count = set_accept_dad(host_interface, "0") ? find_tentative(host_interface, found) : 0;
     int fd = count == 0 ? -1 : socket(AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     int whole = 1;
+    /* `weaveipam routes` may restore an address between the two calls. */
     for (size_t i = 0; fd >= 0 && i < count; i++)
-        if (ioctl(fd, SIOCDIFADDR, &found[i]) == 0 && ioctl(fd, SIOCSIFADDR, &found[i]) != 0)
+        if (ioctl(fd, SIOCDIFADDR, &found[i]) == 0 && ioctl(fd, SIOCSIFADDR, &found[i]) != 0 &&
+            errno != EEXIST)
             whole = 0;
     if (fd >= 0)
         close(fd);

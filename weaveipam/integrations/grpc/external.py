@@ -128,6 +128,7 @@ class ExternalManager(Manager):
         request = method.request(pool=self._pool, **fields)
         began = time.monotonic()
         while True:
+            was_ready = channel.get_state() == grpc.ChannelConnectivity.READY
             try:
                 answer = await call(request, timeout=began + self._deadline_s - time.monotonic())
             except grpc.aio.AioRpcError as error:
@@ -135,8 +136,8 @@ class ExternalManager(Manager):
                     raise self._error(error) from None
                 # A broken connection ends the call first, and changes the state of the channel later.
                 await asyncio.sleep(RETRY_S)
-                if channel.get_state() == grpc.ChannelConnectivity.READY:
-                    raise self._error(error) from None
+                if was_ready and channel.get_state() == grpc.ChannelConnectivity.READY:
+                    raise self._error(error) from None  # the server itself has said so
                 if time.monotonic() - began > RECONNECT_S:
                     advice = "Start it, or correct the socket in the service group"
                     raise AbsentError(f"no address manager answers at {self._socket}. {advice}") from None

@@ -12,7 +12,7 @@ import re
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from types import TracebackType
 from typing import Any, Self
@@ -48,7 +48,7 @@ class Kind:
     plural: str
     group: str = ""
     version: str = "v1"
-    name: str = ""
+    name: str = field(default="", compare=False)
     """In the field `kind` of objects, such as `DaemonSet`. Only events and `ensure` need it."""
 
     @property

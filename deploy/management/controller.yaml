@@ -116,6 +116,7 @@ spec:
             httpGet:
               port: 6786
               path: /healthz
+            initialDelaySeconds: 10
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6

@@ -250,6 +250,7 @@ spec:
               host: 127.0.0.1
               port: 6786
               path: /healthz
+            initialDelaySeconds: 10
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6

@@ -61,6 +61,7 @@ spec:
               host: 127.0.0.1
               port: 6790
               path: /healthz
+            initialDelaySeconds: 10
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6

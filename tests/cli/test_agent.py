@@ -286,7 +286,8 @@ def test_a_signal_ends_the_daemon(agent: Agent, number: signal.Signals, loop: st
     assert ["data", "name", "spool"] == sorted(
         {re.split("[-.]", path.name)[0] for path in agent.socket.parent.iterdir()}
     )
-    assert "stopping" == agent.events()[-1]
+    # A new cluster makes a decision by itself, which can end while the daemon stops.
+    assert "stopping" == [event for event in agent.events() if event != "decided"][-1]
     assert not {"internal-error"} & set(agent.events())
 
 

@@ -28,6 +28,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.installation import (
     NAMESPACE,
     claims_definition,
+    define,
     install,
     install_controller,
 )
@@ -36,7 +37,6 @@ from weaveipam.client.errors import UnreachableError
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import IPAM_CLAIMS, NODES, PODS, Client, Object
-from weaveipam.kube.objects import DEFINITIONS
 
 ADDRESSES = {"node-1": "192.0.2.1", "node-2": "192.0.2.2"}
 MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
@@ -359,7 +359,7 @@ def main(folder: Path) -> None:
             with control():
                 source.wait(lambda: source.administer(lambda client: client.listing(POOLS)).items)
             assert "laims" not in (folder / "controller.log").read_text(), "the cluster has no claims"
-            source.administer(lambda client: client.create(DEFINITIONS, claims_definition()))
+            source.administer(lambda client: define(client, claims_definition()))
             claims = Claims(source, target)
             claim(claims, control)
             lose_node(claims)

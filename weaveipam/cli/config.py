@@ -66,8 +66,8 @@ def reload(*, timeout: float, dry_run: bool) -> None:
     if dry_run:
         tables.append(Table(CHANGE_COLUMNS, _changes(document)))
     emit(document, *tables, facts=facts)
-    if not dry_run:
-        warn_of_pools([pool["name"] for pool in document["pools"]])
+    if not dry_run and (names := {pool["name"] for pool in document["pools"]}):
+        warn_of_pools(lambda: (pool for pool in ask("GET", "/v1/pools") if pool["name"] in names))
     refused = [
         f"pool {pool['name']}: {pool['detail']}" for pool in document["pools"] if pool["outcome"] == "refused"
     ]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -156,13 +156,13 @@ def _change(method: str, path: str, timeout: float, body: object = None, *, drai
     pool = document["pool"]
     emit(document, Table(COLUMNS, [] if pool is None else [pool]))
     if pool is not None:
-        warn_of_pools([pool["name"]])
+        warn_of_pools(lambda: [pool])
 
 
-def warn_of_pools(names: Collection[str]) -> None:
+def warn_of_pools(changed: Callable[[], Iterable[Mapping[str, Any]]]) -> None:
     """Prints the warnings about pools that were just changed. The change stands even if this fails."""
     with suppress(Failure, Refused):
         members = ask("GET", "/v1/members")
-        for found in ask("GET", "/v1/pools"):
-            if found["name"] in names and (warning := node_in_pool(found["definition"], members)):
+        for found in changed():
+            if warning := node_in_pool(found["definition"], members):
                 note(f"warning: {warning}")

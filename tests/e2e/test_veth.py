@@ -15,7 +15,7 @@ import socket
 import subprocess
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count, product
@@ -569,15 +569,22 @@ def test_a_second_interface_gets_only_the_address_that_it_asks_for(node: Node) -
     assert (len(addresses_of(first)), addresses_of(second)) == (2, ("10.32.0.241",))
 
 
+@contextmanager
+def unrouted_lan(node: Node) -> Iterator[None]:
+    """Creates the pool `lan`. Meanwhile, the state of the routes has only the pool of the pods."""
+    created = forks.run("--socket", node.daemon.socket, "pool", "create", "lan", "--range=192.0.2.0/24")
+    routes = StateFile(str(node.daemon.socket))
+    assert (created.returncode, routes.lock()) == (0, True)
+    with closing(routes):
+        routes.say(State(ready=True, detail="", prefixes=("10.32.0.0/24", "fd00:32::/112")))
+        yield
+
+
 def test_a_pool_without_routes_is_passed_over(node: Node) -> None:
     """Ordinary pods start, although a pool for a second network comes first. A pod that names it does not."""
     with start(node.lab, node.directory) as node.daemon:
         node.daemon.wait_ready()
-        created = forks.run("--socket", node.daemon.socket, "pool", "create", "lan", "--range=192.0.2.0/24")
-        routes = StateFile(str(node.daemon.socket))
-        assert (created.returncode, routes.lock()) == (0, True)
-        with closing(routes):
-            routes.say(State(ready=True, detail="", prefixes=("10.32.0.0/24", "fd00:32::/112")))
+        with unrouted_lan(node):
             result = node.call("ADD", node.pod(), ipam={"pools": None, "family": None})
             with pytest.raises(PluginError, match=r"does not route pool lan.*name a routed pool"):
                 node.call("ADD", node.pod(), ipam={"pools": ["lan"]})
@@ -589,11 +596,7 @@ def test_a_pool_without_routes_is_passed_over_after_a_reboot(node: Node) -> None
     """This needs no earlier pod, and no `weaveipam routes`. A pod that names the pool starts meanwhile."""
     with start(node.lab, node.directory) as node.daemon:
         node.daemon.wait_ready()
-        created = forks.run("--socket", node.daemon.socket, "pool", "create", "lan", "--range=192.0.2.0/24")
-        routes = StateFile(str(node.daemon.socket))
-        assert (created.returncode, routes.lock()) == (0, True)
-        with closing(routes):
-            routes.say(State(ready=True, detail="", prefixes=("10.32.0.0/24", "fd00:32::/112")))
+        with unrouted_lan(node):
             node.daemon.wait(lambda: any(node.directory.rglob(lastroutes.NAME)), "that has stored the routes")
         node.daemon.kill()
         Path(node.daemon.socket).with_name(state.NAME).unlink()

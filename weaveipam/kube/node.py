@@ -7,6 +7,9 @@ from weaveipam.kube.client import Object
 DELETION_TAINTS = frozenset(("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"))
 """Taints with which autoscalers announce that they will drain and delete a node."""
 
+OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
+"""The taint by which an operator confirms that a host is off."""
+
 
 def taints_of(node: Object) -> set[str]:
     """The keys of the taints of a Node."""

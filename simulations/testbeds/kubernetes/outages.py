@@ -28,7 +28,7 @@ from simulations.testbeds.kubernetes.steps import (
     pool_object,
     until,
 )
-from weaveipam.controller.nodes.advice import OFF
+from weaveipam.kube.node import OUT_OF_SERVICE
 
 NODES_MIN = 3
 NAMES = 40
@@ -102,10 +102,10 @@ def move_sticky_pod(cluster: Cluster, chance: Random, say: Say) -> None:
     with _sticky_pod(cluster, chance) as start:
         before = start(away, say)
         with _off(cluster, away, say):
-            kubectl(cluster, "taint", "node", away.name, f"{OFF}=nodeshutdown:NoExecute")
+            kubectl(cluster, "taint", "node", away.name, f"{OUT_OF_SERVICE}=nodeshutdown:NoExecute")
             until(f"{away.name} is removed", lambda: not _owned(other)[away.name], say)
             after = start(other, say)
-            kubectl(cluster, "taint", "node", away.name, f"{OFF}-")
+            kubectl(cluster, "taint", "node", away.name, f"{OUT_OF_SERVICE}-")
         # Its disk still has the allocation, until its kubelet finds that the pod is gone.
         until(f"{away.name} has released {before}", lambda: before not in allocated(away), say)
     if before != after:
@@ -229,4 +229,4 @@ def _are_bound(cluster: Cluster) -> bool:
 
 def _is_told(cluster: Cluster, reason: str, name: str) -> bool:
     events: list[dict[str, Any]] = objects(cluster, "events", f"--field-selector=reason={reason}")
-    return any(f"kubectl taint node {name} {OFF}" in event["message"] for event in events)
+    return any(f"kubectl taint node {name} {OUT_OF_SERVICE}" in event["message"] for event in events)

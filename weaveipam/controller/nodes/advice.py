@@ -16,9 +16,7 @@ from weaveipam.controller.nodes.removal import MemberInfo, RemovalPlan, name_of,
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
 from weaveipam.kube.events import MESSAGE_MAX, Event
-
-OFF = "node.kubernetes.io/out-of-service"
-"""The taint with which an operator says that a host is off."""
+from weaveipam.kube.node import OUT_OF_SERVICE
 
 NAMED_MAX = 5
 """Nodes or pods for which one message has commands."""
@@ -139,7 +137,7 @@ class Advice:
             names = " ".join(bound[:NAMED_MAX])
             ways.append(
                 f"If the host is off for good, run `kubectl delete node {names}`. If it is off, and you want "
-                f"to keep its Node, run `kubectl taint node {names} {OFF}=nodeshutdown:NoExecute`."
+                f"to keep its Node, run `kubectl taint node {names} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`."
             )
         if others:
             ways.append(self._by_hand(others))

@@ -19,7 +19,7 @@ from weaveipam.client.documents import Document
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.nodes import bindings
-from weaveipam.controller.nodes.advice import NAMED_MAX, OFF, Advice, identities
+from weaveipam.controller.nodes.advice import NAMED_MAX, Advice, identities
 from weaveipam.controller.nodes.bindings import NodesConfigMap
 from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, ended_event, unbound
 from weaveipam.controller.nodes.old_pods import pods_of
@@ -37,7 +37,7 @@ from weaveipam.kube.client import NODES, PODS, ApiError, Object
 from weaveipam.kube.discovery import Discovery, Entry
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
-from weaveipam.kube.node import is_cordoned, taints_of
+from weaveipam.kube.node import OUT_OF_SERVICE, is_cordoned, taints_of
 from weaveipam.kube.objects import condition_of
 
 CHECK_S = 5.0
@@ -241,7 +241,7 @@ def node_of(item: Object) -> NodeInfo:
         about["uid"],
         datetime.fromisoformat(about["creationTimestamp"]).timestamp(),
         is_leaving=is_cordoned(item),
-        is_off=OFF in taints_of(item),
+        is_off=OUT_OF_SERVICE in taints_of(item),
         is_reporting=condition_of(item, "Ready").get("status") != "Unknown",
         is_running=condition_of(item, "Ready").get("status") in {"True", "False"},
     )

@@ -27,7 +27,7 @@ from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, services
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.look import UNCHECKED, Members, look
-from weaveipam.daemon.kubernetes.check.nodes import LOOKED_MAX, OUT_OF_SERVICE
+from weaveipam.daemon.kubernetes.check.nodes import LOOKED_MAX
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
@@ -44,6 +44,7 @@ from weaveipam.kube.client import (
 )
 from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SLICES
 from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
+from weaveipam.kube.node import OUT_OF_SERVICE
 from weaveipam.kube.service_status import CLASSES, SERVICES, SETTINGS
 
 pytestmark = pytest.mark.slow

@@ -14,13 +14,12 @@ from weaveipam.daemon.kubernetes.check.pods import Phase, PodState, advice, read
 from weaveipam.daemon.kubernetes.check.reading import get_or_none
 from weaveipam.kube.client import DAEMON_SETS, NODES, Client
 from weaveipam.kube.discovery import DAEMON_SET, Discovery
-from weaveipam.kube.node import taints_of
+from weaveipam.kube.node import OUT_OF_SERVICE, taints_of
 from weaveipam.kube.objects import condition_of
 
 DAEMON_MISSING = "daemon-missing"
 LOOKED_MAX = 20
 """Members, and other nodes, whose objects one check reads. It takes two requests for each."""
-OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 
 
 class Host(Enum):

@@ -533,6 +533,20 @@ def test_a_grant_of_a_closed_member_to_an_absent_one_counts() -> None:
     assert addresses(pool("p", "10.0.0.0/26")) == sorted((*used, *exhaust(it, "abc")))
 
 
+def test_each_member_knows_a_closed_identity() -> None:
+    """A repeated removal may name it at any daemon, even if it owns nothing and the two have never met."""
+    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f")
+    identity = it.status("f").peer
+    switch_off(it, "ef")
+    remove(it, "a", "f")
+    restart(it, "f", NOTICED_S)
+    it.add("g", join="a")
+    it.run(NOTICED_S)
+
+    assert (identity,) == progress(it, "g").closed
+    assert isinstance(it.answer("g", RemovePeers((str(identity),))), DecisionProgress)
+
+
 def test_a_closed_daemon_comes_back_with_a_new_identity() -> None:
     """It serves at once, and keeps its allocations when the addresses of its former identity are freed."""
     it = formed("abcde")

@@ -204,7 +204,7 @@ class Queries:
         identities = {member.peer for member in self._gossip.members.all()}
         state = self._decisions.acceptor.state
         identities.update(state.roster, state.electors, () if proposal is None else proposal.quorum)
-        identities.update(self._local.rings.owners)
+        identities.update(self._local.rings.owners, state.config.closed)
         return identities
 
     def _admitted(self) -> set[Peer]:

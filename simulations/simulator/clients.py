@@ -239,9 +239,15 @@ class Clients:
     def follow(self) -> None:
         """Move every client to the daemon that has its key, as far as that can be seen now."""
         for client in self.here.values():
-            if (client.size or client.durable) and not self._shows(client.machine, client.key):
+            is_missing = (client.size or client.durable) and not self._shows(client.machine, client.key)
+            if is_missing and not self._may_have_expired(client):
                 client.tags.add(HANDED)
             self._follow(client)
+
+    def _may_have_expired(self, client: Client) -> bool:
+        """Whether only an expiry explains a missing key, as after a clock jump. Its client renews it."""
+        reports = client.machine.reports
+        return bool(client.ttl_s and reports["lease-expired"] and not reports["space-bequeathed"])
 
     def _shows(self, machine: Machine, key: str) -> bool:
         """Whether a daemon shows an allocation for a key."""

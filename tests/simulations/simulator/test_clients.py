@@ -233,3 +233,21 @@ def test_who_has_something_may_stay(stage_of: StageOf) -> None:
 
     assert held
     assert {key: client.size for key, client in stage.clients.here.items()} == held
+
+
+@pytest.mark.slow
+def test_a_client_renews_after_a_clock_jump(stage_of: StageOf) -> None:
+    """It does not take an allocation that has expired early for a transferred one."""
+    stage = stage_of()
+    machine = stage.world.machines["n1"]
+    client = stage.clients.add(machine, Habits(durable=1.0, ttl=1.0, ttl_s=9), "default")
+    stage.clients.stay()
+    stage.run(1.0)
+    machine.clock.jump(30.0)
+    stage.run(1.0)
+    assert client.key not in used(stage)["n1"]
+
+    stage.clients.follow()
+    stage.run(2.0)
+
+    assert client.key in used(stage)["n1"]

@@ -15,14 +15,14 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import install_controller
 from support.manager import NAMESPACE, ManagerRun, managing
-from weaveipam.controller.pools.config_sync import FILE, NAME
+from weaveipam.controller.pools.config_sync import DEFAULT_RANGE, FILE, NAME
 from weaveipam.controller.pools.controller import register
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.controller.pools.spec import ranges_of
 from weaveipam.core.protocol.effects import Level
 from weaveipam.daemon.kubernetes.check.objects import pool_findings
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError, Object
+from weaveipam.kube.client import CONFIG_MAPS, EVENTS, Client, NotFoundError, Object
 from weaveipam.kube.discovery import APPLIED_POOLS
 from weaveipam.kube.objects import condition_of
 
@@ -99,6 +99,11 @@ class Site:
 
         await self.until(holds)
 
+    async def events(self, reason: str) -> str:
+        """The messages of all events with a reason."""
+        items = (await self.admin.listing(EVENTS)).items
+        return "\n".join(item["message"] for item in items if item["reason"] == reason)
+
 
 @pytest.fixture
 async def site(api_server: ApiServer, tmp_path: Path) -> AsyncIterator[Site]:
@@ -149,8 +154,40 @@ async def test_the_first_configuration_changes_nothing(site: Site, daemon: Daemo
     await site.configure(pods=[SECOND], deleted=["10.40.0.0/24"])
     async with site.leading(daemon):
         assert {"pods": [FIRST]} == ranges(daemon)
+        assert f"no pool of the cluster has {SECOND}" in await site.events("NotApplied")
         await site.configure(pods=[SECOND, THIRD], deleted=["10.40.0.0/24"])
         await site.until_ready(pods={"ranges": [FIRST, THIRD]})
+
+
+async def test_the_first_pool_for_services_comes_with_an_upgrade(site: Site, daemon: Daemon) -> None:
+    """It is created by the first configuration, and drains as other pools do."""
+    await site.configure('services = "local"', pods=[FIRST], web=["192.0.2.0/28"])
+    async with site.leading(daemon):
+        await site.until_ready(
+            pods={"ranges": [FIRST]}, web={"ranges": ["192.0.2.0/28"], "services": "local"}
+        )
+        allocate(daemon, "shop", pools=["web"], durable=True)
+        await site.configure(pods=[FIRST])
+        await site.until_told("web", "Draining", "by shop on n1")
+        assert "pool web no longer gives out 192.0.2.0/28" in await site.events("Draining")
+        daemon.ask("DELETE", "/v1/allocations/shop")
+        await site.until_ready(pods={"ranges": [FIRST]})
+
+
+async def test_forgotten_values_keep_the_chosen_ranges(site: Site, daemon: Daemon) -> None:
+    """The default range replaces them only in two steps."""
+    assert f'ranges = ["{DEFAULT_RANGE}"]' in (MANIFESTS / "config.yaml").read_text()
+    chosen = "10.244.0.0/16"
+    async with site.leading(daemon):
+        await site.configure(pods=[chosen])
+        await site.until_ready(pods={"ranges": [chosen]})
+        await site.configure(pods=[DEFAULT_RANGE])
+        await site.until_told("pods", "NotApplied", f"would replace {chosen}")
+        assert allocate(daemon, "new")[0].startswith("10.244.")
+        await site.configure(pods=[DEFAULT_RANGE, chosen])
+        await site.until_ready(pods={"ranges": [DEFAULT_RANGE, chosen]})
+        await site.configure(pods=[DEFAULT_RANGE])
+        await site.until_told("pods", "Draining", "by new on n1")
 
 
 async def test_a_range_in_use_drains(site: Site, daemon: Daemon) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 
 from weaveipam.client.errors import RefusedError
@@ -13,7 +13,15 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
-from weaveipam.controller.pools.spec import Table, is_same, texts_of
+from weaveipam.controller.pools.spec import (
+    AddressSet,
+    Table,
+    address_set,
+    is_same,
+    ranges_of,
+    texts_of,
+    without,
+)
 from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED
 from weaveipam.controller.pools.vacating import vacate
 from weaveipam.core.decisions.pool_change import clashes
@@ -26,6 +34,8 @@ from weaveipam.kube.objects import Condition
 from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 NAME, FILE = "weaveipam", "config.toml"
+DEFAULT_RANGE = "10.32.0.0/13"
+"""That of the manifests and the chart."""
 RETRY_S = 10.0
 """Seconds between two attempts to finish a change."""
 
@@ -64,8 +74,7 @@ class ConfigSync:
         try:
             wanted = {pool.name: pool_table(pool) for pool in pools_in(item["data"][FILE], FILE)}
             if not state.is_known:
-                # Users may have made each difference to the cluster on purpose, so none is applied.
-                state.applied, state.is_known = dict(wanted), True
+                state.applied, state.is_known = await self._adopt(item, wanted), True
             conditions = await self._apply(item, state, wanted)
         except ConfigError as error:
             with suppress(ConfigError):  # earlier drains go on, as this change may need their addresses
@@ -78,6 +87,30 @@ class ConfigSync:
         if state.problems:
             await self._record(item, Event(NOT_APPLIED, _not_applied(state.problems[0]).message))
         return Result(RETRY_S) if conditions or state.problems else DONE
+
+    async def _adopt(self, item: Object, wanted: Mapping[str, Table]) -> dict[str, Table]:
+        """
+        The pools of the first configuration that count as applied. Reports the ranges that the cluster lacks.
+
+        Users may have made each difference on purpose. Only the first pools for Services are taken for new.
+        """
+        await self._refresh()
+        present = self._pools.tables.values()
+        has_services = any(table.get("services") for table in present)
+        applied = {name: table for name, table in wanted.items() if has_services or not table.get("services")}
+        if missing := without(_addresses(applied.values()), _addresses(present)):
+            message = (
+                f"no pool of the cluster has {listed(texts_of(missing))}, and only later changes of "
+                f"ConfigMap {NAME} are applied. To use these addresses, add them to a WeavePool"
+            )
+            await self._record(item, Event(NOT_APPLIED, message))
+        return applied
+
+    async def _refresh(self) -> None:
+        await self._manager.daemon.require_ready()
+        await self._pools.refresh()
+        if not self._pools.cluster:
+            raise RetryError
 
     async def _apply(
         self, item: Object, state: ConfigState, wanted: Mapping[str, Table]
@@ -95,9 +128,8 @@ class ConfigSync:
             current, applied = self._pools.tables.get(name, {}), state.applied.get(name, {})
             return plan(current, applied, wanted.get(name, {}), state.drains.get(name, Drain()))
 
-        await self._manager.daemon.require_ready()
-        await self._pools.refresh()
-        if not self._pools.cluster or any(map(self._is_edited, names)):
+        await self._refresh()
+        if any(map(self._is_edited, names)):
             raise RetryError  # the edit would replace all settings of the pool afterwards
         plans = {name: plan_of(name) for name in names}
         _check(self._pools.tables, plans)
@@ -129,6 +161,9 @@ class ConfigSync:
             version = item["metadata"]["resourceVersion"]  # so that each change has an event of its own
             message = f"pool {name} has the changes of version {version}"
             await self._record(item, Event("Applied", message, is_warning=False))
+            if step.leaving:
+                message = f"pool {name} no longer gives out {listed(texts_of(step.leaving))}"
+                await self._record(item, Event(DRAINING, message))
             if warning := node_in_pool(step.now, await self._manager.daemon.members()):
                 await self._record(item, Event("ContainsNode", warning))
         state.applied[name], state.drains[name] = wanted, step.drain
@@ -169,6 +204,16 @@ def _check(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
     final = {**tables, **{name: step.final for name, step in plans.items()}}
     if any(map(_serves_pods, tables.values())) and not any(map(_serves_pods, final.values())):
         raise ConfigError("no pool for pods would be left. Add another one before you take out the last")
+    leaving = [text for step in plans.values() for text in texts_of(step.leaving)]
+    if leaving and any([*step.added] == [DEFAULT_RANGE] for step in plans.values()):
+        raise ConfigError(
+            f"the default range {DEFAULT_RANGE} would replace {listed(leaving)}, as if your own ranges were "
+            "forgotten. Apply them again. To move to the default range, first add it beside the others"
+        )
+
+
+def _addresses(tables: Iterable[Table]) -> AddressSet:
+    return address_set(text for table in tables for text in ranges_of(table))
 
 
 def _serves_pods(table: Table) -> bool:

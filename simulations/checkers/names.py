@@ -1,12 +1,14 @@
 """
 Checks that a sticky name has the same addresses from its first answer on, and that a released one stays so.
 
-No protocol can keep this in two cases, and only these are exempt:
+No protocol can keep this in two cases, which are exempt:
 
 - A majority of the electors is lost, and so is a daemon that may have had the name. All copies may be gone.
 - A disk was restored, and its daemon served without waiting for the members that know better.
 
 Daemons of 0.2.0 do not pass on the ends of names. Beside them, a released name can come back.
+A cluster that they form has no records of names until its first decision. A daemon that is lost before it may
+have had the only copy of a name.
 
 Nothing is certain about a name while a request to release it is open, or has got no answer.
 """
@@ -76,11 +78,18 @@ class Names:
                 self._apart = True
             case _:
                 pass
+        self._exempt()
+
+    def _exempt(self) -> None:
         if self._apart:
             self._names.clear()
         elif self._electorate.is_broken:
-            lost = self._electorate.lost
-            self._names = {key: name for key, name in self._names.items() if lost.isdisjoint(name.holders)}
+            self._exempt_names_of(self._electorate.lost)
+        elif self._is_mixed and self._electorate.lost_undecided:
+            self._exempt_names_of(self._electorate.lost_undecided)
+
+    def _exempt_names_of(self, lost: set[Peer]) -> None:
+        self._names = {key: name for key, name in self._names.items() if lost.isdisjoint(name.holders)}
 
     def _note_holder(self, owns: Owns) -> None:
         """A name also moves without a request: from a daemon that leaves, is cordoned, or was removed."""

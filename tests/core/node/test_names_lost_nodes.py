@@ -392,6 +392,23 @@ def test_the_next_client_of_a_name_learns_that_its_address_is_lost(daemon: str) 
     assert not it.running("c").request(0, GetCheck(), it.now + SHOWN_S)[0].answer.problems
 
 
+@pytest.mark.parametrize(("removals", "names"), [(("d", "c"), ["at-b", "at-c"]), (("cd",), ["at-b"])])
+def test_names_outlast_their_nodes_from_the_first_decision_on(
+    removals: tuple[str, ...], names: list[str]
+) -> None:
+    """A node that is off delays the decision that an earlier release left open, but no sticky name."""
+    it = formed("abcde")
+    it.upgrade_from_0_1()
+    it.crash("d")
+    it.run(10)
+    had = {f"at-{daemon}": stopped(it, daemon, f"at-{daemon}") for daemon in "bc"}
+    for lost in removals:
+        remove(it, lost, "a")
+
+    assert kept(it) == names
+    assert all(given(it, "a", sticky(name)) == had[name] for name in names)
+
+
 def test_no_other_key_gets_the_address_of_a_name_on_its_way() -> None:
     """Not even by asking for it, or after a restart of the receiver."""
     it = formed("abcd")

@@ -74,6 +74,32 @@ def test_beside_0_2_only_a_released_name_may_come_back(tell: Tell) -> None:
     assert len(tell(used, TOLD + OTHER)) == 1
 
 
+UNDECIDED = TOLD.replace(" 1 n1 n2 n3", " 0 n1 n2 n3")
+
+
+@pytest.mark.parametrize(
+    ("story", "violations"),
+    [
+        (UNDECIDED + "emptied n1 for-good; elected n2 1 n2 n3; ", 0),
+        (UNDECIDED + "ask 2 n4 l name=a; condemned n4; ", 0),
+        (UNDECIDED, 1),
+        (UNDECIDED + "condemned n2; ", 1),
+        (UNDECIDED + "departed n1; condemned n1; ", 1),
+        (UNDECIDED + "elected n2 1 n1 n2 n3; condemned n1; ", 1),
+        (UNDECIDED + "condemned n4; elected n4 1 n1 n2 n3; ask 2 n4 l name=a; ", 1),
+    ],
+)
+def test_before_the_first_decision_a_name_depends_on_its_node(
+    tell: Tell, story: str, violations: int
+) -> None:
+    """It is exempt only beside 0.2.0, and if its node is lost before any daemon knows a decision."""
+    mixed = Names()
+    assert list(mixed.hear(Mixed(0.0))) == []
+
+    assert len(tell(mixed, story + OTHER)) == violations
+    assert len(tell(Names(), story + OTHER)) == 1
+
+
 def test_a_released_name_that_a_daemon_shows_is_found(tell: Tell, view: Callable[..., View]) -> None:
     """It counts once the cluster has settled."""
     checker = Names()

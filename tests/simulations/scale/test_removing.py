@@ -9,9 +9,8 @@ import pytest
 from simulations.scale.fleet import Fleet
 from simulations.scale.removing import reclaim, reclaim_most
 
-pytestmark = pytest.mark.nightly
 
-
+@pytest.mark.nightly
 def test_one_is_removed(fleet: Fleet) -> None:
     """After one ballot, all other nodes have the same ring without the removed node."""
     readings = reclaim(fleet, Random(1))
@@ -24,10 +23,12 @@ def test_one_is_removed(fleet: Fleet) -> None:
     assert len({run.owner for run in fleet.runs(fleet.running()[0])}) == 11
 
 
+@pytest.mark.slow
 def test_most_are_removed(fleet: Fleet) -> None:
-    """The last of twelve nodes owns all addresses."""
+    """The last of twelve nodes owns all addresses within 20 s."""
     readings = reclaim_most(fleet, Random(1))
 
-    assert readings["usable_s"] is not None
+    assert isinstance(readings["usable_s"], float)
+    assert readings["usable_s"] < 20
     assert readings["ballots"] == 1
     assert len({run.owner for run in fleet.runs(fleet.running()[0])}) == 1

@@ -8,7 +8,7 @@ that is seconds on the monotonic clock, and never less than in an earlier call.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from random import Random
 from typing import ClassVar, TypeAlias, assert_never
@@ -190,6 +190,7 @@ class Gossip:
         if sender.name == me.peer.name:
             called = self.duplicates.query_endpoint(header.endpoint, now) if sender == me.peer else []
             return [*self._name_in_use(sender, header.endpoint, now), *called]
+        self._probe.bulk.heard(sender)
         known = self.members.get(sender.name)
         if (
             known is not None
@@ -241,6 +242,10 @@ class Gossip:
                 return [*self.receive_rumour(header, message, now)]
             case _:
                 assert_never(message)
+
+    def probe_at_once(self, peers: Iterable[Peer], now: float) -> None:
+        """Ping these members in each round, until they answer or count as dead. `wake` may be due at once."""
+        self._probe.probe_at_once(peers, now)
 
     def push(self, message: Ownership) -> list[Report]:
         """

@@ -19,11 +19,12 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from random import Random
 
 from ring.ring import Peer
+from weaveipam.core.gossip.bulk_probe import BulkProbe
 from weaveipam.core.gossip.lateness import Lateness
 from weaveipam.core.gossip.members import Member, MemberChange, Members
 from weaveipam.core.gossip.settings import GossipSettings
@@ -132,6 +133,7 @@ class FailureDetector:
         """
         self._pending: _Pending | None = None
         self.suspicions = Suspicions(settings)
+        self.bulk = BulkProbe()
         self._accused: dict[str, int] = {}
         """
         Suspects that this daemon has accused itself. It pings them in each round, so that they can refute.
@@ -157,7 +159,8 @@ class FailureDetector:
             self._nacks.popleft()
         nack_at = self._nacks[0][0] if self._nacks else math.inf
         extra_at = self._extra_pings_at if self._extra_pings else math.inf
-        return min(self._deadline(), nack_at, extra_at, self._healing_at, self.lateness.wake_at)
+        pings_at = min(extra_at, self._healing_at, self.bulk.wake_at)
+        return min(self._deadline(), nack_at, pings_at, self.lateness.wake_at)
 
     @property
     def health(self) -> int:
@@ -183,6 +186,10 @@ class FailureDetector:
         else:
             self.suspicions.end(name)
             self._accused.pop(name, None)
+        if change.before is not None and (
+            state is not MemberState.SUSPECT or change.before.refutation != change.after.refutation
+        ):
+            self.bulk.end(change.before.peer)
         if change.after.present and name not in self._in_order:
             self._place(name)
         moved = change.before is not None and change.before.endpoint != change.after.endpoint
@@ -199,6 +206,10 @@ class FailureDetector:
         """Ping this member as soon as possible, besides the member of the round."""
         self._extra_pings[name] = None
         self._extra_pings_at = now
+
+    def probe_at_once(self, peers: Iterable[Peer], now: float) -> None:
+        """Begin a bulk probe of those of `peers` that seem to run."""
+        self.bulk.begin((member.peer for member in self._present(peers)), now)
 
     def detect_stall(self, now: float) -> float:
         """
@@ -218,11 +229,12 @@ class FailureDetector:
 
     def verdicts(self, now: float) -> list[Rumour]:
         """Rumours about members whose deadlines have passed: suspect or dead."""
-        rumours = []
-        for name in self.suspicions.due(now, ill=self._health > 0 or self.lateness.seconds > 0):
-            member = self._members.get(name)
-            if member is not None:
-                rumours.append(Rumour(member.peer, member.endpoint, MemberState.DEAD, member.refutation))
+        due = self.suspicions.due(now, ill=self._health > 0 or self.lateness.seconds > 0)
+        rumours = [
+            Rumour(member.peer, member.endpoint, MemberState.DEAD, member.refutation)
+            for member in (*map(self._members.get, due), *self._present(self.bulk.finish_round(now)))
+            if member is not None
+        ]
         if self._pending is not None and self._is_excused(self._pending, now):
             self._pending = None
         if self._pending is not None and self._pending.fail_at <= now:
@@ -237,6 +249,8 @@ class FailureDetector:
             tells += self._ask_helpers(self._pending, digest)
         if self._round_at <= now:
             tells += self._next_round(digest, now)
+        if self.bulk.wake_at <= now:
+            tells += self._bulk_round(digest, now)
         if self._healing_at <= now:
             self._ping_hidden(now)
         for name in self._extra_pings:
@@ -277,6 +291,7 @@ class FailureDetector:
         Pass the ack on if another daemon asked for it.
         """
         assert ack.subject is not None, "named by the caller"
+        self.bulk.end(ack.subject)
         pending = self._pending
         answered = pending is not None and (ack.probe, ack.subject) == (pending.probe, pending.target)
         if pending is not None and answered:
@@ -336,6 +351,30 @@ class FailureDetector:
         self.ping_soon(member.peer.name, now)
         me = self._members.me.peer.name
         return [Rumour(member.peer, member.endpoint, MemberState.SUSPECT, member.refutation, me)]
+
+    def _present(self, peers: Iterable[Peer]) -> Iterator[Member]:
+        """The other members that have these identities, and are alive or suspect."""
+        for peer in peers:
+            member = self._members.get(peer.name)
+            if member is not None and member.peer == peer != self._members.me.peer and member.present:
+                yield member
+
+    def _bulk_round(self, digest: Digest, now: float) -> Iterator[Tell]:
+        """The pings of the bulk probe. Health does not slow them, since dead helpers make it bad."""
+        interval_s = self._settings.probe_interval_s + 3 * self.lateness.round_trip_s
+        others = [member for member in self._members.alive() if member.peer not in self.bulk]
+        helpers = self._rng.sample(others, min(self._settings.helpers, len(others)))
+        detours = dict(self.bulk.next_round((helper.peer for helper in helpers), now + interval_s))
+        for helper in helpers:
+            yield from self._ping(helper, self._next_number(), digest)
+        for target in self._present(detours):
+            number = self._next_number()
+            yield from self._ping(target, number, digest)
+            if detours[target.peer]:
+                ping = Ping(number, target.peer, digest.fingerprint, digest.hints, stream=True)
+                yield Tell(target.endpoint, ping, stream=True)
+                for helper in helpers:
+                    yield Tell(helper.endpoint, PingRequest(number, target.peer, target.endpoint))
 
     def _overdue_nacks(self, now: float) -> Iterator[Tell]:
         """Nacks for pings on behalf of others that have no ack so far."""

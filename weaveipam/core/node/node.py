@@ -416,6 +416,7 @@ class Node:
         removed = self._queries.identities_to_remove(request, now)
         if isinstance(removed, Refusal):
             return [Reply(request_id, removed)]
+        self._gossip.probe_at_once(removed, now)
         if self._allocator.rollback.unheard.difference(removed):
             return [Reply(request_id, self._queries.not_ready(now))]
         survivors = None if request.survivors is None else frozenset(request.survivors)

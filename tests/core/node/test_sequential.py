@@ -259,3 +259,18 @@ def test_the_messages_with_many_owners(cluster: MakeCluster, make_pool: MakePool
 
     answered = {"PieceFindings": 5, "Grant": 1, "GrantAck": 1}
     assert dict(said(made, since)) == {"SpaceRequest": 6} | answered
+
+
+def test_the_order_changes_during_a_search(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A refill replaces the search for a lower address, and the node still gets all addresses of others."""
+    before = replace(make_pool("p", "10.0.0.0/29"), order=Order.SEQUENTIAL, cooldown_s=COOLDOWN_S)
+    three = formed(cluster, before)
+    three.lose(SpaceRequest)
+    first = three.ask("c", Allocate("first"))
+    three.answer("a", ChangePool("p", before, replace(before, order=Order.SPREAD)))
+    three.run(2)
+    three.lose()
+
+    answers = [three.answers[first], *(three.answer("c", Allocate(f"k{index}")) for index in range(5))]
+
+    assert len(set(map(number, answers))) == 6

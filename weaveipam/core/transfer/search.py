@@ -165,6 +165,7 @@ class Searches:
 
     def _add(self, query: SpaceQuery, need: Need) -> Search:
         self._requests.cancel(self, query)  # a refill may have asked for the same
+        self._sequential.end(query)  # the pool may have been sequential a moment ago
         self._paused.remove(query)
         search = self._searches[query] = Search(query, need)
         return search

@@ -25,6 +25,8 @@ _MODULES = {
     "DaemonError": "errors",
     "Dns": "results",
     "ExhaustedError": "errors",
+    "History": "results",
+    "HistoryEntry": "results",
     "InUseError": "errors",
     "IncompleteError": "errors",
     "InvalidRequestError": "errors",

@@ -21,6 +21,8 @@ from weaveipam.client.results import AddressRange as AddressRange
 from weaveipam.client.results import Allocation as Allocation
 from weaveipam.client.results import Change as Change
 from weaveipam.client.results import Dns as Dns
+from weaveipam.client.results import History as History
+from weaveipam.client.results import HistoryEntry as HistoryEntry
 from weaveipam.client.results import Lookup as Lookup
 from weaveipam.client.results import Pool as Pool
 from weaveipam.client.results import PoolUsage as PoolUsage

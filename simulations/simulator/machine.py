@@ -32,6 +32,7 @@ from weaveipam.core.protocol.effects import (
     Durability,
     Effect,
     HangUp,
+    NoteHistory,
     Persist,
     Reply,
     Report,
@@ -53,6 +54,7 @@ from weaveipam.core.protocol.records import (
     RollbackMark,
 )
 from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.driver import StateMachine
@@ -151,6 +153,8 @@ class Machine:
         """Called when its disk shows that the daemon has left, perhaps more than once."""
         self.on_end: Callable[[Machine, str], None] = lambda _machine, _how: None
         """Called with the reason when the daemon is gone."""
+        self.on_history: Callable[[Machine, NoteHistory | ReadHistory], None] = lambda _machine, _effect: None
+        """Performs these effects."""
         self.measure: Callable[[Machine, Request], int | None] = lambda _machine, _request: None
         """Called when the daemon takes a request: returns how many addresses it could allocate at once."""
         self._restore = restore
@@ -251,10 +255,13 @@ class Machine:
         if self._busy:
             self.kill("killed, as it did not stop in time")
         elif self.node is not None:
-            if self._port is not None:
-                self._port.close()
-            self._end("stopped")
-            self.disk.close()
+            self._exit("stopped")
+
+    def _exit(self, how: str) -> None:
+        if self._port is not None:
+            self._port.close()
+        self._end(how)
+        self.disk.close()
 
     def lose_power(self) -> None:
         """Switch the whole host off at once, its kernel included."""
@@ -509,12 +516,11 @@ class Machine:
             case Restart():
                 self._restart(effect)
             case Stop():
-                if self._port is not None:
-                    self._port.close()
-                self._end("left")
-                self.disk.close()
+                self._exit("left")
             case Report():
                 self._report(effect)
+            case NoteHistory() | ReadHistory():
+                self.on_history(self, effect)
 
     def _report(self, report: Report) -> None:
         self._trace.note(self.name, "report", (report.event, report.fields))
@@ -533,9 +539,13 @@ class Machine:
 
     def _dies(self, effects: Sequence[Effect], number: int) -> bool:
         """Whether the daemon is killed before the effect with this number."""
-        if not self.mortality or type(effects[number]) is HangUp:  # a `HangUp` does nothing here
+        if not self.mortality or type(effects[number]) in {HangUp, NoteHistory}:  # these tell nobody
             return False
-        told = number and type(effects[number]) is Persist and type(effects[number - 1]) is not Persist
+        told = (
+            number
+            and type(effects[number]) is Persist
+            and type(effects[number - 1]) not in {Persist, NoteHistory}
+        )
         if self._rng.random() >= self.mortality * (HASTE if told else 1):
             return False
         self._trace.note(self.name, "dies", (number, len(effects)))

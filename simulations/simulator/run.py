@@ -18,6 +18,7 @@ from simulations.simulator import aftermath, faults, landmarks, policies
 from simulations.simulator.absence import has_all_electors, has_majority, help_without_majority
 from simulations.simulator.clients import Habits
 from simulations.simulator.cluster_keys import NameClients
+from simulations.simulator.histories import Investigators
 from simulations.simulator.inspections import Inspectors
 from simulations.simulator.machine import Machine, NodeError
 from simulations.simulator.outcome import Outcome, percentiles
@@ -59,7 +60,7 @@ PREPARED = 0.5
 STICKY = 0.3
 """Chance of a client in such a run to use a name."""
 INSPECTED = 0.1
-"""Chance of a run whose operators check the network."""
+"""Chance of a run whose operators check the network, and of one in which they ask for the history."""
 CLUSTER_KEYS = 2 / 3
 """Chance of such a run to have cluster-wide keys and shared addresses as well."""
 BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
@@ -214,6 +215,9 @@ def _live(
         inspectors = Inspectors(stage.clients, Random(f"{seed}/inspectors"))
         inspectors.start()
         world.timeline.after(stage.seconds, inspectors.stop)
+    if Random(f"{seed}/investigated").random() < INSPECTED:
+        complain = partial(stage.claim, held=False)
+        Investigators(stage.clients, Random(f"{seed}/history"), world.now + stage.seconds, complain).start()
     stage.run(stage.seconds)
     cored = (plan.faults is None or CORE in plan.faults) and WAITING.isdisjoint(drawn)
     core = _core(stage, Random(f"{seed}/core")) if cored else None

@@ -69,6 +69,7 @@ TESTED_THROUGH = {
     "weaveipam.client.sync_client": "tests/client/test_clients.py",
     "weaveipam.client.watch": "tests/client/test_clients.py",
     "weaveipam.client.asynchronous": "tests/integrations/grpc/test_purelb.py",
+    "weaveipam.daemon.history": "tests/e2e/test_history.py",
     "weaveipam.daemon.http.changes": "tests/integrations/grpc/test_ipam.py",
     "weaveipam.daemon.http.cluster": "tests/e2e/test_cluster_requests.py",
     "weaveipam.daemon.http.pools": "tests/cli/test_pool.py",

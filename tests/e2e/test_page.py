@@ -71,6 +71,24 @@ async def test_an_operator_sees_the_cluster(trio: Cluster, page: Page) -> None:
         assert all(request.startswith((url.split("#")[0], "about:")) for request in page.requested)
 
 
+async def test_an_operator_sees_who_had_an_address(trio: Cluster, page: Page) -> None:
+    """The history is below the result of a search, and a time narrows it."""
+    ask = trio.daemons["b"].ask
+    pod = ask("POST", "/v1/allocations", {"key": "k", "labels": {"namespace": "shop", "pod": HOSTILE}})
+    ask("DELETE", "/v1/allocations/k")
+    with serving_ui(trio.daemons["a"].socket) as url:
+        await page.open(url)
+        await page.wait_text("all is well", "#verdict")
+        await page.evaluate(f"location.hash = 'find={pod['addresses'][0]['address']}'")
+        await page.click("#past summary")
+        await page.wait_text(HOSTILE, "#past table")
+        assert "released" in await page.text("#past table")
+
+        field = "document.querySelector('#past input')"
+        await page.evaluate(f"{field}.value = '2020-01-01T12:00'; {field}.dispatchEvent(new Event('change'))")
+        await page.wait_text("Nothing was found", "#past")
+
+
 async def test_the_keyboard_reaches_an_address(trio: Cluster, page: Page) -> None:
     """On the map, arrow keys move between cells and name the pod of each address."""
     labels = {"namespace": "shop", "pod": "web-0"}

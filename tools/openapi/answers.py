@@ -6,6 +6,7 @@ from typing import Any
 
 from tools.openapi.records import Entry, by_name, nullable, one_of, record, ref
 from weaveipam.core.protocol.requests.conflicts import Conflicts, Problem, Resolution
+from weaveipam.core.protocol.requests.history import ENDED_MAX, Ending
 from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress
 from weaveipam.core.protocol.requests.pools import NetworkChanged, NetworkView, PoolUse
 from weaveipam.core.protocol.requests.routing import RoutingView
@@ -141,6 +142,22 @@ ANSWERS: dict[str, Schema] = {
         **FINDING,
         found=(["Allocation"], "Those of all members."),
         unanswered=UNANSWERED,
+    ),
+    "History": record(
+        "Present and ended allocations.",
+        entries=(["HistoryEntry"], f"The present ones, and then up to {ENDED_MAX} ended ones, newest first."),
+        more=(bool, "Whether older ones are left out. Ask for their time."),
+        members=(["MemberHistory"], "Those that answered."),
+        unanswered=UNANSWERED,
+    ),
+    "HistoryEntry": record(
+        "An allocation that a member has or had.",
+        allocation=("Allocation", "It has `node`."),
+        until=(nullable(TIME), "When it ended, by the clock of its host. Null: it has not."),
+        ended=(TEXT, f"Why: {', '.join(Ending)}. Later releases can have more reasons."),
+    ),
+    "MemberHistory": record(
+        "How far back a member knows.", **IDENTITY, since=(TIME, "It has all allocations that ended later.")
     ),
     "ClusterAllocations": record(
         "Allocations of the members.", allocations=(["Allocation"], "Each has `node`."), unanswered=UNANSWERED

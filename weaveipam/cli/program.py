@@ -36,6 +36,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "events": ("events", "Show what happened to members, pools and addresses, as this daemon saw it."),
     "fill": ("fill", "Allocate addresses for the claims in resource files, and write them into the files."),
     "grpc": ("grpc", "Serve the gRPC API, beside the daemon on this host."),
+    "history": ("history", "Show who had an address, or which addresses a key, pod or container had."),
     "idle-names": ("idle_names", "List the sticky names that nothing uses, or free them."),
     "import": ("imports.commands", "Take over the addresses that another address manager has given out."),
     "join": ("leave", "Join the cluster again after a leave."),

@@ -123,6 +123,7 @@ class AsyncClient:
     claim = _request(operations.claim)
     release = _request(operations.release)
     lookup = _request(operations.lookup)
+    history = _request(operations.history)
     allocations = _method(operations.allocations, _list, "AsyncGenerator[Allocation]")
     watch = _method(watch, _follow, "AsyncGenerator[Change]")
     pools = _request(operations.pools)

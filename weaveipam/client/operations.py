@@ -9,6 +9,7 @@ another key could have the address.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
 from ipaddress import ip_address, ip_network
 from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
@@ -18,6 +19,7 @@ from weaveipam.client.errors import IncompleteError, InvalidRequestError, NoSuch
 from weaveipam.client.results import (
     AddressRange,
     Allocation,
+    History,
     IPAddress,
     IPNetwork,
     Lookup,
@@ -25,6 +27,7 @@ from weaveipam.client.results import (
     PoolUsage,
     SilentMember,
     allocation_of,
+    history_of,
     lookup_of,
     plain,
     pool_of,
@@ -233,6 +236,26 @@ def lookup(
     except ValueError:
         return here._replace(not_found=Lookup())  # as the cluster answers for a key that has nothing
     return here
+
+
+def history(
+    subject: str | IPAddress,
+    *,
+    at: datetime | None = None,
+    until: datetime | None = None,
+    wait: float | None = None,
+) -> Call[History]:
+    """
+    Finds the present and the ended allocations of an address, a key, `NAMESPACE/POD` or a container.
+
+    Args:
+        subject: It is sought at all daemons, in all networks.
+        at: Only those that existed in this second. A time without a zone is local time.
+        until: Only those that existed at any time from `at` to this one.
+        wait: Seconds that the other daemons have to answer. Default: 2.
+    """
+    first, last = (moment and moment.astimezone(UTC).isoformat() for moment in (at, until))
+    return call(history_of, "GET", "cluster", "history", str(subject), at=first, until=last, wait=wait)
 
 
 class Listing:

@@ -183,6 +183,37 @@ class Lookup:
     unanswered: tuple[SilentMember, ...] = ()
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HistoryEntry:
+    """
+    An allocation that a daemon has or had.
+
+    Attributes:
+        until: When it ended, by the clock of its host. None: it has not.
+        ended: Why, such as `released` or `expired`.
+    """
+
+    allocation: Allocation
+    until: datetime | None = None
+    ended: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class History:
+    """
+    Present and ended allocations, newest first.
+
+    Attributes:
+        more: Whether older entries are left out.
+        known_since: How far back each member that has answered knows, by its name.
+    """
+
+    entries: tuple[HistoryEntry, ...]
+    more: bool
+    known_since: Mapping[str, datetime]
+    unanswered: tuple[SilentMember, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class Change:
     """An event of `watch`. After a release, `allocation` is what the key had."""
@@ -296,6 +327,22 @@ def lookup_of(document: Document) -> Lookup:
         pool=document["pool"],
         owner=document["owner"],
         unanswered=tuple(map(silent_member_of, document.get("unanswered", ()))),
+    )
+
+
+def history_of(document: Document) -> History:
+    """Reads a *history*."""
+    entries = (
+        HistoryEntry(
+            allocation=allocation_of(each["allocation"]), until=_time_of(each["until"]), ended=each["ended"]
+        )
+        for each in document["entries"]
+    )
+    return History(
+        entries=tuple(entries),
+        more=document["more"],
+        known_since=_Table({member["name"]: _time_of(member["since"]) for member in document["members"]}),
+        unanswered=tuple(map(silent_member_of, document["unanswered"])),
     )
 
 

@@ -121,6 +121,7 @@ class Client:
     claim = _request(operations.claim)
     release = _request(operations.release)
     lookup = _request(operations.lookup)
+    history = _request(operations.history)
     allocations = _method(operations.allocations, _list, "Generator[Allocation]")
     watch = _method(watch, _follow, "Generator[Change]")
     pools = _request(operations.pools)

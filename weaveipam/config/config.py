@@ -55,9 +55,11 @@ FIRST_WAIT = "asking the API server whether there is a cluster"
 NODE_ADDRESS = "NODE_ADDRESS"
 """The variable in which a manifest passes the node's address to a pod."""
 PRESETS = ("lan", "wan", "test")
+HISTORY_DAYS, HISTORY_MB = 30.0, 64.0
 
 _NAME_CHARACTERS_MAX = 253
 _PORT_MAX = 65535
+_HISTORY_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,6 +100,10 @@ class Config:
     """Whether a new cluster on Kubernetes gets a key if there is no `keyring`."""
     wait_for_api_server: bool = False
     """Whether a pod gets no addresses until the API server has described it."""
+    history_days: float = HISTORY_DAYS
+    history_mb: float = HISTORY_MB
+    """The limits of the history of allocations. If one is zero, there is none."""
+    log_allocations: bool = False
     options: Mapping[str, OptionValue] = field(default_factory=dict, compare=False, repr=False)
     """Each option as it was set, with its source."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
@@ -262,6 +268,9 @@ class _Reader:
             wait_for_api_server=self._value("wait_for_api_server", bool, default=False),
             http=http,
             http_public=self._value("http_public", bool, default=False),
+            history_days=self._value("history_days", _history_limit, HISTORY_DAYS),
+            history_mb=self._value("history_mb", _history_limit, HISTORY_MB),
+            log_allocations=self._value("log_allocations", bool, default=False),
             log_format=self._value("log_format", one_of(*LOG_FORMATS), log_format),
             log_level=self._value("log_level", one_of(*LOG_LEVELS), "info"),
             uvloop=self._value("uvloop", bool, default=True),
@@ -373,6 +382,12 @@ def _init(text: str) -> Init:
 def _seconds(value: float) -> float:
     if not 0 <= value < math.inf:
         raise ValueError(f"expected a number of seconds, not {value:g}")
+    return value
+
+
+def _history_limit(value: float) -> float:
+    if value and not 1 <= value <= _HISTORY_MAX:
+        raise ValueError(f"expected 1 to {_HISTORY_MAX}, or 0 for no history, not {value:g}")
     return value
 
 

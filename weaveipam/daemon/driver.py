@@ -21,6 +21,7 @@ from weaveipam.core.protocol.effects import (
     Durability,
     Effect,
     HangUp,
+    NoteHistory,
     Persist,
     Reply,
     Report,
@@ -30,8 +31,10 @@ from weaveipam.core.protocol.effects import (
 )
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges
+from weaveipam.daemon.history import Historian
 from weaveipam.daemon.inbox import Inbox
 from weaveipam.errors import DiskFullError
 
@@ -140,6 +143,7 @@ class Driver:
         inbox: Packets that wait for it.
         rebuild: Creates the node from the store when it has taken a new identity. Called in another
             thread, while nothing is written.  None: the node never needs that.
+        history: Keeps the ended allocations. None: they are dropped, and requests for them get no answer.
     """
 
     def __init__(
@@ -150,7 +154,9 @@ class Driver:
         report: Callable[[Report], None],
         inbox: Inbox,
         rebuild: Callable[[Restart], StateMachine] | None = None,
+        history: Historian | None = None,
     ) -> None:
+        self._history = history
         self._node = node
         self._rebuild = rebuild
         self._store = store
@@ -207,12 +213,7 @@ class Driver:
             return Refusal(Reason.OVERLOADED, f"{PENDING_REQUESTS_MAX} requests are waiting. Try again later")
         if isinstance(request, Allocate):
             request = replace(request, at=int(time.time()))
-        self._last_request_id += 1
-        request_id = self._last_request_id
-        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
-        self._waiting[request_id] = _Waiting(future)
-        self._requests.append((request_id, request))
-        self._poke()
+        request_id, future = self._enqueue(request)
         try:
             return await future
         except asyncio.CancelledError:
@@ -264,6 +265,14 @@ class Driver:
         self._refusal = self._refusal or "the daemon is stopping"
         self._inbox.close()
         self._poke()
+
+    def _enqueue(self, request: Request) -> tuple[int, asyncio.Future[Answer]]:
+        self._last_request_id += 1
+        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        self._waiting[self._last_request_id] = _Waiting(future)
+        self._requests.append((self._last_request_id, request))
+        self._poke()
+        return self._last_request_id, future
 
     def _poke(self) -> None:
         self._poked.set()
@@ -341,10 +350,11 @@ class Driver:
             try:
                 await self._write(persists)
             except DiskFullError as error:
-                if self._refusal:
-                    raise
-                self._tell_of_full_disk(error)
-                await asyncio.sleep(ROOM_RETRY_S)
+                if self._history is None or not await self._history.make_room():
+                    if self._refusal:
+                        raise
+                    self._tell_of_full_disk(error)
+                    await asyncio.sleep(ROOM_RETRY_S)
                 self._store.resume()
             else:
                 break
@@ -388,12 +398,22 @@ class Driver:
                         waiting.future.set_result(effect.answer)
                 case Report():
                     self._report(effect)
+                case NoteHistory() | ReadHistory():
+                    self._use_history(effect)
                 case Stop():
                     self.stop()
                 case Persist() | Restart():
                     pass  # goes into the commit of an earlier effect, and must come after it
                 case _:
                     assert_never(effect)
+
+    def _use_history(self, effect: NoteHistory | ReadHistory) -> None:
+        if self._history is None:
+            return
+        if isinstance(effect, NoteHistory):
+            self._history.note(effect.transitions)
+        else:
+            self._history.read(effect).add_done_callback(lambda read: self._enqueue(read.result()))
 
     def _arm_timer(self) -> None:
         """Sets the timer to when the node wants to be woken."""

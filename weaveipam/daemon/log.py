@@ -132,6 +132,10 @@ class Reporter:
             window.suppressed_count = 0
         self._write(report.level, report.event, fields)
 
+    def write(self, report: Report) -> None:
+        """Only writes a report, whatever the level and however many there are."""
+        self._write(report.level, report.event, dict(report.fields))
+
     def flush(self) -> None:
         """Writes how many lines were suppressed since the last time."""
         for event, window in self._windows.items():

@@ -28,6 +28,7 @@ from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
 from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.history import Historian
 from weaveipam.daemon.identity import (
     identity_of,
     identity_record,
@@ -138,7 +139,8 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         node = _node(me, settings, ring, opened.records, loop.time())
         inspector = Inspector(config.socket)
         dispatch = _dispatcher(reporter, notifier, inspector, keys)
-        driver = Driver(node, opened.store, transport, dispatch, inbox, rebuild)
+        history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
+        driver = Driver(node, opened.store, transport, dispatch, inbox, rebuild, history)
         reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
         _warn_of_open_packets(ring, reporter)
         metrics = Metrics(driver.ask, partial(counts_of, driver, transport, reporter))

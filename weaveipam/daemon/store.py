@@ -1,5 +1,5 @@
 """
-The daemon's records, in one SQLite file in WAL mode. Only this module imports sqlite3.
+The daemon's records, in one SQLite file in WAL mode.
 
 A store is read once, as a whole, when it is opened.  A damaged store is not repaired: it is renamed, so that
 an operator can examine it, and an empty one replaces it.  If another release has written the store in a
@@ -332,7 +332,7 @@ def _load(path: Path, optional: frozenset[str]) -> tuple[sqlite3.Connection, tup
         try:
             records = _read(connection, optional)
         except sqlite3.Error as error:
-            if _result_code(error) in _DAMAGE:
+            if is_damage(error):
                 raise _DamagedError(f"SQLite says: {error}") from error
             raise
         unless_sound.pop_all()
@@ -451,13 +451,18 @@ def _settle(path: Path) -> None:
         files.sync(wal)
 
 
+def files_of(path: Path) -> list[Path]:
+    """The existing files of a database, beginning with the main one."""
+    return [file for suffix in _SIDE_FILES if (file := path.with_name(path.name + suffix)).exists()]
+
+
 def _set_aside(path: Path) -> Path | None:
     """
     Renames the files of the database at `path` to a name that was never used.
 
     Returns it, or None without files.
     """
-    present = [file for suffix in _SIDE_FILES if (file := path.with_name(path.name + suffix)).exists()]
+    present = files_of(path)
     if not present:
         return None
     taken = [file.name for file in path.parent.iterdir()]
@@ -478,6 +483,11 @@ def _make_directory(directory: Path) -> None:
     for folder in reversed(missing):
         folder.mkdir(mode=0o700, exist_ok=True)
         files.sync(folder.parent)
+
+
+def is_damage(error: Exception) -> bool:
+    """Whether an error of SQLite means that the file is damaged."""
+    return _result_code(error) in _DAMAGE
 
 
 def _result_code(error: Exception) -> int:

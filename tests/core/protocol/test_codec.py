@@ -36,6 +36,7 @@ from weaveipam.core.protocol.messages.transfer import Need, RefusalReason
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests import allocation as requests
 from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount, Refused
 from weaveipam.core.protocol.values import (
     ROUND_MAX,
@@ -1014,6 +1015,7 @@ def test_limits_name_fields_that_exist() -> None:
     classes += [
         requests.GetAllocations,
         requests.Release,
+        GetHistory,
         PoolCount,
         MemberReport,
         Refused,

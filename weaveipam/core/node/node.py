@@ -50,6 +50,7 @@ from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import (
     Effect,
     FinishLeave,
+    NoteHistory,
     Persist,
     Publish,
     Reply,
@@ -78,6 +79,7 @@ from weaveipam.core.protocol.records import Born, Identity, Leased, Record
 from weaveipam.core.protocol.requests import Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
 from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished, ResolveConflict
+from weaveipam.core.protocol.requests.history import HistoryRead, ReadHistory
 from weaveipam.core.protocol.requests.membership import (
     GetDecisionProgress,
     Leave,
@@ -87,7 +89,7 @@ from weaveipam.core.protocol.requests.membership import (
 )
 from weaveipam.core.protocol.requests.network import ReportNetwork
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, GetPools
-from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberRequest
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, QuickRequest
 from weaveipam.core.protocol.requests.settings import (
     GetKeyring,
     SetCordoned,
@@ -194,6 +196,7 @@ class Node:
         if born is not None:
             node._restored = node._follower.restore(born.birth, records, now)
             node._joiner.restore(born.birth, now)
+        node._local.leases.transitions = []  # the stored allocations began earlier
         return node
 
     # The four inputs
@@ -237,6 +240,8 @@ class Node:
                 steps = self._allocator.clients.collect(request_id, request, now)
             case AskMembers():
                 steps = self._ask_members(request_id, request, now)
+            case HistoryRead():
+                steps = [*self._remote.pass_on(request, now), Reply(request_id, request.history)]
             case ResolveConflict():
                 steps = [Reply(request_id, resolution(self._local, request))]
             case ReportVanished():
@@ -366,7 +371,7 @@ class Node:
             return [Reply(request_id, self._queries.not_ready(now))]
         return self._remote.ask(request_id, request, now)
 
-    def _answer_member(self, request_id: int, request: MemberRequest, now: float) -> list[Step]:
+    def _answer_member(self, request_id: int, request: QuickRequest, now: float) -> list[Step]:
         """Answer a request of another member as for a client of this daemon."""
         if isinstance(request, Release):
             return [*self._catch_up.release(request), *self._allocator.release_here(request_id, request, now)]
@@ -436,7 +441,7 @@ class Node:
         if not steps:
             return ()  # as most packets bring nothing new
         effects: list[Effect] = []
-        for target, group in groupby(steps, _target):
+        for target, group in groupby(self._with_history(steps), _target):
             if target is not None:
                 endpoint, stream = target
                 messages = [self._splits.stamp(step.message) for step in group if isinstance(step, Tell)]
@@ -452,9 +457,18 @@ class Node:
                         effects.append(self._identity.leave())
                     case Persist() if not self._identity.has_left:
                         effects.append(step)
-                    case Reply() | Report() if not self._is_kept(step):
+                    case Reply() | Report() | NoteHistory() | ReadHistory() if not self._is_kept(step):
                         effects.append(step)
         return tuple(effects)
+
+    def _with_history(self, steps: Sequence[Step]) -> Sequence[Step]:
+        """Add the beginnings and ends of allocations, after the writes that store them."""
+        leases = self._local.leases
+        if not leases.transitions:
+            return steps
+        note, leases.transitions = NoteHistory(tuple(leases.transitions)), []
+        stored = max((count for count, step in enumerate(steps, 1) if type(step) is Persist), default=0)
+        return [*steps[:stored], note, *steps[stored:]]
 
     def _is_kept(self, step: Step) -> bool:
         """Whether a step is a reply that a part of this node has asked for itself, or holds back."""

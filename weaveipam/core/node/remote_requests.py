@@ -30,6 +30,7 @@ from weaveipam.core.protocol.messages.remote import RemoteAnswer, RemoteMessage,
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
+from weaveipam.core.protocol.requests.history import GetHistory, History, HistoryRead, ReadHistory
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
@@ -38,11 +39,13 @@ from weaveipam.core.protocol.requests.remote import (
     MemberReply,
     MemberReport,
     MemberRequest,
+    QuickRequest,
     Refused,
     SilentMember,
 )
-from weaveipam.core.protocol.values import NAMES, MemberState
+from weaveipam.core.protocol.values import NAMES, Endpoint, MemberState
 from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.requests.allocation_list import present_entries
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.name_releases import NameReleases
 from weaveipam.core.state.local_state import LocalState
@@ -58,7 +61,7 @@ RELEASES_MAX = 1024
 HERE = -1
 """The id of requests that this daemon answers for other members, or as one of them. Clients have others."""
 
-AnswerHere: TypeAlias = Callable[[int, MemberRequest, float], list[Step]]
+AnswerHere: TypeAlias = Callable[[int, QuickRequest, float], list[Step]]
 """Answers a request of a client of this daemon, at once: a `Reply` with the same id is among the steps."""
 
 
@@ -136,18 +139,18 @@ class RemoteRequests:
                 steps += self._seek(inquiry, now)
         return [*steps, *self._finish(inquiry, now)]
 
-    def _receive(self, header: Header, answer: RemoteAnswer, now: float) -> list[Step]:
+    def _receive(self, sender: Peer, answer: RemoteAnswer, now: float) -> list[Step]:
         """Handle the answer of a member. Late and repeated answers are ignored."""
         inquiry = next(
             (inquiry for inquiry in self._inquiries.values() if answer.request in inquiry.open), None
         )
-        if inquiry is None or inquiry.open[answer.request] != header.sender:
+        if inquiry is None or inquiry.open[answer.request] != sender:
             return []
         del inquiry.open[answer.request]
-        content = answer.refused or answer.allocations or answer.released or answer.report
+        content = answer.refused or answer.allocations or answer.released or answer.report or answer.history
         if content is None:
-            content = Refused(Reason.INVALID, f"{header.sender.name} runs another release. Upgrade it.")
-        return [*self._add(inquiry, header.sender, content, now), *self._finish(inquiry, now)]
+            content = Refused(Reason.INVALID, f"{sender.name} runs another release. Upgrade it.")
+        return [*self._add(inquiry, sender, content, now), *self._finish(inquiry, now)]
 
     def cancel(self, request_id: int) -> None:
         """Stop asking: the client has gone."""
@@ -180,7 +183,14 @@ class RemoteRequests:
         """Handle a request or an answer of another member."""
         if isinstance(message, RemoteRequest):
             return self._answer(header, message, now)
-        return self._receive(header, message, now)
+        return self._receive(header.sender, message, now)
+
+    def pass_on(self, read: HistoryRead, now: float) -> list[Step]:
+        """Give the history to the member that has asked for it, which can be this one."""
+        answer = _message(read.effect.number, read.history)
+        if read.effect.asker is None:
+            return self._receive(self._local.me, answer, now)
+        return [Tell(read.effect.asker, answer)]
 
     # For other members
 
@@ -189,6 +199,8 @@ class RemoteRequests:
         again = self._released.get((header.sender, message.request))
         if again is not None:
             return self._reply(header, message, again, now)
+        if message.history is not None:
+            return [self._read_history(message.history, message.request, header.endpoint)]
         request = message.allocations or message.release or message.report
         if request is None:
             refused = Refused(Reason.INVALID, f"{self._local.me.name} has an earlier release. Upgrade it.")
@@ -274,7 +286,7 @@ class RemoteRequests:
             if peer in inquiry.asked:
                 continue
             inquiry.asked.add(peer)
-            if peer == self._local.me:
+            if peer == self._local.me and not isinstance(inquiry.request, GetHistory):
                 done, content = self._here(inquiry.request, now)
                 steps += [*done, *self._add(inquiry, peer, content, now)]
                 continue
@@ -296,7 +308,14 @@ class RemoteRequests:
                 message = RemoteRequest(number, release=request)
             case GetReport():
                 message = RemoteRequest(number, report=request)
+            case GetHistory():
+                if peer == self._local.me:
+                    return [self._read_history(request, number, None)]
+                message = RemoteRequest(number, history=request)
         return [Tell(member.endpoint, message)]
+
+    def _read_history(self, query: GetHistory, number: int, asker: Endpoint | None) -> ReadHistory:
+        return ReadHistory(query, present_entries(self._local.leases, query), number, asker)
 
     def _is_present(self, peer: Peer) -> bool:
         return is_present(peer, self._members)
@@ -342,7 +361,7 @@ class RemoteRequests:
             advice=advice,
         )
 
-    def _here(self, request: MemberRequest, now: float) -> tuple[list[Step], MemberReply]:
+    def _here(self, request: QuickRequest, now: float) -> tuple[list[Step], MemberReply]:
         """Perform a request at this daemon. Returns the steps without the `Reply`, and the answer."""
         steps = self._answer_here(HERE, request, now)
         answer = next(step.answer for step in steps if isinstance(step, Reply) and step.request_id == HERE)
@@ -370,5 +389,7 @@ def _message(number: int, content: MemberReply) -> RemoteAnswer:
             return RemoteAnswer(number, released=content)
         case MemberReport():
             return RemoteAnswer(number, report=content)
+        case History():
+            return RemoteAnswer(number, history=content)
         case Refused():
             return RemoteAnswer(number, refused=content)

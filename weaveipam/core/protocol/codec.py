@@ -59,6 +59,7 @@ from weaveipam.core.protocol.messages import (
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.records import Record
+from weaveipam.core.protocol.requests.history import HistoryEntry
 from weaveipam.core.protocol.values import Birth, Endpoint, RingId
 from weaveipam.errors import OtherReleaseError, PeerError, StorageError
 
@@ -481,6 +482,16 @@ decode_packet = WIRE.decode_packet
 decode_content = WIRE.decode_content
 _BIRTH = codec_of(Birth, Style(_UNHASHED))
 _COMPARED = Style(frozenset(("Pool.keeps_families", "PoolRange.written")), terse=True)
+
+
+def encode_history(entry: HistoryEntry) -> bytes:
+    """The bytes that are stored for an ended allocation."""
+    return _pack(codec_of(HistoryEntry).encode(entry))
+
+
+def decode_history(stored: bytes) -> HistoryEntry:
+    """The reverse of `encode_history`. Raises ValueError if the bytes are damaged."""
+    return HistoryEntry(*codec_of(HistoryEntry).decode(_unpack(stored)))
 
 
 def encode_record(record: Record) -> bytes:

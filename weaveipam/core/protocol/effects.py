@@ -19,6 +19,7 @@ from weaveipam.core.protocol.records import Record, RecordKey
 from weaveipam.core.protocol.reports import Level as Level  # noqa: PLC0414 - effects are reported too
 from weaveipam.core.protocol.reports import Report as Report  # noqa: PLC0414 - as above
 from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests.history import ReadHistory, Transition
 from weaveipam.core.protocol.values import Endpoint
 
 
@@ -91,7 +92,14 @@ class Stop:
     """Exit normally: the daemon has nothing left to do."""
 
 
-Effect: TypeAlias = Send | HangUp | Persist | Reply | Report | Restart | Stop
+@dataclass(frozen=True, slots=True)
+class NoteHistory:
+    """Add to the history of allocations. Nothing waits for that, and a crash may lose it."""
+
+    transitions: tuple[Transition, ...]
+
+
+Effect: TypeAlias = Send | HangUp | Persist | Reply | Report | NoteHistory | ReadHistory | Restart | Stop
 
 DATAGRAM_BYTES_MAX = 1400
 """Payload of a datagram: below the MTU of any path that users run.  memberlist uses the same."""
@@ -137,5 +145,16 @@ class FinishLeave:
     """
 
 
-Step: TypeAlias = Persist | Reply | Report | Stop | Tell | Publish | TakeNewIdentity | FinishLeave
+Step: TypeAlias = (
+    Persist
+    | Reply
+    | Report
+    | NoteHistory
+    | ReadHistory
+    | Stop
+    | Tell
+    | Publish
+    | TakeNewIdentity
+    | FinishLeave
+)
 """The result of a part of a node. The node turns steps into effects, in order."""

@@ -19,6 +19,7 @@ from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import decisions, records, runs, values
 from weaveipam.core.protocol.messages import anti_entropy, membership, profiles, transfer, voting
+from weaveipam.core.protocol.requests import history
 
 # Limits. They are checked in both directions, so that everything that is sent or stored can be read.
 
@@ -51,6 +52,9 @@ _INTEGERS: Mapping[str, tuple[int, int]] = {
     "Preallocation.address": _ADDRESS,
     "GetAllocations.address": _ADDRESS,
     "Release.address": _ADDRESS,
+    "GetHistory.address": _ADDRESS,
+    "GetHistory.start": (0, history.FOR_EVER),
+    "GetHistory.end": (0, history.FOR_EVER),
     **{f"PoolCount.{count}": _ADDRESS for count in ("size", "owned", "used", "cooling", "free", "reserved")},
     "Attributes.vlan": (1, 4094),
     "Pool.limit": (1, 1 << 128),
@@ -143,6 +147,7 @@ _RULES: Mapping[type, Callable[..., bool]] = {
     ),
     transfer.PieceFindings: lambda _request, free: len(free) <= transfer.PIECES_MAX,
     transfer.PieceRequest: lambda _request, _pool, ring, piece: _inside(ring.family, (piece,)),
+    history.GetHistory: lambda _user=None, address=None, *_: address is None or address[1] < address[0].size,
     records.Owned: lambda ring, run: _inside(ring.family, (run,)),
     records.Cooling: lambda ring, cooling: _inside(ring.family, (cooling,)),
     records.BirthVote: lambda _promised, accepted, birth: (accepted is None) == (birth is None),

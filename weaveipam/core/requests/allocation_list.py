@@ -9,9 +9,11 @@ from ring.ring import Peer
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
-from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, GetHistory, HistoryEntry, user_names
+from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import TO_LIST
+from weaveipam.core.state.leases import Leases
 from weaveipam.core.state.local_state import LocalState
 
 PAGE_BYTES = 1 << 20
@@ -89,6 +91,20 @@ class AllocationLister:
         holders = {loan.holder for loan in self._local.loans.meeting(ring, addresses)}
         owners = {run.owner for run in self._local.rings[ring].within(addresses)}
         return tuple(sorted((holders | owners) - {self._local.me}))
+
+
+def present_entries(leases: Leases, query: GetHistory) -> tuple[HistoryEntry, ...]:
+    """The allocations for the answer that have not ended."""
+    if query.address is not None:
+        family, address = query.address
+        found = [leases.at(RingId(network, family), address) for network in leases.networks()]
+    else:
+        user = query.user or ""
+        found = [leases.get(network, user) for network in leases.networks()]
+        for label in (("pod", user.partition("/")[2]), (CONTAINER_LABEL, user)):
+            found += [held for held in leases.with_labels([label], None) if user in user_names(held)]
+    used = {_place(held): held for held in found if held and not held.waits and held.since <= query.end}
+    return tuple(map(HistoryEntry, used.values()))
 
 
 def _cut(found: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...], bool]:

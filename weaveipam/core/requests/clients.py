@@ -19,6 +19,7 @@ from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.protocol.effects import Reply, Report, Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Collect, Release, Released
+from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
 from weaveipam.core.requests import shared_leases
 from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
@@ -143,7 +144,8 @@ class ClientRequests:
             if elsewhere:
                 return [Reply(request_id, Refusal(Reason.NOT_OWNER, f"{elsewhere}. Release it there."))]
         released = () if existing is None else (existing,)
-        return [*steps, *self._release(request_id, released, now, released_place(request, released))]
+        name = released_place(request, released)
+        return [*steps, *self._release(request_id, released, now, Ending.RELEASED, name)]
 
     def _why_elsewhere(self, ring: RingId, address: int) -> str:
         """A sentence that names the other node which uses or owns an address. Empty: there is none."""
@@ -160,12 +162,19 @@ class ClientRequests:
             )
         else:
             unused, steps = shared_leases.collected(self._local.leases, request)
-        return [*steps, *self._release(request_id, unused, now)]
+        ending = Ending.REBOOTED if request.boot else Ending.COLLECTED
+        return [*steps, *self._release(request_id, unused, now, ending)]
 
     def _release(
-        self, request_id: int, allocations: tuple[Allocation, ...], now: float, name: Place | None = None
+        self,
+        request_id: int,
+        allocations: tuple[Allocation, ...],
+        now: float,
+        ending: Ending,
+        name: Place | None = None,
     ) -> list[Step]:
-        steps = [*self._lease_manager.release(allocations, now), Reply(request_id, Released(allocations))]
+        steps = self._lease_manager.release(allocations, now, ending)
+        steps.append(Reply(request_id, Released(allocations)))
         if name is not None:
             self._names.release(name, was_here=bool(allocations))
         self._giver.defragment_timer.start(now)
@@ -177,7 +186,7 @@ class ClientRequests:
         lost = self._local.foreign.waiting()
         if not over and not lost:
             return []
-        steps = self._lease_manager.release((*over, *lost), now)
+        steps = self._lease_manager.release((*over, *lost), now, Ending.EXPIRED)
         for allocation in over:
             key, network, text = allocation.key, allocation.network, text_of(allocation)
             steps.append(Report.info("lease-expired", key=key, network=network, addresses=text))
@@ -294,7 +303,7 @@ class ClientRequests:
                 "To see both: weaveipam conflicts"
             )
             return self._refuse(waiting, Refusal(Reason.CONFLICT, detail))
-        return [*self._lease_manager.release((existing,), now), *self._attempt(waiting, now)]
+        return [*self._lease_manager.release((existing,), now, Ending.CONFLICT), *self._attempt(waiting, now)]
 
     def _give_again(
         self, waiting: WaitingClient, existing: Allocation, queries: tuple[AddressQuery, ...], now: float

@@ -17,6 +17,7 @@ from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import RefusalReason, SpaceRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
+from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
@@ -65,7 +66,7 @@ class ClusterKeys:
             case OwnerAnswer.CONFIRMED:
                 return self._tell(header, request, allocation, now)
             case OwnerAnswer.LOST:
-                return [*self._lease_manager.release([allocation], now), *not_ready]
+                return [*self._lease_manager.release([allocation], now, Ending.CONFLICT), *not_ready]
             case _:
                 self._confirmation.ask(now)
                 return not_ready

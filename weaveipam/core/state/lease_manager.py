@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ring.address import Range
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Leased, RecordKey
+from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
@@ -101,10 +102,12 @@ class LeaseManager:
         given = Persist((Leased(allocation, boot),), (), _durability(allocation))
         return combine(given, local.record_cooldowns())
 
-    def move_to_key(self, old: Allocation, allocation: Allocation, boot: str = "") -> Persist:
+    def move_to_key(
+        self, old: Allocation, allocation: Allocation, boot: str = "", ending: Ending = Ending.RELEASED
+    ) -> Persist:
         """Give all addresses of one allocation to another key. Write the result before you answer."""
         leases = self._local.leases
-        leases.remove(old)
+        leases.remove(old, ending)
         leases.add(allocation, boot)
         return Persist((Leased(allocation, boot),), (Leased(old).record_key,), _durability(old, allocation))
 
@@ -179,7 +182,9 @@ class LeaseManager:
         )
         return tuple(allocation for allocation in expired if allocation is not None)
 
-    def release(self, allocations: Iterable[Allocation], now: float) -> list[Step]:
+    def release(
+        self, allocations: Iterable[Allocation], now: float, ending: Ending = Ending.RELEASED
+    ) -> list[Step]:
         """
         Release allocations. Their addresses start a cooldown.
 
@@ -191,13 +196,14 @@ class LeaseManager:
         for allocation in allocations:
             keeps = allocation.name and not (allocation.waits or allocation.cluster_wide)
             if keeps and not local.foreign.includes(allocation):
-                steps.append(self.move_to_key(allocation, local.dated(allocation.as_kept(), now)))
+                kept = local.dated(allocation.as_kept(), now)
+                steps.append(self.move_to_key(allocation, kept, ending=ending))
             else:
                 over.append(allocation)
         ended: list[RecordKey] = []
         for allocation in over:
             local.foreign.remove(allocation)
-            local.leases.remove(allocation)
+            local.leases.remove(allocation, ending)
             ended.append(Leased(allocation).record_key)
             for address in allocation.addresses:
                 local.release(RingId(allocation.network, address.family), address, now)

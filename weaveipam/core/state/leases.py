@@ -15,6 +15,7 @@ from ring.address import Range, union
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.messages.voting import AddressUse
+from weaveipam.core.protocol.requests.history import Ending, Transition
 from weaveipam.core.protocol.values import Allocation, Loan, RingId
 from weaveipam.core.state.expiry import Expirations
 
@@ -44,6 +45,8 @@ class Leases:
         """By pool: addresses that no client uses, as they wait for a sticky name or are gateways."""
         self.changed_names: dict[tuple[RingId, Range], None] = {}
         """The addresses of names whose allocation was added or removed. The reader deletes them."""
+        self.transitions: list[Transition] | None = None
+        """For the history, without idle names. The reader sets it, and deletes the entries."""
 
     def __len__(self) -> int:
         return sum(map(len, self._by_key.values()))
@@ -179,6 +182,7 @@ class Leases:
             self.share(allocation, containers)
         self._by_key.setdefault(allocation.network, {})[allocation.key] = allocation
         self.expirations.add(allocation)
+        self._note(allocation, None)
         if allocation.name:
             self.changed_names[allocation.ranges[-1]] = None
         for assigned in allocation.given if _is_idle(allocation) else ():
@@ -192,8 +196,9 @@ class Leases:
             if address.range.size > 1:
                 insort(self._block_starts.setdefault(ring, []), address.range.start)
 
-    def remove(self, allocation: Allocation) -> None:
-        """Remove an allocation that is here."""
+    def remove(self, allocation: Allocation, ending: Ending = Ending.RELEASED) -> None:
+        """Remove an allocation that is here. If it is added again at once, it has only changed."""
+        self._note(allocation, ending)
         del self._by_key[allocation.network][allocation.key]
         self.boots.pop((allocation.network, allocation.key), None)
         self.share(allocation, ())
@@ -207,6 +212,19 @@ class Leases:
             self._sorted.pop(ring, None)
             if addresses.size > 1:
                 self._block_starts[ring].remove(addresses.start)
+
+    def _note(self, allocation: Allocation, ending: Ending | None) -> None:
+        noted = self.transitions
+        if noted is None or allocation.waits:
+            return
+        if ending is None and noted and _use(noted[-1].allocation) == _use(allocation):
+            noted.pop()
+        else:
+            noted.append(Transition(allocation, ending))
+
+
+def _use(allocation: Allocation) -> object:
+    return allocation.network, allocation.key, allocation.given, allocation.since
 
 
 def _is_idle(allocation: Allocation) -> bool:

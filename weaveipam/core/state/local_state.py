@@ -32,6 +32,7 @@ from weaveipam.core.protocol.records import (
     RecordKey,
 )
 from weaveipam.core.protocol.requests.conflicts import ReportVanished
+from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Birth, Pool, RingId, RingRuns
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
@@ -493,7 +494,7 @@ class LocalState:
 
     def drop_lease(self, allocation: Allocation) -> tuple[RecordKey, ...]:
         """Delete an allocation that goes to another daemon, and return the records to delete."""
-        self.leases.remove(allocation)
+        self.leases.remove(allocation, Ending.TRANSFERRED)
         for ring, addresses in allocation.ranges:
             self.pools.unmark_used(ring, addresses)
         return (Leased(allocation).record_key,)

@@ -33,6 +33,7 @@ from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, Space
 from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import KeyHolder, UsedTwice
+from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState
 from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
@@ -160,7 +161,7 @@ class Reclaimer:
             key, loan.key
         )
         if allocation is not None and is_copy:  # it was transferred, and then an old disk was restored here
-            return LeaseManager(self._local).release([allocation], now)
+            return LeaseManager(self._local).release([allocation], now, Ending.TRANSFERRED)
         return self._note_answer(wanted, key)
 
     def _note_answer(self, wanted: _Wanted, key: str) -> list[Step]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, TypeVar
@@ -19,6 +19,7 @@ from ring.address import Family
 from ring.ring import Peer
 from weaveipam.core.protocol.requests import Ask, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
+from weaveipam.core.protocol.requests.history import ENDED_MAX, FOR_EVER, GetHistory, History
 from weaveipam.core.protocol.requests.network import Depth, Inspection
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
@@ -34,7 +35,7 @@ from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Find
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.check import find_of
-from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document
+from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document, time_text
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import NodeRefusalError, as_json, reply
@@ -53,6 +54,7 @@ def routes(ask: Ask) -> list[web.RouteDef]:
     handlers = _Handlers(ask)
     return routes_of(
         look_up_in_cluster=handlers.lookup,
+        get_history=handlers.history,
         list_cluster_allocations=handlers.allocations,
         list_cluster_pools=handlers.pools,
         check_cluster=handlers.check,
@@ -83,6 +85,15 @@ class _Handlers:
         answers = await self._members(AskMembers(query, wait_s=asked["wait"]))
         found = [document for answer in answers.answers for document in _allocations(answer)]
         return as_json({**finding, "found": found, "unanswered": _unanswered(answers)})
+
+    async def history(self, request: web.Request, asked: Fields) -> web.Response:
+        """Merges the histories of all members."""
+        subject = schema.lookup_request(request.match_info["subject"], None)
+        end = next((asked[name] for name in ("until", "at") if name in asked), FOR_EVER)
+        query = GetHistory(subject.key, subject.address, *sorted((asked["at"] or 0, end)))
+        answers = await self._members(AskMembers(query, wait_s=asked["wait"]))
+        found = {each.peer: each.answer for each in answers.answers if isinstance(each.answer, History)}
+        return as_json({**_history(found), "unanswered": _unanswered(answers)})
 
     async def release(self, request: web.Request, asked: Fields) -> web.Response:
         """Releases the addresses of a key, or an address, at one member."""
@@ -231,10 +242,29 @@ def _allocations(answer: MemberAnswer) -> Iterator[dict[str, Any]]:
             ends = left_s or (None,) * len(allocations)
         case Released(allocations):
             ends = (None,) * len(allocations)
-        case MemberReport() | Refused():
+        case MemberReport() | History() | Refused():
             return
     for allocation, each_s in zip(allocations, ends, strict=True):
         yield {**allocation_document(allocation, each_s, now), **peer_document(answer.peer, "node")}
+
+
+def _history(found: Mapping[Peer, History]) -> dict[str, Any]:
+    """The newest entries of all members, without a gap."""
+    entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
+    entries.sort(key=lambda pair: (pair[0].until or FOR_EVER, pair[0].allocation.since), reverse=True)
+    count = ENDED_MAX + sum(entry.until is None for entry, _ in entries)
+    return {
+        "entries": [
+            {
+                "allocation": {**allocation_document(entry.allocation), **peer_document(peer, "node")},
+                "until": time_text(entry.until),
+                "ended": entry.ending or None,
+            }
+            for entry, peer in entries[:count]
+        ],
+        "more": len(entries) > count or any(history.more for history in found.values()),
+        "members": [{**peer_document(peer), "since": time_text(each.since)} for peer, each in found.items()],
+    }
 
 
 _COUNTED = ("used", "cooling", "free")

@@ -32,6 +32,7 @@ from weaveipam.core.protocol.requests.conflicts import (
     Resolution,
     UsedTwice,
 )
+from weaveipam.core.protocol.requests.history import History
 from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.requests.pools import (
     NetworkChanged,
@@ -124,7 +125,7 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
             pools = [_routed_pool(pool) for pool in answer.pools]
             ready = answer.state == "ready"
             return {**_fields(answer, "pools"), "ready": ready, "pools": pools, "unrouted": unrouted}
-        case MemberAnswers() | MemberReport() | ServicePools():
+        case MemberAnswers() | MemberReport() | History() | ServicePools():
             raise AssertionError("no route returns it as it is: `api.cluster` writes the answers of members")
         case Forming():
             names = [other.peer.name for other in answer.answered]
@@ -217,12 +218,15 @@ def allocation_document(
         "durable": allocation.durable,
         "labels": dict(allocation.labels),
         "ttl": allocation.ttl_s,
-        "since": f"{datetime.fromtimestamp(allocation.since, UTC):%Y-%m-%dT%H:%M:%SZ}"
-        if allocation.since
-        else None,
+        "since": time_text(allocation.since),
         "expires_in": None if left_s is None else round(left_s, 3),
         "expires_at": None if ends_at is None else f"{ends_at:%Y-%m-%dT%H:%M:%SZ}",
     }
+
+
+def time_text(seconds: int | None) -> str | None:
+    """Seconds since 1970 as in RFC 3339. None for no time, which can be zero."""
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}" if seconds else None
 
 
 def _assigned(given: Assigned) -> dict[str, Any]:

@@ -125,6 +125,17 @@ _CLUSTER = {
         variables={"subject": schema.KEY.about(f"An address, a key, or `NAMESPACE/POD`. {_SLASHES}")},
         refusals=(404,),
     ),
+    "get_history": Operation(
+        "GET /v1/cluster/history/{subject:.+}",
+        "History",
+        "List the present and the ended allocations of an address, a key, a pod or a container.",
+        {
+            "at": parameters.TIME.about("Only those that existed in this second."),
+            "until": parameters.TIME.about("Only those that existed at any time from `at` to this one."),
+            **_MEMBERS,
+        },
+        variables={"subject": schema.KEY.about(f"An address, key, `NAMESPACE/POD` or container. {_SLASHES}")},
+    ),
     "list_cluster_allocations": Operation(
         "GET /v1/cluster/allocations",
         "ClusterAllocations",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from datetime import datetime
 from ipaddress import ip_interface, ip_network
 
 from ring.address import Family
@@ -28,6 +30,13 @@ def _event_id(query: Fields, name: str) -> int:
     if not (digits.isascii() and digits.isdigit() and len(digits) <= len(str(2**63))):
         query.wrong(name, f"expected the number in `last` of an earlier answer, not {digits!r}")
     return int(digits)
+
+
+def _time(query: Fields, name: str) -> int:
+    with suppress(ValueError):
+        if (moment := datetime.fromisoformat(query.text(name).upper())).tzinfo is not None:
+            return max(0, int(moment.timestamp()))
+    return query.wrong(name, f"expected a time such as 2026-12-22T14:03:00Z, not {query.get(name)!r}")
 
 
 def _pool_names(query: Fields, name: str) -> tuple[str, ...]:
@@ -69,6 +78,7 @@ EVENT_ID = Field(
     _event_id,
     absent=0,
 )
+TIME = Field("A time.", {"type": "string", "format": "date-time"}, _time)
 FAMILY = Field("Only this family.", {"type": "integer", "enum": [*map(int, Family)]}, _family)
 POOL_NAMES = Field(
     "Names of pools, with commas between them. Default: all pools that can be routed.",

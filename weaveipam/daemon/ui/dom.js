@@ -17,6 +17,11 @@ export function el(name, attributes = {}, ...children) {
 
 export const get = id => document.getElementById(id);
 
+export function table(heads, rows) {
+  const head = el("tr", {}, heads.map(text => el("th", {scope: "col"}, text)));
+  return el("div", {class: "scroll"}, el("table", {}, el("thead", {}, head), el("tbody", {}, rows)));
+}
+
 // Keeps the element of each item as long as its signature stays, so that focus and selected text stay too.
 export class Rows {
   // `update` changes an element in place, and returns it. Without it, a new one is built.

@@ -1,7 +1,8 @@
 // Finds an address, a pod or a key on any member.
 
 import {ask} from "./feed.js";
-import {el, get} from "./dom.js";
+import {el, get, table} from "./dom.js";
+import {past} from "./past.js";
 import {age, duration, names} from "./words.js";
 
 export class Search {
@@ -26,12 +27,10 @@ export class Search {
     box.hidden = !text;
     if (!text) return;
     box.replaceChildren(el("p", {class: "note"}, `Looking for ${text} …`));
+    const subject = text.split("/").map(encodeURIComponent).join("/");
     let told;
     try {
-      told = this.tell(
-        text,
-        await ask("cluster/lookup/" + text.split("/").map(encodeURIComponent).join("/")),
-      );
+      told = this.tell(text, await ask("cluster/lookup/" + subject));
     } catch (error) {
       told = [el("p", {}, error.message)];
     }
@@ -51,6 +50,7 @@ export class Search {
           "×",
         ),
         ...told,
+        past(subject),
       );
   }
 
@@ -58,23 +58,16 @@ export class Search {
     const rows = found.flatMap(allocation =>
       allocation.addresses.map(address => this.row(allocation, address)),
     );
-    const heads = ["Address", "Pool", "Pod", "Key", "Node", "For"].map(head =>
-      el("th", {scope: "col"}, head),
-    );
     const silent = unanswered.map(member => member.name),
       [first] = unanswered;
     return [
       rows.length
-        ? el(
-            "div",
-            {class: "scroll"},
-            el("table", {}, el("thead", {}, el("tr", {}, heads)), el("tbody", {}, rows)),
-          )
+        ? table(["Address", "Pool", "Pod", "Key", "Node", "For"], rows)
         : el(
             "p",
             {},
             owner
-              ? `${text} is not in use. ${owner} owns it, in pool ${pool}.`
+              ? `${text} ${silent.length ? "may be" : "is not"} in use. ${owner} owns it, in pool ${pool}.`
               : pool
                 ? `${text} is not in use, and has no owner yet. It is in pool ${pool}.`
                 : `No member that answered has the key or pod ${text}.`,

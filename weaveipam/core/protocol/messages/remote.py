@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
+from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, Refused
 
 
@@ -23,6 +24,7 @@ class RemoteRequest:
     allocations: GetAllocations | None = None
     release: Release | None = None
     report: GetReport | None = None
+    history: GetHistory | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +36,7 @@ class RemoteAnswer:
     allocations: Allocations | None = None
     released: Released | None = None
     report: MemberReport | None = None
+    history: History | None = None
 
 
 RemoteMessage: TypeAlias = RemoteRequest | RemoteAnswer

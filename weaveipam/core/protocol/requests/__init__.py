@@ -16,6 +16,7 @@ from weaveipam.core.protocol.refusals import Reason as Reason
 from weaveipam.core.protocol.requests import (
     allocation,
     conflicts,
+    history,
     membership,
     network,
     pools,
@@ -60,6 +61,7 @@ Request: TypeAlias = (
     | membership.Leave
     | membership.Stay
     | remote.AskMembers
+    | history.HistoryRead
     | Query
 )
 
@@ -100,6 +102,7 @@ Answer: TypeAlias = (
     | status.Forming
     | remote.MemberAnswers
     | remote.MemberReport
+    | history.History
 )
 
 

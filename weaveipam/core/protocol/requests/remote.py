@@ -9,6 +9,7 @@ from ring.address import Family
 from ring.ring import Peer
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.core.protocol.values import MemberState
 
@@ -69,9 +70,11 @@ class MemberReport:
     """Whether the inspection is under way. Findings are then those from before it."""
 
 
-MemberRequest: TypeAlias = GetAllocations | Release | GetReport
+QuickRequest: TypeAlias = GetAllocations | Release | GetReport
+"""Requests of members that a node answers from its memory."""
+MemberRequest: TypeAlias = QuickRequest | GetHistory
 """The requests that one member can send to another one."""
-MemberReply: TypeAlias = "Allocations | Released | MemberReport | Refused"
+MemberReply: TypeAlias = "Allocations | Released | MemberReport | History | Refused"
 """The answers to a `MemberRequest`."""
 
 

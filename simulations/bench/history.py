@@ -1,0 +1,85 @@
+"""What a full history adds to ADD and DEL, and how long a question takes."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from dataclasses import replace
+from statistics import median
+
+from ring.address import Family, Range, format_address, parse_range
+from simulations.bench.bench import Bench
+from simulations.bench.callers import SOURCE, Program, build, configuration
+from simulations.bench.cni import VERBS, Times
+from simulations.bench.daemons import PREFIX_LENGTH, RANGE, alone, start
+from simulations.bench.peers import OURS, install
+from simulations.bench.results import Row, Table
+from simulations.testbeds.hosts.processes import Daemon
+from weaveipam.config.config import HISTORY_DAYS, HISTORY_MB
+from weaveipam.core.protocol.requests.history import Ending, HistoryEntry
+from weaveipam.core.protocol.values import Allocation, Assigned
+from weaveipam.daemon.history import DAY_S, FILE_NAME
+from weaveipam.daemon.history_file import HistoryFile
+
+PODS = 200_000
+"""More than the history has room for."""
+ADDRESSES = 250
+ROUNDS, CALLS = 100, 100
+_FIRST = parse_range(RANGE)[1].start + 1
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Compare a daemon whose history is full with one that keeps none."""
+    directory = bench.directory
+    program, callers = install(directory), build(SOURCE, directory / "callers")
+    (directory / "none.toml").write_text("history_days = 0\n")
+    plan = replace(alone(directory, "none").plan, config=directory / "none.toml")
+    with alone(directory, "full") as full, Daemon(plan) as none:
+        bench.tell("filling the history")
+        _fill(full, bench.rounds(PODS))
+        programs = {}
+        for daemon in (full, none):
+            start(daemon)
+            ipam = {"type": OURS, "socket": str(daemon.cni_socket)}
+            programs[daemon.name, 0] = Program(
+                program, configuration(directory / f"cni-{daemon.name}", ipam), callers
+            )
+        times = Times(programs)
+        for _ in range(bench.rounds(ROUNDS)):
+            for name, in_use in programs:
+                times.take((name, in_use, 1), CALLS)
+        question_s = median(_question_s(full, _FIRST + number) for number in range(bench.rounds(ROUNDS)))
+    rows = [
+        Row(
+            text=f"{verb}, beside no history",
+            unit="x",
+            values=[times.median_s(verb, ("full", 0, 1)) / times.median_s(verb, ("none", 0, 1))],
+            bar=1.05,
+        )
+        for verb in VERBS
+    ]
+    rows.append(Row(text="who had an address", unit="s", values=[question_s], bar=0.1))
+    text = f"Pods have used {ADDRESSES} addresses in turn. Calls of the CNI program, and over HTTP; medians."
+    return [Table(title="A full history", text=text, columns=[f"{HISTORY_MB:g} MB"], rows=rows)]
+
+
+def _fill(daemon: Daemon, count: int) -> None:
+    data, now = daemon.plan.directory / "data", int(time.time())
+    data.mkdir(parents=True)
+    with closing(HistoryFile(data / FILE_NAME, int(HISTORY_DAYS * DAY_S), int(HISTORY_MB * 10**6))) as file:
+        file.add([ended_pod(number, now - count + number) for number in range(count)], now)
+
+
+def ended_pod(number: int, until: int) -> HistoryEntry:
+    """A pod that has run for a minute."""
+    address = _FIRST + number % ADDRESSES
+    given = Assigned("pods", Family.V4, Range(address, address + 1), PREFIX_LENGTH, None)
+    labels = (("namespace", "shop"), ("pod", f"web-{number}"), ("uid", f"{number:036x}"))
+    pod = Allocation(f"cni/pods/{number:064x}/eth0", "default", (given,), durable=False, labels=labels)
+    return HistoryEntry(pod._replace(since=until - 60), until, Ending.RELEASED.value)
+
+
+def _question_s(daemon: Daemon, address: int) -> float:
+    began = time.perf_counter()
+    daemon.ask("GET", f"/v1/cluster/history/{format_address(Family.V4, address)}")
+    return time.perf_counter() - began

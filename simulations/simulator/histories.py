@@ -1,0 +1,98 @@
+"""Simulated operators who ask any daemon who had an address, and check that the answer has its client."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+
+from simulations.simulator.clients import Clients
+from simulations.simulator.machine import Answered, Machine
+from weaveipam.core.protocol.effects import NoteHistory
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
+from weaveipam.core.protocol.requests.history import (
+    GetHistory,
+    History,
+    HistoryEntry,
+    HistoryRead,
+    ReadHistory,
+)
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.protocol.values import Allocation
+
+PAUSE_S = 0.5
+"""Mean time between two questions."""
+READ_S = 0.05
+"""Mean time that a daemon reads its file."""
+AGE_S = 3.0
+"""Mean time from seeing an allocation to asking for it."""
+
+
+class Investigators:
+    """The questions in one world, until `until`. `complain` gets each wrong answer, as a sentence."""
+
+    def __init__(self, clients: Clients, rng: Random, until: float, complain: Callable[[str], None]) -> None:
+        self._counters = clients.counters
+        self._world = clients.world
+        self._rng = rng
+        self._until = until
+        self._complain = complain
+        self._ended: dict[str, list[HistoryEntry]] = {}
+        """The file of each machine."""
+
+    def start(self) -> None:
+        """Ask now and then."""
+        for machine in self._world.machines.values():
+            machine.on_history = self._perform
+        if self._world.now < self._until:
+            self._world.timeline.after(self._rng.expovariate(1 / PAUSE_S), self._choose)
+
+    def _perform(self, machine: Machine, effect: NoteHistory | ReadHistory) -> None:
+        ended = self._ended.setdefault(machine.name, [])
+        if isinstance(effect, NoteHistory):
+            ended += [HistoryEntry(had, 1, ending.value) for had, ending in effect.transitions if ending]
+        else:
+            found = tuple(entry for entry in ended if _matches(entry.allocation, effect.query))
+            read = HistoryRead(effect, History(effect.present + found, 0))
+            self._world.timeline.after(self._rng.expovariate(1 / READ_S), self._pass_on, machine, read)
+
+    def _pass_on(self, machine: Machine, read: HistoryRead) -> None:
+        if machine.running:
+            machine.ask(self._world.next_request(), read, lambda _answered: None)
+
+    def _choose(self) -> None:
+        self.start()
+        machine = self._rng.choice([*self._world.machines.values()])
+        shown = machine.show(GetAllocations()) if machine.idle else None
+        if isinstance(shown, Allocations) and (
+            used := [held for held in shown.allocations if not held.waits]
+        ):
+            allocation = self._rng.choice(used)
+            check = partial(self._check, machine, machine.node, allocation)
+            self._world.timeline.after(self._rng.expovariate(1 / AGE_S), self._ask, allocation, check)
+
+    def _ask(self, allocation: Allocation, check: Callable[[Answered | None], None]) -> None:
+        given = allocation.given[0]
+        by_address = GetHistory(address=(given.family, given.range.stop - 1))
+        request = AskMembers(self._rng.choice((GetHistory(allocation.key), by_address)))
+        if self._world.now < self._until and (machines := self._world.running()):
+            self._rng.choice(machines).ask(self._world.next_request(), request, check)
+
+    def _check(self, machine: Machine, node: object, had: Allocation, answered: Answered | None) -> None:
+        if machine.node is not node or answered is None or not isinstance(answered.answer, MemberAnswers):
+            return  # a daemon that is killed can lose its last entries
+        if sum(other.life == machine.life for other in self._world.machines.values()) > 1:
+            return  # a clone may have answered
+        for member in answered.answer.answers:
+            if member.peer == machine.life and isinstance(member.answer, History):
+                self._counters["history-shown"] += 1
+                found = [(entry.allocation.key, entry.allocation.given) for entry in member.answer.entries]
+                if (had.key, had.given) not in found:
+                    self._complain(f"the history of {machine.name} lacks key {had.key}")
+
+
+def _matches(allocation: Allocation, query: GetHistory) -> bool:
+    if query.address is None:
+        return allocation.key == query.user
+    family, address = query.address
+    return any(given.family is family and address in given.range for given in allocation.given)

@@ -1,0 +1,122 @@
+"""The history of real daemons."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.relay import Relay
+from weaveipam import Client
+
+pytestmark = pytest.mark.slow
+POD = {"namespace": "shop", "pod": "web-0"}
+
+
+def told(client: Client, subject: str) -> list[tuple[str, str | None, str | None]]:
+    """The key, the node and the end of each entry."""
+    entries = client.history(subject, wait=20).entries
+    return [(entry.allocation.key, entry.allocation.node, entry.ended) for entry in entries]
+
+
+def test_any_daemon_knows_who_had_an_address(trio: Cluster) -> None:
+    """It names a member that is off, whose history is back after its start."""
+    a, b, c = (Client(daemon.socket) for daemon in trio.daemons.values())
+    first = b.allocate("first", labels=POD)
+    address = str(first.addresses[0].address)
+    b.allocate("first", labels=POD, durable=True)
+    b.release("first")
+    c.claim("second", address)
+
+    assert [("second", "c", None), ("first", "b", "released")] == told(a, address)
+    assert [("first", "b", "released")] == told(b, "shop/web-0")
+    assert first.since is not None
+    assert a.history("first", at=first.since).entries
+    assert not a.history(address, at=first.since - timedelta(seconds=1)).entries
+
+    trio.daemons["b"].terminate()
+    done = forks.run("--socket", trio.daemons["a"].socket, "history", address)
+    assert "no answer from b" in done.stderr
+    assert ("second" in done.stdout, "shop/web-0" in done.stdout) == (True, False)
+
+    trio.daemons["b"].start()
+    trio.wait_agreed()
+    minute = f"{first.since:%Y-%m-%d %H:%M} UTC"
+    done = forks.run("--socket", trio.daemons["a"].socket, "history", address, "--at", minute)
+    assert [address, "shop/web-0", "b"] == done.stdout.splitlines()[-1].split()[:3]
+    assert "known since" in done.stdout
+
+
+def test_it_says_why_an_allocation_ended(build_cluster: Callable[..., Cluster]) -> None:
+    """An idle sticky name is no user of its address."""
+    cluster = build_cluster("a")
+    client, runtime = Client(cluster.daemons["a"].socket), cluster.runtimes["a"]
+    client.allocate("brief", ttl=1)
+    sticky = str(client.allocate("db", sticky=True).addresses[0].address)
+    client.release("db")
+    (forgotten,) = runtime.add("forgotten")
+    runtime.call("GC", None, cniVersion="1.1.0", **{"cni.dev/valid-attachments": []})
+
+    assert [("db", "a", "released")] == told(client, sticky)
+    assert ["collected"] == [ended for *_, ended in told(client, forgotten.partition("/")[0])]
+    cluster.daemons["a"].wait(lambda: [("brief", "a", "expired")] == told(client, "brief"), "the expiry")
+
+
+def test_the_log_has_every_beginning_and_end(
+    relay: Relay, tmp_path: Path, start_daemon: Callable[[DaemonPlan], Daemon]
+) -> None:
+    """Neither the level nor the limit for repeated events drops one, also without a history."""
+    config = tmp_path / "config.toml"
+    config.write_text('log_allocations = true\nlog_level = "error"\nhistory_days = 0\n')
+    (plan,) = plan_cluster(["a"], relay, tmp_path, ("pods=10.32.0.0/24",))
+    daemon = start_daemon(replace(plan, config=config))
+    daemon.wait_ready()
+    client = Client(daemon.socket)
+    for _ in range(30):
+        address = str(client.allocate("web", labels=POD).addresses[0].address)
+        client.release("web")
+
+    assert [] == told(client, "web")
+    assert not (plan.directory / "data" / "history.db").exists()
+    lines = [json.loads(line) for line in daemon.log.read_text().splitlines()]
+    assert ["allocation-began", "allocation-ended"] * 30 == [line["event"] for line in lines]
+    assert {"addresses": address, "user": "shop/web-0", "why": "released"}.items() <= lines[-1].items()
+
+
+@pytest.mark.root
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
+def test_a_full_disk_costs_the_history_first(relay: Relay, tmp_path: Path) -> None:
+    """The allocations succeed."""
+    (plan,) = plan_cluster(["a"], relay, tmp_path, ("pods=10.32.0.0/24",))
+    data = plan.directory / "data"
+    data.mkdir(parents=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4m", "none", data], check=True)
+    try:
+        with Daemon(plan) as daemon:
+            daemon.start()
+            daemon.wait_ready()
+            client = Client(daemon.socket, retry_for=0)
+            for count in range(1, 30):
+                client.release(client.allocate("old").key)
+                assert count == len(told(client, "old"))
+            with suppress(OSError), (data / "ballast").open("wb", buffering=0) as file:
+                while file.write(bytes(4096)):
+                    pass
+            for number in range(10):
+                client.allocate(f"new-{number}")
+
+            assert [] == told(client, "old")
+            assert "history-lost" in daemon.log.read_text()
+            assert '"disk-full"' not in daemon.log.read_text()
+    finally:
+        subprocess.run(["umount", data], check=True)

@@ -1,0 +1,27 @@
+"""The operators who ask who had an address."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+
+from simulations.simulator.histories import Investigators
+from simulations.simulator.simulated import SimulatedStage
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("forgets", [False, True])
+def test_they_find_a_missing_end(stage_of: Callable[..., SimulatedStage], forgets: bool) -> None:
+    """They complain exactly if a node does not note its ends, while another node is off."""
+    stage, complaints = stage_of(), list[str]()
+    if forgets:
+        vars(stage.world.machines["n1"].node)["_local"].leases.transitions = None
+    stage.power_cut("n3")
+    stage.load(10, 0.5)
+    Investigators(stage.clients, Random(1), stage.world.now + 20, complaints.append).start()
+    stage.run(20)
+
+    assert stage.clients.counters["history-shown"]
+    assert forgets == bool(complaints)

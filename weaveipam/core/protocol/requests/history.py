@@ -1,0 +1,98 @@
+"""Who had an address, and when. Times are seconds since 1970, by the clock of the host that notes them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import NamedTuple
+
+from ring.address import Family
+from weaveipam.core.protocol.values import Allocation, Endpoint
+
+ENDED_MAX = 100
+"""Ended allocations in the answer of one member."""
+FOR_EVER = 1 << 62
+CONTAINER_LABEL = "container"
+"""The label with the name of a container of Docker."""
+
+
+class Ending(StrEnum):
+    """Why an allocation has ended at a daemon."""
+
+    RELEASED = "released"
+    EXPIRED = "expired"
+    COLLECTED = "collected"
+    REBOOTED = "rebooted"
+    TRANSFERRED = "transferred"
+    CONFLICT = "conflict"
+
+
+class Transition(NamedTuple):
+    """An allocation begins or ends at this daemon."""
+
+    allocation: Allocation
+    ending: Ending | None
+    """None: it begins."""
+
+
+class HistoryEntry(NamedTuple):
+    """An allocation that a daemon has or had."""
+
+    allocation: Allocation
+    until: int | None = None
+    """None: it has not ended."""
+    ending: str = ""
+    """The value of an `Ending`. A later release may have others."""
+
+
+@dataclass(frozen=True, slots=True)
+class GetHistory:
+    """Asks for the allocations of a user or an address in all networks; exactly one is given."""
+
+    user: str | None = None
+    """One of `user_names`."""
+    address: tuple[Family, int] | None = None
+    start: int = 0
+    end: int = FOR_EVER
+    """Only those that existed at some time from `start` to `end`, both included."""
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """Answers `GetHistory`."""
+
+    entries: tuple[HistoryEntry, ...]
+    """The present allocations, and then the ended ones, newest first."""
+    since: int
+    """The daemon knows all its allocations that have ended after this time."""
+    more: bool = False
+    """Whether older entries are left out."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadHistory:
+    """An effect: read the stored history, and pass it to the node as `HistoryRead`."""
+
+    query: GetHistory
+    present: tuple[HistoryEntry, ...]
+    number: int
+    """As in `RemoteRequest`."""
+    asker: Endpoint | None
+    """None: this daemon."""
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryRead:
+    """The result of a `ReadHistory`, which the node passes on. Its answer is the same history."""
+
+    effect: ReadHistory
+    history: History
+
+
+def user_names(allocation: Allocation) -> set[str]:
+    """The key of an allocation, its `NAMESPACE/POD`, and the name of its container."""
+    labels = dict(allocation.labels)
+    names = {allocation.key, labels.get(CONTAINER_LABEL) or allocation.key}
+    if "namespace" in labels and "pod" in labels:
+        names.add(f"{labels['namespace']}/{labels['pod']}")
+    return names

@@ -1,0 +1,173 @@
+"""
+The ended allocations of this daemon, in an SQLite file beside the store.
+
+The file is apart so that it can be deleted at any time, and damage to it costs no allocation.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from ring.address import Family
+from weaveipam.core.protocol.codec import decode_history, encode_history
+from weaveipam.core.protocol.requests.history import ENDED_MAX, GetHistory, History, HistoryEntry, user_names
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.daemon.store import files_of, is_damage
+from weaveipam.errors import StorageError
+
+_PAGE_BYTES = 4096
+_SETUP = f"""
+PRAGMA locking_mode = EXCLUSIVE;
+PRAGMA page_size = {_PAGE_BYTES};
+PRAGMA auto_vacuum = FULL;
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = NORMAL;
+PRAGMA journal_size_limit = 0;
+CREATE TABLE IF NOT EXISTS entries (id INTEGER PRIMARY KEY, until INTEGER, entry BLOB);
+CREATE TABLE IF NOT EXISTS terms
+    (term BLOB, id INTEGER, since INTEGER, until INTEGER, PRIMARY KEY (term, id)) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS terms_by_id ON terms (id);
+CREATE TABLE IF NOT EXISTS complete (since INTEGER);
+"""
+_SHARE, _WAL_SHARE = 0.88, 0.04
+"""Of the limit: the size of the database, and that of its WAL before one more commit."""
+_ENTRIES_PER_MB = 2
+"""Entries in one commit, for each MB of the limit. Each can add five pages to the WAL."""
+
+
+class HistoryFile:
+    """
+    Any thread may use it, but only one at a time. The first use creates the file.
+
+    The methods raise StorageError if the disk is full or fails. They delete a damaged file first.
+
+    Args:
+        path: The database.
+        age_max_s: Entries that ended longer ago are deleted.
+        bytes_max: The oldest entries are deleted to keep all its files below this size.
+    """
+
+    def __init__(self, path: Path, age_max_s: int, bytes_max: int) -> None:
+        self._path = path
+        self._age_max_s = age_max_s
+        self._pages_max = bytes_max // _PAGE_BYTES
+        self._batch = max(1, _ENTRIES_PER_MB * bytes_max // 10**6)
+        self._connection: sqlite3.Connection | None = None
+        self._gap_at = 0
+        """When entries were last lost."""
+
+    def add(self, entries: Sequence[HistoryEntry], now: int) -> None:
+        """Stores ended allocations, oldest first, and deletes those beyond the limits."""
+        try:
+            for start in range(0, len(entries) or 1, self._batch):
+                with self._transaction(now) as connection:
+                    _note_gap(connection, self._gap_at)
+                    _insert(connection, entries[start : start + self._batch])
+                while self._drop_oldest(now):
+                    pass
+        except StorageError:
+            self._gap_at = now if entries else self._gap_at
+            raise
+
+    def read(self, query: GetHistory, now: int) -> History:
+        """The newest entries that match."""
+        oldest = now - self._age_max_s
+        select = "SELECT id FROM terms WHERE term = ? AND until >= ? AND since <= ? ORDER BY id DESC LIMIT ?"
+        bounds = (max(query.start, oldest), query.end, ENDED_MAX + 1)
+        with self._transaction(now) as connection:
+            found = {row for term in _asked(query) for row in connection.execute(select, (term, *bounds))}
+            entries = tuple(
+                decode_history(entry)
+                for row in sorted(found, reverse=True)[:ENDED_MAX]
+                for (entry,) in connection.execute("SELECT entry FROM entries WHERE id = ?", row)
+            )
+            (since,) = connection.execute("SELECT since FROM complete").fetchone()
+        return History(entries, max(since, oldest, self._gap_at), more=len(found) > ENDED_MAX)
+
+    def delete(self) -> bool:
+        """Deletes all entries, which needs no free space. Returns whether there was a file."""
+        self.close()
+        files = files_of(self._path)
+        try:
+            for file in files:
+                file.unlink()
+        except OSError as error:
+            raise StorageError(f"cannot delete {self._path}: {error.strerror}") from error
+        return bool(files)
+
+    def close(self) -> None:
+        """Closes the file until its next use."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def _drop_oldest(self, now: int) -> bool:
+        """Deletes some entries that are beyond the limits. Returns whether there were any."""
+        with self._transaction(now) as connection:
+            is_full = connection.execute("PRAGMA page_count").fetchone()[0] > _SHARE * self._pages_max
+            last, until = connection.execute(
+                "SELECT max(id), max(until) FROM (SELECT id, until FROM entries ORDER BY id LIMIT ?)"
+                " WHERE ? OR until < ?",
+                (self._batch, is_full, now - self._age_max_s),
+            ).fetchone()
+            if last is not None:
+                connection.execute("DELETE FROM entries WHERE id <= ?", (last,))
+                connection.execute("DELETE FROM terms WHERE id <= ?", (last,))
+                _note_gap(connection, until)
+        return last is not None
+
+    @contextmanager
+    def _transaction(self, now: int) -> Iterator[sqlite3.Connection]:
+        try:
+            with self._connection or self._open(now) as connection:
+                yield connection
+        except (sqlite3.Error, ValueError) as error:
+            self.close()
+            if isinstance(error, ValueError) or is_damage(error):
+                self.delete()
+            raise StorageError(f"cannot use {self._path}: {error}") from error
+
+    def _open(self, now: int) -> sqlite3.Connection:
+        self._connection = connection = sqlite3.connect(self._path, timeout=0, check_same_thread=False)
+        connection.executescript(_SETUP)
+        connection.execute(f"PRAGMA wal_autocheckpoint = {1 + int(_WAL_SHARE * self._pages_max)}")
+        connection.execute("INSERT INTO complete SELECT ? WHERE NOT EXISTS (SELECT 1 FROM complete)", (now,))
+        return connection
+
+
+def _insert(connection: sqlite3.Connection, entries: Sequence[HistoryEntry]) -> None:
+    for entry in entries:
+        row = (entry.until, encode_history(entry))
+        number = connection.execute("INSERT INTO entries VALUES (NULL, ?, ?)", row).lastrowid
+        terms = [(term, number, entry.allocation.since, entry.until) for term in _terms(entry.allocation)]
+        connection.executemany("INSERT INTO terms VALUES (?, ?, ?, ?)", terms)
+
+
+def _note_gap(connection: sqlite3.Connection, at: int) -> None:
+    connection.execute("UPDATE complete SET since = :at WHERE since < :at", {"at": at})
+
+
+def _terms(allocation: Allocation) -> set[bytes]:
+    """The terms by which an allocation is found."""
+    blocks = {_block_term(given.family, given.range.start, given.range.size) for given in allocation.given}
+    return blocks.union(map(_user_term, user_names(allocation)))
+
+
+def _asked(query: GetHistory) -> list[bytes]:
+    """The terms of a query. An address can be in one aligned block of each size."""
+    if query.address is None:
+        return [_user_term(query.user or "")]
+    family, address = query.address
+    return [_block_term(family, address >> bits << bits, 1 << bits) for bits in range(family.bits + 1)]
+
+
+def _block_term(family: Family, start: int, size: int) -> bytes:
+    return start.to_bytes(family.bits // 8) + bytes((size.bit_length(),))
+
+
+def _user_term(name: str) -> bytes:
+    return hashlib.blake2b(name.encode(), digest_size=12).digest()

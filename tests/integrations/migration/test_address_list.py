@@ -177,3 +177,14 @@ def test_any_bytes_are_a_list(text: bytes) -> None:
     found = read_list(text, "list")
 
     assert {entry.where for entry in found.entries}.isdisjoint(item.where for item in found.faults)
+
+
+@pytest.mark.parametrize("heading", ["", "ip,name\n", "IP address,Name,Owner\n"])
+@pytest.mark.parametrize(
+    "cell", ['"Printer #1"', '"Printer # 1"', "Printer #1", "Printer #A", "rack#2", "C#"]
+)
+def test_a_key_keeps_its_hash_sign(heading: str, cell: str) -> None:
+    """Spreadsheets write it with and without quotes."""
+    found = read_list(f"{heading}10.0.0.1,{cell}\r\n10.0.0.2,web # old\r\n".encode(), "list")
+
+    assert [cell.strip('"'), "web"] == [entry.holder for entry in found.entries]

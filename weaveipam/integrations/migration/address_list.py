@@ -30,6 +30,9 @@ _SEPARATOR_LINE = re.compile(r'"?sep=.?"?\s*', re.IGNORECASE)
 _BLANKS = re.compile(r"\s+(?!\s*ad?dr)|(?<![pP46\s])\s+", re.IGNORECASE)
 """Blanks between headings, but not the one in `IP address`."""
 _DOTTED = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?:/[0-9]+)?")
+_COMMENT_OF_WORDS = re.compile(r'"[^"]*"|(?<!\S)#(?!\d)|#(?=\s)')
+_COMMENT_OF_CELLS = re.compile(r'"[^"]*"|(?<![^\s,;"])#(?!\S)')
+"""Both find quotes too, to skip them. Spreadsheets write `Printer #A` without quotes."""
 _NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
 
 
@@ -47,7 +50,7 @@ class _Heading(NamedTuple):
 
 def read_list(text: bytes, name: str) -> Findings:
     """
-    The addresses of a list. Comments after `#` and empty lines are ignored.
+    The addresses of a list. Comments after `# ` and empty lines are ignored.
 
     A line is `ADDRESS`, `ADDRESS KEY` or `KEY ADDRESS`, separated by blanks, tabs, a comma or a semicolon. If
     all host bits are zero, a prefix length means a block, and all its addresses are taken over. Otherwise it
@@ -127,9 +130,9 @@ def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> 
     values: dict[int, str] = {}
     for index, cell in enumerate(cells):
         if index in columns.used:
-            value, comment, _ = cell.partition("#")
-            values[index] = value.strip()
-            if comment:
+            is_quoted = '"{}"'.format(cell.replace('"', '""')) in line
+            values[index] = cell if is_quoted else _without_comment(cell, _COMMENT_OF_CELLS)
+            if values[index] != cell:
                 break
     texts = [values[index] for index in columns.addresses if values.get(index)]
     if not texts:
@@ -141,10 +144,11 @@ def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> 
 
 def _fields(line: str) -> list[str]:
     """The words of a line, without its comment."""
-    text = line.partition("#")[0].strip()
+    text = _without_comment(line, _COMMENT_OF_WORDS)
     cells = _CELLS.match(text)
     if cells is None:
         return text.split()
+    text = _without_comment(line, _COMMENT_OF_CELLS)
     try:
         row = next(csv.reader([text], delimiter=cells[1] or ",", skipinitialspace=True))
     except csv.Error as error:
@@ -152,6 +156,15 @@ def _fields(line: str) -> list[str]:
     fields = [cell.strip() for cell in row]
     used = [index for index, field in enumerate(fields) if field]
     return fields[used[0] : used[-1] + 1] if used else []
+
+
+def _without_comment(text: str, pattern: re.Pattern[str]) -> str:
+    """A line or cell up to its comment. After an address, every `#` begins one."""
+    head = text.partition("#")[0].strip()
+    if _is_address(head):
+        return head
+    end = next((found.start() for found in pattern.finditer(text) if found[0] == "#"), None)
+    return text[:end].strip()
 
 
 def _is_address(text: str) -> bool:

@@ -1,4 +1,8 @@
-"""Simulated operators who ask any daemon who had an address, and check that the answer has its client."""
+"""
+Simulated operators who ask any daemon who had an address, and check that the answer has its client.
+
+They also release its key with a wrong address. The other checkers show that this frees nothing.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,7 @@ from random import Random
 from simulations.simulator.clients import Clients
 from simulations.simulator.machine import Answered, Machine
 from weaveipam.core.protocol.effects import NoteHistory
-from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release
 from weaveipam.core.protocol.requests.history import (
     GetHistory,
     History,
@@ -68,6 +72,8 @@ class Investigators:
             used := [held for held in shown.allocations if not held.waits]
         ):
             allocation = self._rng.choice(used)
+            outdated = Release(allocation.key, (allocation.given[0].family, 0))
+            machine.ask(self._world.next_request(), outdated, lambda _answered: None)
             check = partial(self._check, machine, machine.node, allocation)
             self._world.timeline.after(self._rng.expovariate(1 / AGE_S), self._ask, allocation, check)
 

@@ -73,6 +73,7 @@ TESTED_THROUGH = {
     "weaveipam.daemon.http.changes": "tests/integrations/grpc/test_ipam.py",
     "weaveipam.daemon.http.cluster": "tests/e2e/test_cluster_requests.py",
     "weaveipam.daemon.http.pools": "tests/cli/test_pool.py",
+    "weaveipam.daemon.http.release": "tests/e2e/test_client_release.py",
     "weaveipam.daemon.http.replies": "tests/daemon/http/test_application.py",
     "weaveipam.cli.allocations": "tests/e2e/test_cluster_commands.py",
     "weaveipam.cli.announcements": "tests/e2e/test_announcing.py",

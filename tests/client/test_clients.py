@@ -254,7 +254,8 @@ async def test_a_node_that_is_off_is_named(connect: Connect, tmp_path: Path) -> 
             assert ["b"] == [member.name for member in caught.value.unanswered]
         assert ["here"] == [each.key async for each in a.allocations(partial=True, wait=0.1)]
         assert ["here"] == [each.key async for each in a.allocations(local=True)]
-        assert ["b"] == [member.name for member in (await a.lookup("second", wait=0.1)).unanswered]
+        with pytest.warns(RuntimeWarning, match="no answer from b"):
+            assert ["b"] == [member.name for member in (await a.lookup("second", wait=0.1)).unanswered]
         assert (await a.allocate("another")).addresses
 
 

@@ -31,9 +31,11 @@ def _method(
     return described(method, operation, "AsyncClient", result)
 
 
-def _request(
+def method_of(
     operation: Callable[P, Call[T]],
 ) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
+    """The method that runs an operation."""
+
     async def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         return await self._run(operation(*arguments, **keywords))
 
@@ -78,6 +80,8 @@ class AsyncClient:
         try:
             return call.read(await self._answer(call))
         except NotFoundError:
+            if call.instead is not None:
+                return await self._run(call.instead)
             if call.not_found is None:
                 raise
             return call.not_found
@@ -119,19 +123,19 @@ class AsyncClient:
                 for change in changes:
                     yield change
 
-    allocate = _request(operations.allocate)
-    claim = _request(operations.claim)
-    release = _request(operations.release)
-    lookup = _request(operations.lookup)
-    history = _request(operations.history)
+    allocate = method_of(operations.allocate)
+    claim = method_of(operations.claim)
+    release = method_of(operations.release)
+    lookup = method_of(operations.lookup)
+    history = method_of(operations.history)
     allocations = _method(operations.allocations, _list, "AsyncGenerator[Allocation]")
     watch = _method(watch, _follow, "AsyncGenerator[Change]")
-    pools = _request(operations.pools)
-    pool = _request(operations.pool)
-    usage = _request(operations.usage)
-    create_pool = _request(operations.create_pool)
-    update_pool = _request(operations.update_pool)
-    replace_pool = _request(operations.replace_pool)
-    delete_pool = _request(operations.delete_pool)
-    create_network = _request(operations.create_network)
-    delete_network = _request(operations.delete_network)
+    pools = method_of(operations.pools)
+    pool = method_of(operations.pool)
+    usage = method_of(operations.usage)
+    create_pool = method_of(operations.create_pool)
+    update_pool = method_of(operations.update_pool)
+    replace_pool = method_of(operations.replace_pool)
+    delete_pool = method_of(operations.delete_pool)
+    create_network = method_of(operations.create_network)
+    delete_network = method_of(operations.delete_network)

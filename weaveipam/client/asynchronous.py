@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple, cast
 
 from weaveipam.client import operations, watch
-from weaveipam.client.async_client import AsyncClient
+from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.documents import Document, Pool, PoolChanges, Run, Status
 from weaveipam.client.endpoint import Endpoint
@@ -84,6 +84,8 @@ class Daemon(AsyncClient):
         await self._call("POST", "electors", "replace", body={"names": names})
 
     # Allocations
+
+    release = method_of(operations.release_at)  # our processes know where their keys are
 
     async def listing(self, **arguments: Any) -> Listed:
         """All of `allocations` at once. It is no error if members do not answer."""

@@ -2,12 +2,13 @@
 Each public operation, once and without I/O: its arguments, its request, and how its answer is read.
 
 `Client` and `AsyncClient` make a method of each function, with the same signature and docstring.
-Every request here can be repeated safely. That is why none releases by address: after the first attempt,
-another key could have the address.
+Every request here can be repeated safely. That is why none releases by address alone: after the first
+attempt, another key could have the address.
 """
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from ipaddress import ip_address, ip_network
@@ -52,6 +53,8 @@ class Call(NamedTuple, Generic[T]):
     """How long the daemon may wait, if the request says so."""
     not_found: T | None = None
     """The result in place of the refusal `not-found`. None: it is raised."""
+    instead: Call[T] | None = None
+    """The request for a daemon of 0.2.0, which answers `not-found` as it lacks the route."""
 
     @property
     def waits_s(self) -> float:
@@ -192,14 +195,30 @@ def release(
     Releases the addresses of a key. Returns what it had, or None if it had nothing.
 
     Args:
-        key: A key, or an allocation, which also has the network and the node.
+        key: An allocation is released at the daemon that has it, and only if its key still has its address.
+            A text is a key of the daemon that you ask, or else a cluster-wide key.
         network: Default: `default`.
-        node: The daemon that has the allocation. Default: the one that you ask.
-        wait: Seconds that this other daemon has to answer. Default: 2.
+        node: The daemon that has the key, if that is a text.
+        wait: Seconds that another daemon has to answer. Default: 2.
 
     Raises:
-        IncompleteError: the other daemon did not answer.
+        IncompleteError: `node`, or the daemon that may have the allocation, did not answer.
     """
+    at_node = release_at(key, network=network, node=node, wait=wait)
+    if isinstance(key, Allocation):
+        exactly = {"network": network or key.network, "address": key.addresses[0].address}
+        anywhere = call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **exactly)
+    elif node:
+        return at_node
+    else:  # silence is no error: a daemon that is cut off must be able to repeat a release
+        anywhere = call(_first_released, "DELETE", "cluster", "keys", key, network=network, wait=wait)
+    return anywhere._replace(instead=at_node)
+
+
+def release_at(
+    key: str | Allocation, *, network: str | None = None, node: str | None = None, wait: float | None = None
+) -> Call[Allocation | None]:
+    """As `release`, of whatever a key has at one daemon: `node`, that of the allocation, or the asked one."""
     if isinstance(key, Allocation):
         network, node, key = network or key.network, node or key.node, key.key
     if not node:
@@ -210,11 +229,20 @@ def release(
 def _released(answer: Document) -> Allocation | None:
     if answer.get("unanswered"):
         raise IncompleteError([*map(silent_member_of, answer["unanswered"])])
+    return _first_released(answer)
+
+
+def _first_released(answer: Document) -> Allocation | None:
     return next(map(allocation_of, answer["released"]), None)
 
 
 def lookup(
-    subject: str | IPAddress, *, network: str | None = None, local: bool = False, wait: float | None = None
+    subject: str | IPAddress,
+    *,
+    network: str | None = None,
+    local: bool = False,
+    partial: bool | None = None,
+    wait: float | None = None,
 ) -> Call[Lookup]:
     """
     Finds the allocations of an address, a key or `NAMESPACE/POD`, in the whole cluster.
@@ -223,13 +251,26 @@ def lookup(
         subject: The address, key or pod.
         network: Default: `default` for an address, and all networks for a key.
         local: Ask no other daemon. This finds no pods, and keys only in one network.
+        partial: For the case that nothing is found while members do not answer. False: it is an error.
+            True: you read `unanswered` yourself. Default: a RuntimeWarning.
         wait: Seconds that the other daemons have to answer. Default: 2.
 
     Raises:
         NotFoundError: the address is in no pool.
+        IncompleteError: see `partial`.
     """
+
+    def read(answer: Document) -> Lookup:
+        found = lookup_of(answer)
+        if found.unanswered and not found.allocations and not partial:
+            error = IncompleteError([*found.unanswered])
+            if partial is False:
+                raise error
+            warnings.warn(f"a lookup is incomplete: {error.detail}", RuntimeWarning, stacklevel=1)
+        return found
+
     if not local:
-        return call(lookup_of, "GET", "cluster", "lookup", str(subject), network=network, wait=wait)
+        return call(read, "GET", "cluster", "lookup", str(subject), network=network, wait=wait)
     here = call(lookup_of, "GET", "lookup", str(subject), network=network, wait=None)
     try:
         ip_address(str(subject))

@@ -6,7 +6,8 @@ from typing import Any, cast
 
 from weaveipam.client.blocking import Transport, target_of
 from weaveipam.client.documents import Document, Status
-from weaveipam.client.sync_client import Client
+from weaveipam.client.operations import release_at
+from weaveipam.client.sync_client import Client, method_of
 
 
 class RoutesClient(Client):
@@ -15,6 +16,8 @@ class RoutesClient(Client):
     def __init__(self, socket: str) -> None:
         super().__init__(socket, retry_for=0)
         self._transport = Transport(socket)  # its messages name flags
+
+    release = method_of(release_at)  # its keys are at no other daemon
 
     def status(self) -> Status:
         """The state of the daemon."""

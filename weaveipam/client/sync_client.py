@@ -30,7 +30,8 @@ def _method(
     return described(method, operation, "Client", result)
 
 
-def _request(operation: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
+def method_of(operation: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
+    """The method that runs an operation."""
     return _method(operation, lambda client, call: client._run(call))  # noqa: SLF001 - it becomes a method
 
 
@@ -78,6 +79,8 @@ class Client:
         try:
             return call.read(self._answer(call))
         except NotFoundError:
+            if call.instead is not None:
+                return self._run(call.instead)
             if call.not_found is None:
                 raise
             return call.not_found
@@ -117,19 +120,19 @@ class Client:
             else:
                 yield from changes
 
-    allocate = _request(operations.allocate)
-    claim = _request(operations.claim)
-    release = _request(operations.release)
-    lookup = _request(operations.lookup)
-    history = _request(operations.history)
+    allocate = method_of(operations.allocate)
+    claim = method_of(operations.claim)
+    release = method_of(operations.release)
+    lookup = method_of(operations.lookup)
+    history = method_of(operations.history)
     allocations = _method(operations.allocations, _list, "Generator[Allocation]")
     watch = _method(watch, _follow, "Generator[Change]")
-    pools = _request(operations.pools)
-    pool = _request(operations.pool)
-    usage = _request(operations.usage)
-    create_pool = _request(operations.create_pool)
-    update_pool = _request(operations.update_pool)
-    replace_pool = _request(operations.replace_pool)
-    delete_pool = _request(operations.delete_pool)
-    create_network = _request(operations.create_network)
-    delete_network = _request(operations.delete_network)
+    pools = method_of(operations.pools)
+    pool = method_of(operations.pool)
+    usage = method_of(operations.usage)
+    create_pool = method_of(operations.create_pool)
+    update_pool = method_of(operations.update_pool)
+    replace_pool = method_of(operations.replace_pool)
+    delete_pool = method_of(operations.delete_pool)
+    create_network = method_of(operations.create_network)
+    delete_network = method_of(operations.delete_network)

@@ -144,7 +144,7 @@ class DaemonAllocations:
 
     async def find(self, key: str) -> None:
         """Asks all members for the allocations of one key."""
-        allocations = (await self._daemon.lookup(key, wait=ANSWER_S)).allocations
+        allocations = (await self._daemon.lookup(key, partial=True, wait=ANSWER_S)).allocations
         if found := [_parsed(allocation) for allocation in allocations if allocation.key == key]:
             self.by_key[key] = found
 

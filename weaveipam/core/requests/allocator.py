@@ -37,9 +37,10 @@ from weaveipam.core.protocol.messages.transfer import (
 )
 from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.records import Leased, PendingGrant, Record, RecordKey, RollbackMark
+from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Released
 from weaveipam.core.protocol.requests.membership import Leave, Stay
-from weaveipam.core.protocol.values import Birth, Pool
+from weaveipam.core.protocol.values import Birth, Pool, RingId
 from weaveipam.core.requests.clients import ClientRequests
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.confirmation import Confirmation
@@ -254,6 +255,11 @@ class Allocator:
         handed = None if request.key is None else self.leaver.transferred(request.network, request.key)
         if handed is not None:
             return [Reply(request_id, handed)]
+        if request.key is not None and request.address is not None:
+            family, address = request.address
+            held = self.local.leases.at(RingId(request.network, family), address)
+            if held is None or held.key != request.key:
+                return [Reply(request_id, Refusal(Reason.NOT_FOUND, "the key no longer has this address"))]
         return self.clients.release(request_id, request, now)
 
     def leave(self, request_id: int, request: Leave | Stay, now: float) -> list[Step]:

@@ -44,6 +44,7 @@ from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
 from weaveipam.daemon.http.page import Login
 from weaveipam.daemon.http.page import routes as page_routes
 from weaveipam.daemon.http.pools import routes as pool_routes
+from weaveipam.daemon.http.release import routes as release_routes
 from weaveipam.daemon.http.replies import NodeRefusalError, as_json, problem_reply, reply
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.keyring import KeyringEditor
@@ -137,6 +138,7 @@ def application(
             *pool_routes(ask),
             *check_routes(ask),
             *cluster_routes(ask),
+            *release_routes(ask),
             *routing_routes(ask),
             *event_routes(),
             *change_routes(ask),

@@ -11,13 +11,13 @@ import json
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from aiohttp import web
 
 from ring.address import Family
 from ring.ring import Peer
-from weaveipam.core.protocol.requests import Ask, Refusal, Request
+from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.history import ENDED_MAX, FOR_EVER, GetHistory, History
 from weaveipam.core.protocol.requests.network import Depth, Inspection
@@ -38,10 +38,8 @@ from weaveipam.daemon.http.check import find_of
 from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document, time_text
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, reply
+from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json, reply
 from weaveipam.daemon.network_check import inspect_members, new_inspection
-
-T = TypeVar("T")
 
 PAGE = 1000
 """Allocations that a member sends at a time."""
@@ -101,15 +99,15 @@ class _Handlers:
         wanted = schema.release_request(
             request.match_info.get("key"), asked.get("address"), asked.get("network")
         )
-        answers = await self._members(AskMembers(wanted, (node,), asked["wait"]))
-        released = [document for answer in answers.answers for document in _allocations(answer)]
-        return as_json({"released": released, "unanswered": _unanswered(answers)})
+        return as_json(released_document(await self._members(AskMembers(wanted, (node,), asked["wait"]))))
 
     async def allocations(self, request: web.Request, asked: Fields) -> web.StreamResponse:
         """Lists the allocations of all members. The list is sent while it is being read, page by page."""
         query = replace(schema.list_request(asked.values), limit=PAGE)
         if query.pool is not None:
-            await self._answer(replace(query, limit=1), Allocations)  # refused if there is no such pool
+            await answer_of(
+                self.ask, replace(query, limit=1), Allocations
+            )  # refused if there is no such pool
         peers, unanswered = await self._peers(asked["node"], everywhere="range" not in asked)
         pages = self._pages(peers, query, asked["wait"])
         # Before the answer begins, because an unknown member is refused.
@@ -131,7 +129,7 @@ class _Handlers:
 
     async def pools(self, _request: web.Request, asked: Fields) -> web.Response:
         """How full each pool is in the whole cluster, and on each member."""
-        here = await self._answer(GetReport(all_pools=True), MemberReport)
+        here = await answer_of(self.ask, GetReport(all_pools=True), MemberReport)
         answers = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
         for answer in answers.answers:
@@ -224,14 +222,13 @@ class _Handlers:
             return MemberAnswers((MemberAnswer(peer, refused),), ())
 
     async def _members(self, asked: AskMembers) -> MemberAnswers:
-        return await self._answer(asked, MemberAnswers)
+        return await answer_of(self.ask, asked, MemberAnswers)
 
-    async def _answer(self, asked: Request, kind: type[T]) -> T:
-        answer = await self.ask(asked)
-        if isinstance(answer, Refusal):
-            raise NodeRefusalError(answer)
-        assert isinstance(answer, kind), answer
-        return answer
+
+def released_document(answers: MemberAnswers) -> dict[str, Any]:
+    """The answer to a release at members."""
+    released = [document for answer in answers.answers for document in _allocations(answer)]
+    return {"released": released, "unanswered": _unanswered(answers)}
 
 
 def _allocations(answer: MemberAnswer) -> Iterator[dict[str, Any]]:

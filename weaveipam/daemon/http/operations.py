@@ -163,6 +163,15 @@ _CLUSTER = {
         {**_BY_ADDRESS, **_AT_MEMBER},
         refusals=(404, 409),
     ),
+    "release_anywhere": Operation(
+        "DELETE /v1/cluster/keys/{key:.+}",
+        "ClusterReleased",
+        "Release an allocation without naming its member. Without `address`, it is this daemon's key, or else"
+        " the cluster-wide one.",
+        {**_BY_KEY, "address": schema.ADDRESS.about("Only if the key has this address."), **_MEMBERS},
+        variables=_KEY,
+        refusals=(409,),
+    ),
     "list_cluster_pools": Operation(
         "GET /v1/cluster/pools", "ClusterPools", "Count the addresses of each pool at all members.", _MEMBERS
     ),

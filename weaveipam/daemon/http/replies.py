@@ -6,13 +6,16 @@ import asyncio
 import functools
 import hashlib
 import json
+from typing import TypeVar
 
 from aiohttp import web
 
-from weaveipam.core.protocol.requests import Answer, Refusal
+from weaveipam.core.protocol.requests import Answer, Ask, Refusal, Request
 from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
 from weaveipam.daemon.http.documents import answer_document, problem
+
+T = TypeVar("T")
 
 RETRY_AFTER_S = 1
 """The `Retry-After` of a 503. Most reasons for it are over after about this time."""
@@ -27,6 +30,15 @@ class NodeRefusalError(Exception):
     def __init__(self, refusal: Refusal) -> None:
         super().__init__(refusal.detail)
         self.refusal = refusal
+
+
+async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
+    """The node's answer to a request. Raises NodeRefusalError."""
+    answer = await ask(request)
+    if isinstance(answer, Refusal):
+        raise NodeRefusalError(answer)
+    assert isinstance(answer, kind), answer
+    return answer
 
 
 async def reply(answer: Answer) -> web.Response:

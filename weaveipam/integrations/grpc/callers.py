@@ -52,7 +52,7 @@ class Callers:
     async def _users(self, address: str) -> list[dict[str, str]]:
         """The labels of the allocations that have an address. Raises as `admit`."""
         try:
-            answer = await self._daemon.lookup(address, wait=WAIT_S)
+            answer = await self._daemon.lookup(address, partial=True, wait=WAIT_S)
         except DaemonError as error:
             if error.reason in {Reason.NOT_FOUND, Reason.NO_SUCH_POOL}:
                 return []

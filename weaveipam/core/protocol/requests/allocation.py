@@ -164,7 +164,11 @@ class Allocate:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Releases the addresses of a key, or an address; exactly one is given. Releasing twice is no error."""
+    """
+    Releases the addresses of a key, or an address. Releasing twice is no error.
+
+    With both, it is refused as not found unless the key has the address here. 0.2.0 ignores the address then.
+    """
 
     key: str | None = None
     address: tuple[Family, int] | None = None

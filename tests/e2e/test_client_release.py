@@ -1,0 +1,55 @@
+"""The Python client releases and looks up through any daemon."""
+
+from __future__ import annotations
+
+import pytest
+
+from simulations.testbeds.hosts.cluster import Cluster
+from weaveipam import Client, IncompleteError
+
+pytestmark = pytest.mark.slow
+
+
+def test_exactly_the_given_allocation_is_released(trio: Cluster) -> None:
+    """Neither another daemon's key of the same name is, nor the newer address of the key."""
+    a, b, _ = (Client(daemon.socket) for daemon in trio.daemons.values())
+    old, other = a.allocate("web"), b.allocate("web")
+
+    freed = b.release(old, wait=20)
+    assert freed is not None
+    assert (old.addresses, "a") == (freed.addresses, freed.node)
+
+    new = a.allocate("web")
+    a.claim("next", old.addresses[0].address)
+    assert (None, None) == (a.release(old), b.release(old, wait=20))
+    assert [new.addresses, other.addresses] == [
+        held.addresses for held in a.lookup("web", wait=20).allocations
+    ]
+    assert a.lookup("next").allocations
+
+
+def test_a_cluster_wide_key_is_released_at_any_daemon(trio: Cluster) -> None:
+    """A plain key of another daemon is not."""
+    a, b, _ = (Client(daemon.socket) for daemon in trio.daemons.values())
+    a.allocate("shared", cluster_key=True, wait=30)
+    a.allocate("plain")
+
+    assert [True, False, False] == [bool(b.release(key, wait=20)) for key in ("shared", "shared", "plain")]
+    assert ["plain"] == [held.key for held in a.allocations(wait=20)]
+
+
+def test_a_holder_that_is_off_is_an_error(trio: Cluster) -> None:
+    """A daemon that is alone still releases its own allocations, also twice."""
+    a, b, _ = (Client(daemon.socket) for daemon in trio.daemons.values())
+    own, away = a.allocate("own", cluster_key=True, wait=30), b.allocate("away")
+    for name in "bc":
+        trio.daemons[name].kill()
+
+    with pytest.raises(IncompleteError):
+        a.release(away, wait=0.2)
+    for subject in ("away", away.addresses[0].address):
+        with pytest.raises(IncompleteError):
+            a.lookup(subject, partial=False, wait=0.2)
+    assert a.lookup("away", partial=True, wait=0.2).unanswered
+    assert a.lookup("own", wait=0.2).allocations
+    assert (own, None, None) == (a.release(own), a.release(own), a.release("never", wait=0.2))

@@ -1,0 +1,61 @@
+"""The route that releases one allocation, at whichever member has it."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from aiohttp import web
+
+from ring.address import Family
+from weaveipam.core.protocol.keys import cluster_name
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.state.sticky_names import name_address
+from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.cluster import released_document
+from weaveipam.daemon.http.documents import allocation_document
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json
+
+
+def routes(ask: Ask) -> list[web.RouteDef]:
+    """The route."""
+    return routes_of(release_anywhere=partial(_handle, ask))
+
+
+async def _handle(ask: Ask, request: web.Request, asked: Fields) -> web.Response:
+    named = schema.release_request(request.match_info["key"], None, asked.get("network"))
+    release = Release(named.key, asked["address"], named.network)
+    try:
+        here = (await answer_of(ask, release, Released)).allocations
+    except NodeRefusalError as error:
+        if release.address is None or error.refusal.reason is not Reason.NOT_FOUND:
+            raise
+        here = ()
+    if here:
+        return as_json({"released": [*map(allocation_document, here)], "unanswered": []})
+    return as_json(await _release_elsewhere(ask, release, asked["wait"]))
+
+
+async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> dict[str, Any]:
+    """Finds the member by the address, or else by the name of a cluster-wide key."""
+    address = release.address or (Family.V6, name_address(cluster_name(release.key or "")).start)
+    query = GetAllocations(address=address, network=release.network)
+    found = await ask(AskMembers(query, wait_s=wait_s))
+    if not isinstance(found, MemberAnswers):  # there is no cluster yet, or no longer
+        if release.address is not None and isinstance(found, Refusal):
+            raise NodeRefusalError(found)
+        found = MemberAnswers((), ())
+    holders = tuple(
+        member.peer.name
+        for member in found.answers
+        if isinstance(member.answer, Allocations)
+        if any(allocation.key == release.key for allocation in member.answer.allocations)
+    )
+    if not holders:
+        return {**released_document(found), "released": []}
+    exactly = Release(release.key, address, release.network)
+    return released_document(await answer_of(ask, AskMembers(exactly, holders, wait_s), MemberAnswers))

@@ -66,7 +66,7 @@ def test_a_pod_has_an_access(account: Path) -> None:
     access = from_pod(SERVER, account)
 
     assert ("https://[fd00:10:96::1]:443", "kube-system") == (access.server, access.namespace)
-    assert {"Authorization": "Bearer first"} == access.headers()
+    assert [("Authorization", "Bearer first")] == access.headers()
 
 
 def test_renewed_files_count(account: Path) -> None:
@@ -79,7 +79,7 @@ def test_renewed_files_count(account: Path) -> None:
     (account / "token").write_text("second")
     certificate(account / "ca.crt")
 
-    assert {"Authorization": "Bearer second"} == access.headers()
+    assert [("Authorization", "Bearer second")] == access.headers()
     assert access.tls() is not before
 
 
@@ -147,9 +147,7 @@ def test_only_true_skips_the_check_of_the_server(tmp_path: Path, value: str, *, 
 @pytest.mark.parametrize(
     ("user", "complaint"),
     [
-        ("{auth-provider: {name: oidc}}", "'auth-provider', which weaveipam does not support; use a token"),
-        ("{token: abc, as: reader}", "'as', which weaveipam does not support"),
-        ("{token: abc, as-groups: [readers]}", "'as-groups', which weaveipam does not support"),
+        ("{auth-provider: {name: oidc}}", "auth-provider without an id-token"),
         ("{exec: {command: aws}}", "user 'u': apiVersion in exec must be"),
         ("{exec: {comand: aws}}", "Did you mean command"),
         ("{exec: aws}", "exec must have keys"),

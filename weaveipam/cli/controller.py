@@ -16,7 +16,7 @@ from weaveipam.errors import ConfigError
 
 @common(
     "weaveipam controller",
-    "KUBECONFIG=~/.kube/config weaveipam controller --namespace kube-system --grace 5m",
+    "weaveipam controller --namespace kube-system --grace 5m",
     remote=False,
 )
 @click.command()
@@ -81,7 +81,7 @@ def controller(  # noqa: PLR0913 - one for each option
     are installed.
 
     You can run several controllers: one of them works, and the others wait. Each
-    needs the daemon on its host and the API server, with the pod's own account or $KUBECONFIG. Logs go to
+    needs the daemon on its host and the API server, with the pod's own account or a kubeconfig. Logs go to
     standard error.
 
     A daemon is removed if its Node object was deleted, or tainted node.kubernetes.io/out-of-service, and the

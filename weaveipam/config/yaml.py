@@ -69,6 +69,15 @@ def load(text: str) -> object:
     return found[0][1] if found else {}
 
 
+def first_document(text: str) -> object:
+    """The value as kubectl reads a kubeconfig: of a repeated key, the last counts. Raises as `documents`."""
+    stream = events(text)
+    for event in stream:
+        if isinstance(event, yaml.DocumentStartEvent):
+            return _Values(stream, fractions=False, repeats=True).value(next(stream))
+    return None
+
+
 def documents(text: str) -> Iterator[Any]:
     """
     The value of each document. An empty one is None.
@@ -203,7 +212,8 @@ class _Limits:
 class _Values:
     """Builds the value of one document."""
 
-    def __init__(self, stream: Iterator[Any], *, fractions: bool) -> None:
+    def __init__(self, stream: Iterator[Any], *, fractions: bool, repeats: bool = False) -> None:
+        self._repeats = repeats
         self._stream = stream
         self._fractions = fractions
         self._anchors: dict[str, Any] = {}
@@ -244,7 +254,7 @@ class _Values:
             name = event.value if isinstance(event, yaml.ScalarEvent) else key
             if not isinstance(name, str):
                 raise TextError(_line(event), "expected a name as the key")
-            if name in table:
+            if name in table and not self._repeats:
                 raise repeated_key(_line(event), name)
             table[name] = self.value(next(self._stream))
         return merged(table) if MERGE in table else table

@@ -7,16 +7,16 @@ Files are read again for each request, because the kubelet renews tokens and cer
 from __future__ import annotations
 
 import base64
-import binascii
 import os
 import ssl
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
-from weaveipam.config.file_formats import read_table
+from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.wording import misspelling
 from weaveipam.errors import ConfigError
 from weaveipam.kube import login
@@ -41,14 +41,16 @@ _KEYS = {
         "client-certificate-data",
         "client-key",
         "client-key-data",
+        "auth-provider",
+        "username",
+        "password",
+        "as",
+        "as-uid",
+        "as-groups",
+        "as-user-extra",
     ),
 }
 """The keys that are read, for each kind of entry in a kubeconfig."""
-_UNSUPPORTED = {
-    **dict.fromkeys(("auth-provider", "username", "password"), "use a token, a client certificate or exec"),
-    **dict.fromkeys(("as", "as-uid", "as-groups", "as-user-extra"), "use the credentials of that user"),
-}
-"""Keys of a user that kubectl follows, each with advice."""
 _EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 
 
@@ -77,6 +79,8 @@ class Access:
     """URL of an HTTP proxy. It may have a password."""
     program: login.Login | None = None
     """Sets `token`, `certificate` and `key` in `log_in`."""
+    more_headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
+    """A password, and the user to act as."""
     _tls: tuple[tuple[str, ...], ssl.SSLContext] | None = field(default=None, repr=False)
 
     async def log_in(self) -> None:
@@ -89,14 +93,15 @@ class Access:
         if self.program is not None:
             self.token, self.certificate, self.key, _ = await self.program.credentials()
 
-    def headers(self) -> dict[str, str]:
+    def headers(self) -> list[tuple[str, str]]:
         """
         The HTTP headers with the credentials.
 
         Raises:
             ConfigError: the token cannot be read.
         """
-        return {} if self.token is None else {"Authorization": f"Bearer {_text(self.token).strip()}"}
+        bearer = [] if self.token is None else [("Authorization", f"Bearer {_text(self.token).strip()}")]
+        return [*bearer, *self.more_headers]
 
     def tls(self) -> ssl.SSLContext:
         """
@@ -116,7 +121,7 @@ class Access:
         return self._tls[1]
 
     def _context(self, authority: str, certificate: str, key: str) -> ssl.SSLContext:
-        context = ssl.create_default_context(cadata=authority or None)
+        context = ssl.create_default_context(cadata=authority.encode("ascii", "replace").decode() or None)
         # Python 3.13 refuses authorities that lack some extensions. Go accepts them, and many clusters have
         # them.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -158,7 +163,7 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
     If several define the same name, the first one counts.
 
     Raises:
-        ConfigError: a file cannot be read, lacks something, or has a misspelt or unsupported key.
+        ConfigError: a file cannot be read, lacks something, or has a misspelt key.
     """
     files = [(path, _table(path)) for path in paths]
     names = ":".join(str(path) for path, _ in files)
@@ -167,11 +172,8 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
         raise ConfigError(f"{names} has no current-context: choose one with kubectl config use-context")
     _, about = _named(files, "context", chosen)
     home, cluster = _named(files, "cluster", about.get("cluster", ""))
-    place, user = _named(files, "user", about.get("user", ""))
+    place, user = _named(files, "user", about["user"]) if about.get("user") else (home, {})
     who = f"{names}: user {about.get('user', '')!r}"
-    for key, advice in _UNSUPPORTED.items():
-        if user.get(key):
-            raise ConfigError(f"{who} has the key {key!r}, which weaveipam does not support; {advice}")
     proxy = str(cluster.get("proxy-url") or "")
     if proxy and not proxy.startswith(("http://", "https://")):
         raise ConfigError(
@@ -180,20 +182,44 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
     access = Access(
         str(cluster.get("server", "")).rstrip("/"),
         authority=_part(cluster, "certificate-authority", home),
-        token=user.get("token") or (place / user["tokenFile"] if "tokenFile" in user else None),
+        token=_token(user, place, who),
         certificate=_part(user, "client-certificate", place),
         key=_part(user, "client-key", place),
         namespace=about.get("namespace") or "default",
         verifies=cluster.get("insecure-skip-tls-verify") not in (True, "true"),
         server_name=str(cluster.get("tls-server-name") or "") or None,
         proxy=proxy or None,
+        more_headers=tuple(_more_headers(user)),
     )
+    if "://" not in access.server:  # kubectl then uses plain HTTP, and sends no credentials
+        return Access(f"http://{access.server}", namespace=access.namespace, proxy=access.proxy)
     if user.get("exec") and not (access.token or access.certificate):  # kubectl prefers these too
         try:
             access.program = _program(user["exec"], place, cluster, access)
         except ConfigError as error:
             raise ConfigError(f"{who}: {error}") from None
     return access
+
+
+def _token(user: Mapping[str, Any], folder: Path, who: str) -> Path | str | None:
+    """The token of a user. That in a file is the newer one. kubectl stores and renews that of OIDC."""
+    token, provider = user.get("token"), user.get("auth-provider")
+    if user.get("tokenFile") and ((file := folder / str(user["tokenFile"])).exists() or not token):
+        return file
+    if provider and not token and not (token := (provider.get("config") or {}).get("id-token")):
+        raise ConfigError(f"{who} has an auth-provider without an id-token. Run kubectl first, or use exec")
+    return str(token) if token else None
+
+
+def _more_headers(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    if user.get("username") and not user.get("token"):
+        secret = f"{user['username']}:{user.get('password') or ''}"
+        yield "Authorization", f"Basic {base64.b64encode(secret.encode()).decode()}"
+    acts_as = {"User": [user.get("as")], "Uid": [user.get("as-uid")], "Group": user.get("as-groups")}
+    for key, values in (user.get("as-user-extra") or {}).items():
+        acts_as[f"Extra-{quote(key, safe='')}"] = values
+    for name, values in acts_as.items():
+        yield from ((f"Impersonate-{name}", str(value)) for value in values or () if value)
 
 
 def _program(settings: object, folder: Path, cluster: Mapping[str, Any], access: Access) -> login.Login:
@@ -215,29 +241,39 @@ def _program(settings: object, folder: Path, cluster: Mapping[str, Any], access:
 
 def from_environment(environ: Mapping[str, str]) -> Access:
     """
-    Uses the kubeconfig that `$KUBECONFIG` names, or else the pod's own account.
+    Uses the files that `$KUBECONFIG` names, or else the pod's own account, or else `~/.kube/config`.
 
     Raises:
-        ConfigError: neither exists, or it cannot be used.
+        ConfigError: none exists, or it cannot be used.
     """
     paths = [Path(path) for path in environ.get("KUBECONFIG", "").split(os.pathsep) if path]
-    return from_kubeconfig(paths) if paths else from_pod(environ)
+    if paths:
+        return from_kubeconfig([path for path in paths if path.exists()] or paths)
+    usual = Path(environ.get("HOME", "/"), ".kube", "config")
+    if not environ.get("KUBERNETES_SERVICE_HOST") and usual.exists():
+        return from_kubeconfig([usual])
+    return from_pod(environ)
 
 
 def _text(part: Path | str) -> str:
     if isinstance(part, str):
         return part
     try:
-        return part.read_text()
-    except (OSError, UnicodeDecodeError) as error:
+        return decode_text(part.read_bytes())
+    except (OSError, ValueError) as error:
         raise ConfigError(f"{part} cannot be read: {error}") from None
 
 
 def _table(path: Path) -> dict[str, Any]:
+    from weaveipam.config import yaml  # noqa: PLC0415 - slow to import, and not needed in a pod
+
     try:
-        return read_table(_text(path).encode())
-    except ValueError as error:
-        raise ConfigError(f"{path}: {error}") from None
+        table = yaml.first_document(_text(path)) or {}
+    except yaml.TextError as error:
+        raise ConfigError(f"{path}: not valid YAML: line {error.line}: {error}") from None
+    if not isinstance(table, dict):
+        raise ConfigError(f"{path} is no kubeconfig: expected keys such as current-context")
+    return table
 
 
 def _named(
@@ -246,9 +282,10 @@ def _named(
     """A context, cluster or user by name, and the directory for relative paths in it."""
     for path, table in files:
         for entry in table.get(f"{kind}s") or ():
-            if entry.get("name") == name:
+            if isinstance(entry, dict) and entry.get("name") == name:
                 settings = entry.get(kind) or {}
-                if problem := misspelling(settings, _KEYS[kind], _UNSUPPORTED):
+                missing = [key for key in _KEYS[kind] if key not in settings]
+                if problem := misspelling(settings, missing, _KEYS[kind]):
                     raise ConfigError(f"{path}: {kind} {name!r}: {problem}")
                 return path.parent, settings
     raise ConfigError(f"{':'.join(str(path) for path, _ in files)} has no {kind} {name!r}")
@@ -258,7 +295,7 @@ def _part(table: Mapping[str, Any], key: str, folder: Path) -> Path | str | None
     """A value that is in the kubeconfig itself, or in a file that it names."""
     if data := table.get(f"{key}-data"):
         try:
-            return base64.b64decode(data, validate=True).decode()
-        except (binascii.Error, UnicodeDecodeError, TypeError):
+            return base64.b64decode("".join(str(data).split()), validate=True).decode()
+        except ValueError:
             raise ConfigError(f"{key}-data in the kubeconfig is not base64 of a PEM file") from None
     return folder / table[key] if table.get(key) else None

@@ -274,7 +274,7 @@ class Client:
             kind = "merge-patch+json" if method == "PATCH" else "json"
             kind = f"strategic-{kind}" if isinstance(body, StrategicPatch) else kind
             kind = "apply-patch+yaml" if isinstance(body, _Applied) else kind
-            headers["Content-Type"] = f"application/{kind}"
+            headers.append(("Content-Type", f"application/{kind}"))
         is_secure = self.access.server.startswith("https:")
         response = await self._session.request(
             method,

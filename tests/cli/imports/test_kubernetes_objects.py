@@ -25,7 +25,7 @@ def test_files_are_read_one_after_the_other(tmp_path: Path) -> None:
 
 def test_a_server_must_be_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """Outside of a cluster, the error says what to do."""
-    for name in ("KUBECONFIG", "KUBERNETES_SERVICE_HOST"):
+    for name in ("HOME", "KUBECONFIG", "KUBERNETES_SERVICE_HOST"):
         monkeypatch.delenv(name, raising=False)
     with pytest.raises(Failure, match=r"Set \$KUBECONFIG, or name a file"):
         from_server({"Pod": ["v1"]})

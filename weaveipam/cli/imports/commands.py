@@ -142,7 +142,7 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
 
     Run it on every node, since packets for an address go to the node where it was imported. Each FILE, or -
     for standard input, has IPPool, IPReservation and IPAMBlock objects, as kubectl prints them. Without a
-    file, the command reads them from the API server that $KUBECONFIG names, or from that of the pod.
+    file, the command reads them from the API server that kubectl would use, or from that of the pod.
     """
     with _with_advice("calico"):
         found = calico.read_calico(_objects(files, dict.fromkeys(calico.KINDS, calico.PLACES)))
@@ -168,7 +168,7 @@ def from_whereabouts(
 
     Run it on every node. Each FILE, or - for standard input, has IPPool, NetworkAttachmentDefinition and Pod
     objects, as kubectl prints them. Without a file, the command reads them from the API server that
-    $KUBECONFIG names, or from that of the pod.
+    kubectl would use, or from that of the pod.
     """
     node = node or ask("GET", "/v1/status")["name"]
     objects = _objects(files, whereabouts.PLACES, keep=whereabouts.shortened, pods_of=node)
@@ -191,7 +191,7 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
 
     Run it on one node. Services keep their addresses. Each FILE, or - for standard input, has IPAddressPool,
     L2Advertisement, BGPAdvertisement and Service objects. Without a file, the command reads them from the API
-    server that $KUBECONFIG names, or from that of the pod. It lists all objects and settings that have no
+    server that kubectl would use, or from that of the pod. It lists all objects and settings that have no
     equivalent here, and the classes of Services that need a setting. It changes no pool that exists.
     """
     with _with_advice("metallb"):

@@ -41,7 +41,7 @@ def from_server(
     places: Mapping[str, Sequence[str]], keep: Keep = lambda item: item, *, pods_of: str = ""
 ) -> list[Object]:
     """
-    All objects of some kinds. Uses `$KUBECONFIG`, or else the account of the pod.
+    All objects of some kinds. The access is that of `from_environment`.
 
     Args:
         places: The API versions that each kind can have. The first one that exists counts. Without any, the

@@ -22,7 +22,7 @@ from click.testing import CliRunner, Result
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
-from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES
+from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, RANGES
 from simulations.testbeds.netbox.server import TOKEN, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
@@ -83,6 +83,20 @@ def test_the_manual_works(site: Site) -> None:
     assert results[-1].output == "differences  none\n"
     descriptions = [record["description"] for record in site.server.database.all(ADDRESSES)]
     assert "[weaveipam:production] web-1 on a" in descriptions
+
+
+def test_a_missing_permission_is_named(site: Site) -> None:
+    """That for IP ranges is only a warning. That for an object of the settings is an error."""
+    site.server.database.add(PREFIXES, prefix="10.65.0.0/16")
+    command = ("netbox", "sync", "--once", "--mirror=*", "--source=pool=old,prefix=10.65.0.0/16,manual=true")
+    assert "let the token view it" in site.run(*command, "--tags=unseen").output
+    site.server.forbidden.add(("POST", RANGES))
+    try:
+        result = site.run(*command)
+    finally:
+        site.server.forbidden.clear()
+
+    assert (result.exit_code, "Let the token add and change IP ranges" in result.stderr) == (0, True)
 
 
 def test_the_exit_status_names_the_cause(site: Site, tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, socket_flag
+from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, note, socket_flag
 from weaveipam.cli.flags import combined, config_option, log_format_of, setting_option
 from weaveipam.cli.output import Table, emit, printable
 from weaveipam.client.errors import UnreachableError
@@ -117,7 +117,10 @@ async def _once(synchroniser: Synchroniser) -> None:
     problems = await synchroniser.once()
     mirror = synchroniser.mirror
     document = {"added": synchroniser.added, **mirror.written, "backlog": len(mirror.backlog())}
+    document["reserved"] = synchroniser.reserved
     emit(document, facts=document)
+    for advice in synchroniser.advice:
+        note(f"warning: {printable(advice)}")
     if problems:
         raise Failure(*map(printable, problems))
 

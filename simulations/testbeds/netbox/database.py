@@ -46,6 +46,12 @@ def _is_child(inner: str, outer: str) -> bool:
     return _is_inside(inner, outer) and ip_network(inner).prefixlen > ip_network(outer).prefixlen
 
 
+def _ends(record: Record) -> list[tuple[int, int]]:
+    """Family and number of the first and the last address of an IP address or an IP range."""
+    texts = (record.get("address") or record[field] for field in ("start_address", "end_address"))
+    return [(host.version, int(host)) for host in map(ip_interface, texts)]
+
+
 _FILTERS: Mapping[str, Callable[[Record, str], bool]] = {
     "id__gt": lambda record, value: record["id"] > int(value),
     "name": lambda record, value: record.get("name") == value,
@@ -53,6 +59,7 @@ _FILTERS: Mapping[str, Callable[[Record, str], bool]] = {
     "status": lambda record, value: record["status"] == value,
     "last_updated": lambda record, value: record["last_updated"] == value,
     "description__isw": lambda record, value: record["description"].lower().startswith(value.lower()),
+    "description__nisw": lambda record, value: not record["description"].lower().startswith(value.lower()),
     "family": lambda record, value: ip_interface(_place(record)).version == int(value),
     "address": lambda record, value: _place(record).partition("/")[0] == value,
     "prefix": lambda record, value: _place(record) == value,
@@ -112,7 +119,29 @@ class Database:
                 is_same = other[field].startswith(start) and other["vrf"] == record["vrf"]
                 if is_same and other["id"] != record.get("id"):
                     raise RefusalError(400, {field: [f"Duplicate found: {other[field]}"]})
+        if table == RANGES:
+            record.setdefault("mark_populated", False)
+            self.check_ranges(table, record)
         return record
+
+    def check_ranges(self, table: str, record: Record) -> None:
+        """Checks a range, or a posted address. A script or an edit can put an address in any range."""
+        first, last = _ends(record)
+        if last[1] - first[1] + 1 >= 2**31:
+            raise RefusalError(500, "The size of the range does not fit into its column.")
+        for other in self.all(RANGES):
+            start, end = _ends(other)
+            if (
+                other["vrf"] != record.get("vrf")
+                or other["id"] == record.get("id")
+                or last < start
+                or end < first
+            ):
+                continue
+            if table == RANGES or other["mark_populated"]:
+                raise RefusalError(
+                    400, {"__all__": [f"{_place(record)} meets the range at {_place(other)}."]}
+                )
 
     def changed(self, table: str, number: int, fields: Record) -> Record:
         """A record with other values, not checked yet. Custom fields that are not named stay."""

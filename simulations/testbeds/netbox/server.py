@@ -22,7 +22,7 @@ from typing import Any, Self
 
 from aiohttp import web
 
-from simulations.testbeds.netbox.database import PREFIXES, Database, Record, RefusalError
+from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, Database, Record, RefusalError
 
 TOKEN = "nbt_abcdefghijkl.0123456789abcdef0123456789abcdef01234567"  # noqa: S105 - only for this server
 OLD_TOKEN = "0123456789abcdef0123456789abcdef01234567"  # noqa: S105 - as above
@@ -57,6 +57,8 @@ class NetBoxServer:
         self.has_etags = True
         """False: as before NetBox 4.6."""
         self.read_only = False
+        self.forbidden: set[tuple[str, str]] = set()
+        """Methods and tables for which the token has no permission."""
         self.constraint: Callable[[Record], bool] = lambda _: True
         """Which records the token may view and change."""
         self.page_max = 1000
@@ -130,7 +132,8 @@ class NetBoxServer:
             if self.login_url is not None:
                 raise web.HTTPFound(f"{self.login_url}?next={request.path}")
             raise RefusalError(403, "Token expired" if is_known else f"Invalid v{version} token")
-        if self.read_only and request.method != "GET":
+        is_forbidden = (request.method, request.match_info.get("table")) in self.forbidden
+        if is_forbidden or (self.read_only and request.method != "GET"):
             raise RefusalError(403, "You do not have permission to perform this action.")
 
     def _matching(self, request: web.Request) -> Iterator[Record]:
@@ -181,6 +184,9 @@ class NetBoxServer:
 
     async def _create(self, request: web.Request) -> web.Response:
         table, body = request.match_info["table"], await request.json()
+        if table == ADDRESSES:
+            for fields in [body] if isinstance(body, dict) else body:
+                self.database.check_ranges(table, fields)
         if isinstance(body, dict):
             return self._answer(self.database.add(table, **body), 201)
         return self._store_all(table, body, 201)

@@ -121,7 +121,7 @@ async def test_a_pool_grows_ahead_of_need(daemons: list[Daemon], server: NetBoxS
 
     assert (await sync.once(), sync.added) == ([], ["10.1.0.0/29"])
     server.requests.clear()
-    assert (await sync.once(), server.requests) == ([], [])
+    assert (await sync.once(), [method for method, _ in server.requests]) == ([], ["GET"] * 4)
     for number in range(13):
         given = allocate(daemons[number % 2], "grow", f"grow-{number}")
         await sync.once()
@@ -247,8 +247,9 @@ async def test_records_get_fields_and_tags(daemons: list[Daemon], server: NetBox
     fields = {"custom_fields": {"team": "web"}, "role": "vip"}
     assert await build(**settings, mirror="tagged", address_fields=fields).once() == []
 
-    (old, new), block = server.database.all(ADDRESSES), server.database.all(PREFIXES)[1]
+    (old, new, gateway), block = server.database.all(ADDRESSES), server.database.all(PREFIXES)[1]
     assert (block["custom_fields"], block["tags"]) == ({"zone": 3}, [{"slug": "k8s"}])
+    assert (gateway["custom_fields"], gateway.get("role")) == ({"team": "web"}, None)
     assert {**fields, "tags": [{"slug": "k8s"}]}.items() <= new.items()
     assert (old["custom_fields"], old["description"]) == ({"team": "web"}, "[weaveipam:c] tagged-9 on a")
 
@@ -274,7 +275,8 @@ async def test_a_network_is_a_vrf(daemons: list[Daemon], server: NetBoxServer, b
 
     assert (given["prefix_length"], given["gateway"]) == (32, None)
     ours = server.database.all(ADDRESSES) + server.database.all(PREFIXES)[3:]
-    assert [(each["vrf"], each["tenant"]) for each in ours] == [(vrf, tenant)] * 3
+    ours += server.database.all(RANGES)
+    assert [(each["vrf"], each["tenant"]) for each in ours] == [(vrf, tenant)] * 5
 
 
 async def test_special_pools_take_only_what_helps(
@@ -292,7 +294,7 @@ async def test_special_pools_take_only_what_helps(
 
     assert ("has the setting limit" in problem, sync.added) == (True, ["10.6.0.0/24"])
     daemons[1].ask("DELETE", "/v1/allocations/nodes")
-    await until(lambda: not described(server), sync)
+    await until(lambda: list(described(server)) == ["10.6.0.1/24"], sync)
 
 
 async def test_the_mirror_follows_the_cluster(
@@ -409,7 +411,7 @@ async def test_a_silent_member_deletes_nothing(
         await until(lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"})
 
     assert problems == ["no record is deleted, because b did not answer"]
-    assert (len(described(server)), len(described(server, PREFIXES))) == (3, 2)
+    assert (len(described(server)), len(described(server, PREFIXES))) == (4, 2)
     assert "waits" in {pool["name"] for pool in a.ask("GET", "/v1/pools")}
 
 
@@ -446,3 +448,137 @@ async def test_old_ranges_keep_their_gateway(
     assert await build(source=f"pool={name},prefix=10.{number}.128.0/17").once() == []
 
     assert set(pool_of(daemons[0], name)["gateways"]) == {gateway, f"10.{number}.128.1"} - {"none"}
+
+
+async def test_netbox_offers_nothing_in_a_block(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Also after the mirror has written into it, and after a lost answer or a crash while it did."""
+    parent = server.database.add(PREFIXES, prefix="10.50.0.0/16")
+    sync = build(source="pool=covered,prefix=10.50.0.0/16,manual=true", mirror="covered")
+    assert await sync.once() == []
+    assert described(server) == {"10.50.0.1/24": "[weaveipam-block:c] gateway of pool covered"}
+    allocate(daemons[0], "covered", "covered")
+    server.faults.append(Fault(502, "PATCH", carried_out=True))
+    for records in (1, 2):
+        await build(mirror="covered").once()
+        assert (next(server.database.free_addresses(parent)), len(described(server))) == (
+            "10.50.1.0/16",
+            records,
+        )
+
+    server.database.all(RANGES)[0]["mark_populated"] = False
+    assert await kinds(sync) == ["unprotected"]
+    assert (await sync.once(), await kinds(sync)) == ([], [])
+
+
+async def test_a_covered_block_is_added_again(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Its cover is no range of others, and does not hide their addresses."""
+    server.database.add(PREFIXES, prefix="10.51.0.0/16")
+    server.database.add(ADDRESSES, address="10.51.0.7/24", description="secret")
+    server.constraint = lambda record: record["description"] != "secret"
+    sync = build(source="pool=again,prefix=10.51.0.0/16,manual=true,subnet=none")
+    await sync.once()
+    daemons[0].ask("DELETE", "/v1/pools/again?wait=14")
+
+    assert (await sync.once(), sync.added) == ([], ["10.51.0.0/24"] * 2)
+    assert pool_of(daemons[0], "again")["excluded"] == ["10.51.0.7"]
+
+
+@pytest.mark.parametrize(("number", "method"), [(52, "POST"), (53, "PATCH")])
+async def test_a_token_that_cannot_cover_gets_advice(
+    daemons: list[Daemon], server: NetBoxServer, build: Build, number: int, method: str
+) -> None:
+    """The source and the mirror work without problems."""
+    name = f"advice-{number}"
+    server.database.add(PREFIXES, prefix=f"10.{number}.0.0/16")
+    server.forbidden = {(method, RANGES)}
+    sync = build(source=f"pool={name},prefix=10.{number}.0.0/16,manual=true", mirror=name)
+    assert await sync.once() == []
+    allocate(daemons[0], name, name)
+
+    assert (await sync.once(), len(described(server)), await kinds(sync)) == ([], 2, ["unprotected"])
+    assert "Let the token add and change IP ranges" in sync.advice[0]
+    assert sum(sent == method and RANGES in path for sent, path in server.requests) == 1
+
+
+async def test_later_records_stay_out_of_use(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """Also while a member is off. One that is in use is reported, and the pool grows in place of the rest."""
+    a, b = daemons
+    server.database.add(PREFIXES, prefix="10.54.0.0/16")
+    server.forbidden = {("POST", RANGES)}
+    sync = build(source="pool=late,prefix=10.54.0.0/16,manual=true")
+    await sync.once()
+    allocate(a, "late", "late-a", address="10.54.0.2")
+    allocate(b, "late", "late-b", address="10.54.0.200")
+    server.database.add(ADDRESSES, address="10.54.0.2/16")
+    server.database.add(RANGES, start_address="10.54.0.4/24", end_address="10.54.0.127/24")
+    server.database.add(PREFIXES, prefix="10.54.0.128/25")
+    assert set(await kinds(sync)) == {"taken", "unreserved", "unprotected"}
+    b.kill()
+    try:
+        await until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
+        (problem,) = await sync.once()
+        assert "10.54.0.2 is taken: late-a on a" in problem
+        assert pool_of(a, "late")["reserved"] == ["10.54.0.2", "10.54.0.4-10.54.0.254"]
+    finally:
+        b.start()
+        b.wait_ready(PATIENCE_S)
+        await until(lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"})
+
+    a.ask("DELETE", "/v1/allocations/late-a")
+    assert allocate(a, "late", "late-next")["address"] == "10.54.0.3"
+    await until(lambda: len(sync.added) == 2, sync)
+
+
+async def test_the_next_user_gets_a_new_record(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """A sticky name keeps its record, whichever key has it. The token needs no permission for ranges."""
+    a, b = daemons
+    server.forbidden = {("GET", RANGES)}
+    create(a, "next", "10.55.0.0/24")
+    allocate(a, "next", "first", address="10.55.0.99")
+    allocate(a, "next", "run-1", name="db", sticky=True)
+    await build(mirror="next").once()
+    for record in server.database.all(ADDRESSES):
+        record["dns_name"] = "old.example.org"
+    for key in ("first", "run-1"):
+        a.ask("DELETE", f"/v1/allocations/{key}")
+    allocate(a, "next", "second", address="10.55.0.99")
+    assert await build(mirror="next").once() == []
+    allocate(b, "next", "run-2", name="db", sticky=True)
+    await build(mirror="next").once()
+
+    assert {each["description"]: each.get("dns_name") for each in server.database.all(ADDRESSES)} == {
+        "[weaveipam:c] second on a": None,
+        "[weaveipam:c] run-2 on b as db": "old.example.org",
+    }
+
+
+async def test_the_address_of_an_interface_stays(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """It is reported and reserved. Its record is neither deleted nor passed on, until it is unassigned."""
+    a = daemons[0]
+    server.database.add(PREFIXES, prefix="10.56.0.0/16")
+    sync = build(source="pool=primary,prefix=10.56.0.0/16,manual=true", mirror="primary")
+    await sync.once()
+    allocate(a, "primary", "vm-1", address="10.56.0.9")
+    await sync.once()
+    record = server.database.all(ADDRESSES)[-1]
+    record["assigned_object_id"] = 1
+    a.ask("DELETE", "/v1/allocations/vm-1")
+
+    await until(lambda: sync.reserved == ["10.56.0.9"], sync)
+    assert await kinds(build(mirror="primary")) == ["assigned"]
+    allocate(a, "primary", "vm-2", address="10.56.0.9")
+    assert "Unassign it" in (await sync.once())[0]
+    assert described(server)["10.56.0.9/24"] == "[weaveipam:c] vm-1 on a"
+    record["assigned_object_id"] = None
+    assert await build(mirror="primary").once() == []
+    assert described(server)["10.56.0.9/24"] == "[weaveipam:c] vm-2 on a"

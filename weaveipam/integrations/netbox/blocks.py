@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from ipaddress import ip_interface
 from typing import Any
 
 from ring.address import Family, Range, format_range, parse_range, subtract, union
@@ -20,6 +21,14 @@ def range_of(network: Network) -> Range:
 def ranges_in(texts: Iterable[str], family: Family) -> tuple[Range, ...]:
     """The ranges of one family among these texts; sorted and disjoint."""
     return union(addresses for found, addresses in map(parse_range, texts) if found is family)
+
+
+def addresses_of(record: Record) -> str:
+    """The addresses of a prefix, an IP address or an IP range, as a text for `ranges_in`."""
+    if "prefix" in record:
+        return str(record["prefix"])
+    fields = ("address",) if "address" in record else ("start_address", "end_address")
+    return "-".join(str(ip_interface(record[field]).ip) for field in fields)
 
 
 def obstacle(source: Source, pool: Document) -> str:

@@ -28,11 +28,13 @@ TENANTS = "tenancy/tenants/"
 TIMEOUT_S = 30.0
 PAGE = 1000
 """Records that a request asks for. NetBox sends fewer if its MAX_PAGE_SIZE is lower."""
+BATCH = 50
+"""Records in one request. So many IPv6 prefixes fit into the 4094 bytes that NetBox allows for a URL."""
 PAUSES_S = (0.1, 0.5, 2.0)
 """Waits before a request is repeated."""
 DETAIL_CHARACTERS = 300
 _FIELDS = "id,address,prefix,start_address,end_address,name,slug,vrf,tenant,status,description,comments"
-_FIELDS += ",assigned_object_id,last_updated,custom_fields,is_pool,mark_utilized"
+_FIELDS += ",assigned_object_id,last_updated,custom_fields,is_pool,mark_utilized,mark_populated"
 """All that we read. NetBox answers faster without the rest."""
 
 
@@ -255,10 +257,12 @@ class NetBox:
                 raise DeniedError(said)
         if status == HTTPStatus.NOT_FOUND and answer.body is None:
             raise DeniedError(f"{self.url}{path} does not exist. Correct the URL of NetBox")
-        if status == HTTPStatus.BAD_REQUEST and "custom field" in said.lower():
+        if status == HTTPStatus.BAD_REQUEST and "custom field" in said.lower() and RANGES not in path:
             said += (
                 ". Check address_fields and prefix_fields in [netbox], or customFields of the service group"
             )
+        if status == HTTPStatus.BAD_REQUEST and "Related object not found" in said:
+            said += ". Create that object, or let the token view it"
         raise RejectedError(status, said)
 
 

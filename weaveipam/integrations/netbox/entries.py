@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from ipaddress import ip_interface, ip_network
 from typing import NamedTuple, Self
@@ -18,6 +19,8 @@ FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
 """The field with the addresses, and the filter for it, for each kind of record."""
 _NO_HOSTS = ip_network("100::/63")
 """The pools of names and of shares. Their addresses only number the entries."""
+_USER = re.compile(r"\S+ (?:(?P<key>.+) on \S+(?: as (?P<name>.+)|.*)|(?P<whole>Services? .+|.+…))")
+"""Reads a description with a text of `_user_of`."""
 
 
 class RecordPlace(NamedTuple):
@@ -50,6 +53,12 @@ class RecordContent(NamedTuple):
     def of_record(cls, path: str, record: Record) -> Self:
         """These fields of a record."""
         return cls(str(ip_interface(record[FIELDS[path]])), record["description"])
+
+    def is_for_user_of(self, wanted: RecordContent) -> bool:
+        """False if the description names another user. A key, pod or name is the same on every node."""
+        users = _users_in(self.description)
+        is_extended = f"{self.description} ".startswith(f"{wanted.description} ")
+        return is_extended or not users or bool(users & _users_in(wanted.description))
 
 
 class Discrepancy(NamedTuple):
@@ -96,6 +105,15 @@ def _user_of(allocation: Allocation) -> str:
         return f"Services with the sharing key {labels[SHARING_LABEL]}"
     if "namespace" in labels and "service" in labels:
         return f"Service {labels['namespace']}/{labels['service']}"
-    if "namespace" in labels and "pod" in labels:
-        return f"Pod {labels['namespace']}/{labels['pod']} on {allocation.node}"
-    return f"{allocation.key} on {allocation.node}"
+    is_pod = "namespace" in labels and "pod" in labels
+    user = f"Pod {labels['namespace']}/{labels['pod']}" if is_pod else allocation.key
+    # The keys and pods of a name change, as when a virtual machine migrates.
+    name = allocation.name
+    is_named = not name or user in {f"name/{name}", f"Pod {name}"}
+    return f"{user} on {allocation.node}{'' if is_named else f' as {name}'}"
+
+
+def _users_in(description: str) -> set[str]:
+    """The key, pod, name or Service in a description. Empty if a person has rewritten it."""
+    found = _USER.fullmatch(description)
+    return {re.sub("^(name/|Pod )", "", text) for text in found.groups() if text} if found else set()

@@ -1,4 +1,4 @@
-"""`weaveipam netbox sync`: runs the sources and the mirror beside each other, and reports their problems."""
+"""`weaveipam netbox sync`: runs the sources, their guards and the mirror, and reports their problems."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox.client import NetBox
+from weaveipam.integrations.netbox.covers import Covers
 from weaveipam.integrations.netbox.entries import Discrepancy
+from weaveipam.integrations.netbox.guard import Guard
 from weaveipam.integrations.netbox.mirror import Mirror
 from weaveipam.integrations.netbox.source import Supply, read_pools
 from weaveipam.system.log import PlainLog
@@ -25,7 +27,7 @@ PAUSE_S_MAX = 60.0
 BLOCKS_MAX = 16
 """Blocks that a source takes in one round."""
 IDLE_RATIO = 10
-"""The mirror pauses at least so many times as long as the members needed to list their allocations."""
+"""The mirror and the guards pause at least so many times as long as they needed for their lists."""
 
 
 class Synchroniser:
@@ -38,11 +40,18 @@ class Synchroniser:
         self._log = log
         self._identity = ""
         self._supplies: list[Supply] = []
-        self._listing_s = 0.0
-        self.mirror = Mirror(config, netbox, daemon, "")
+        self._guards: list[Guard] = []
+        self._listing_s = {"source": 0.0, "mirror": 0.0, "guard": 0.0}
+        self._changing = asyncio.Lock()
+        """Held while the ranges of a pool are read and written back."""
+        self.mirror = Mirror(config, netbox, daemon, Covers(netbox, ""))
         self.added: list[str] = []
         """The ranges that pools have got."""
-        self.problems: dict[str, list[str]] = {"source": [], "mirror": []}
+        self.reserved: list[str] = []
+        """The addresses of others that pools have reserved in the last round."""
+        self.advice: list[str] = []
+        """Why NetBox still offers addresses of pools. Sources and the mirror work all the same."""
+        self.problems: dict[str, list[str]] = {"source": [], "mirror": [], "guard": []}
         """The problems in the last round of each part."""
 
     async def run(self) -> None:
@@ -50,6 +59,7 @@ class Synchroniser:
         async with asyncio.TaskGroup() as tasks:
             if self._config.source:
                 tasks.create_task(self._repeat("source", self._supply))
+                tasks.create_task(self._repeat("guard", self._guard))
             if self._config.mirror:
                 tasks.create_task(self._repeat("mirror", self._reflect))
 
@@ -60,6 +70,8 @@ class Synchroniser:
             await self._round("source", self._supply)
         if self._config.mirror:
             await self._round("mirror", self._reflect)
+        if self._config.source:
+            await self._round("guard", self._guard)
         return list(dict.fromkeys(problem for part in self.problems.values() for problem in part))
 
     async def differences(self) -> list[Discrepancy]:
@@ -74,6 +86,11 @@ class Synchroniser:
             await self.mirror.read_netbox()
             found += await self.mirror.differences()
             found += [Discrepancy("no-pool", "", "", problem) for problem in self._unknown_pools()]
+        listed = {difference[:3] for difference in found}
+        for guard in self._guards:
+            if pool := pools.by_name.get(guard.source.pool):
+                more = await guard.differences(await guard.survey(pool, self._assigned()))
+                found += [difference for difference in more if difference[:3] not in listed]
         if pools.silent:
             found.append(Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not answer"))
         return found
@@ -83,7 +100,7 @@ class Synchroniser:
         while True:
             is_done = await self._round(part, work)
             pause_s = interval_s if is_done else max(interval_s, min(2 * pause_s, PAUSE_S_MAX))
-            await asyncio.sleep(max(pause_s, IDLE_RATIO * self._listing_s if part == "mirror" else 0))
+            await asyncio.sleep(max(pause_s, IDLE_RATIO * self._listing_s[part]))
 
     async def _round(self, part: str, work: Callable[[], Awaitable[list[str]]]) -> bool:
         """Returns whether the round came to its end."""
@@ -109,10 +126,11 @@ class Synchroniser:
         identity = status["cluster_id"]
         if identity != self._identity:
             self._identity = identity
-            name = self._config.cluster or identity
-            parts = (self._config, self._netbox, self._daemon, name)
-            self._supplies = [Supply(source, *parts) for source in self._config.source]
-            self.mirror = Mirror(*parts)
+            covers = Covers(self._netbox, self._config.cluster or identity)
+            parts = (self._config, self._netbox, self._daemon)
+            self._supplies = [Supply(source, *parts, covers) for source in self._config.source]
+            self._guards = [Guard(supply, *parts) for supply in self._supplies]
+            self.mirror = Mirror(*parts, covers)
 
     async def _supply(self) -> list[str]:
         """Serves the sources in their order. So a pool uses a second prefix when its first one is full."""
@@ -124,7 +142,8 @@ class Synchroniser:
             full.pop((source.pool, source.prefix.version), None)
             try:
                 for _ in range(BLOCKS_MAX):
-                    added = await supply.step(pools)
+                    async with self._changing:
+                        added = await supply.step(pools)
                     if added is None:
                         break
                     self.added += added
@@ -138,11 +157,43 @@ class Synchroniser:
                 pools = await read_pools(self._daemon)  # the pool may have changed all the same
         return [*dict.fromkeys(problems), *full.values()]
 
+    async def _guard(self) -> list[str]:
+        problems: list[str] = []
+        advice: list[str] = []
+        self.reserved, self._listing_s["guard"] = [], 0.0
+        pools = {pool["name"]: pool for pool in await self._daemon.pool_documents()}
+        for guard in (guard for guard in self._guards if guard.source.pool in pools):
+            name, began = guard.source.pool, time.monotonic()
+            survey = await guard.survey(pools[name], self._assigned())
+            if taken := await guard.taken(survey):
+                first = f"{taken[0].address} is taken: {taken[0].detail}"
+                problems.append(f"{len(taken)} of the addresses of pool {name} may be in use twice. {first}")
+            self._listing_s["guard"] += time.monotonic() - began
+            try:
+                if survey.unreserved:
+                    async with self._changing:
+                        for text in await guard.reserve(survey):
+                            self.reserved.append(text)
+                            self._log(Report.info("netbox-reserved", pool=name, range=text))
+            except DaemonError as error:
+                problems.append(f"pool {name} cannot reserve addresses that NetBox has for others: {error}")
+            try:
+                advice += await guard.protect(survey)
+            except ManagerError as error:
+                problems.append(str(error))
+        for why in sorted(set(advice) - set(self.advice)):
+            self._log(Report.warning("netbox-unprotected", why=why))
+        self.advice = sorted(set(advice))
+        return problems
+
+    def _assigned(self) -> list[Discrepancy]:
+        return [difference for difference in self.mirror.blocked() if difference.kind == "assigned"]
+
     async def _reflect(self) -> list[str]:
         mirror = self.mirror
         began = time.monotonic()
         await mirror.read_cluster()  # first, so that the backlog is known while NetBox is down
-        self._listing_s = 0.0 if mirror.hold else time.monotonic() - began
+        self._listing_s["mirror"] = 0.0 if mirror.hold else time.monotonic() - began
         await mirror.read_netbox()
         before = dict(mirror.written)
         await mirror.write()

@@ -32,6 +32,11 @@ class Mark:
         """Asks NetBox for the records with this mark. It ignores letter case, so check with `is_on`."""
         return {"description__isw": self.text}
 
+    @property
+    def filters_of_others(self) -> Filters:
+        """Asks NetBox for the records without this mark, in any letter case."""
+        return {"description__nisw": self.text}
+
     def is_on(self, record: Record) -> bool:
         """Whether a record has this mark."""
         return str(record["description"]).startswith(self.text)

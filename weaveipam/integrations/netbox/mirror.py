@@ -16,6 +16,7 @@ from weaveipam.client.asynchronous import Daemon
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
+    BATCH,
     TENANTS,
     VRFS,
     NetBox,
@@ -24,6 +25,7 @@ from weaveipam.integrations.netbox.client import (
     lacking_fields,
     new_fields,
 )
+from weaveipam.integrations.netbox.covers import Covers
 from weaveipam.integrations.netbox.entries import (
     FIELDS,
     Discrepancy,
@@ -33,19 +35,16 @@ from weaveipam.integrations.netbox.entries import (
 )
 from weaveipam.integrations.netbox.marks import Mark
 
-BATCH = 50
-"""Records in one request. So many IPv6 prefixes fit into the 4094 bytes that NetBox allows for a URL."""
-
 
 class Mirror:
     """The records of one cluster. Methods raise the errors of `NetBox` and `Daemon`."""
 
-    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, name: str) -> None:
-        """`name` is that of the cluster in marks."""
+    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, covers: Covers) -> None:
+        self._covers = covers
         self._config = config
         self._netbox = netbox
         self._daemon = daemon
-        self._mark = Mark.of(name)
+        self._mark = Mark.of(covers.name)
         self._wanted: dict[RecordPlace, RecordContent] = {}
         self._stored: dict[RecordPlace, dict[int, RecordContent]] = {}
         """Our records in NetBox, by their id."""
@@ -94,18 +93,18 @@ class Mirror:
         return [place for place in self._differing() if place not in self._blocked]
 
     def blocked(self) -> list[Discrepancy]:
-        """The places that NetBox has refused, or where it has a record without our mark."""
+        """The places that NetBox has refused, or where it has a record that we must leave alone."""
         return list(self._blocked.values())
 
     async def differences(self) -> list[Discrepancy]:
-        """All differences. It looks up the missing addresses in NetBox, and changes nothing."""
-        for batch in _batches(place for place in self.backlog() if place not in self._stored):
+        """All differences. It looks up their addresses in NetBox, and changes nothing."""
+        for batch in _batches(self._writable()):
             await self._read_again(batch)
         return [self._blocked.get(place) or self._difference(place) for place in sorted(self._differing())]
 
     async def write(self) -> None:
         """Writes the backlog. Places at which the last attempt failed come last."""
-        backlog = [place for place in self.backlog() if place in self._wanted or not self.hold]
+        backlog = self._writable()
         first = [place for place in backlog if place not in self._interrupted]
         last = [place for place in backlog if place in self._interrupted]
         for batch in (*_batches(first), *_batches(last)):
@@ -114,6 +113,14 @@ class Mirror:
             records = await self._read_again(batch)
             await self._write([place for place in batch if place not in self._blocked], records)
         self._interrupted.clear()
+
+    def _writable(self) -> list[RecordPlace]:
+        return [place for place in self.backlog() if place in self._wanted or not self.hold]
+
+    def _current(self, place: RecordPlace) -> int | None:
+        """The id of the record that describes the present user of a place. All others are to be deleted."""
+        wanted, stored = self._wanted.get(place), self._stored.get(place, {})
+        return min((key for key in stored if wanted and stored[key].is_for_user_of(wanted)), default=None)
 
     def _differing(self) -> Iterator[RecordPlace]:
         for place, entry in self._wanted.items():
@@ -147,6 +154,13 @@ class Mirror:
             if place in self._wanted and place not in self._stored:
                 why = f"{self._wanted[place].description}; NetBox has another: {record['description']!r}"
                 self._blocked[place] = Discrepancy("taken", place.address, place.vrf, why)
+            elif (
+                self._mark.is_on(record)
+                and record.get("assigned_object_id")
+                and record["id"] != self._current(place)
+            ):
+                why = f"{record['description']} is released, but an interface has it. Unassign it in NetBox"
+                self._blocked[place] = Discrepancy("assigned", place.address, place.vrf, why)
         return {record["id"]: record for record in records}
 
     def _keep(self, path: str, records: Iterable[Record]) -> None:
@@ -158,23 +172,31 @@ class Mirror:
         requests: dict[str, list[tuple[RecordPlace, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
         for place in batch:
             wanted, stored = self._wanted.get(place), self._stored.get(place, {})
-            ids = sorted(stored)
-            requests["DELETE"] += [(place, {"id": number}) for number in (ids[1:] if wanted else ids)]
+            current = self._current(place)
+            requests["DELETE"] += [(place, {"id": number}) for number in stored if number != current]
             if wanted is not None:
                 fields = {FIELDS[place.path]: wanted.cidr, "description": wanted.description}
-                if not ids:
+                if current is None:
                     requests["POST"].append((place, fields))
-                elif stored[ids[0]] != wanted:
+                elif stored[current] != wanted:
                     lacking = lacking_fields(
-                        records[ids[0]], self._extra(place.path).get("custom_fields", {})
+                        records[current], self._extra(place.path).get("custom_fields", {})
                     )
-                    requests["PATCH"].append((place, {"id": ids[0], **fields, **lacking}))
+                    requests["PATCH"].append((place, {"id": current, **fields, **lacking}))
         for method, items in requests.items():
-            if items:
-                await self._send(method, items)
+            if allowed := [item for item in items if item[0] not in self._blocked]:
+                await (self._create(allowed) if method == "POST" else self._send(method, allowed))
         refused = [self._blocked[place] for place in batch if place in self._blocked]
         if len(refused) == BATCH:  # probably the next batch fails too, so wait before it
             raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
+
+    async def _create(self, items: Sequence[tuple[RecordPlace, Record]]) -> None:
+        addresses = [place.address for place, _ in items if place.path == ADDRESSES]
+        try:
+            async with self._covers.opened(items[0][0].vrf, addresses):
+                await self._send("POST", items)
+        except RejectedError as error:
+            self._refuse(items, error)
 
     async def _send(self, method: str, items: Sequence[tuple[RecordPlace, Record]]) -> None:
         """NetBox writes all records of a request or none, so a refused request is halved."""

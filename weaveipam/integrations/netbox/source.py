@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from http import HTTPStatus
-from ipaddress import ip_interface, ip_network
+from ipaddress import ip_network
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, subtract, union
@@ -29,6 +29,7 @@ from weaveipam.integrations.netbox.client import (
     RejectedError,
     new_fields,
 )
+from weaveipam.integrations.netbox.covers import Covers, is_open
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.hidden import find_hidden
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
@@ -57,16 +58,16 @@ class Supply:
     """One source. Methods raise the errors of `NetBox` and `Daemon`."""
 
     def __init__(
-        self, source: Source, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, name: str
+        self, source: Source, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, covers: Covers
     ) -> None:
-        """`name` is that of the cluster in marks."""
         self.source = source
+        self.covers = covers
         self._config = config
         self._netbox = netbox
         self._daemon = daemon
         self._family = Family(source.prefix.version)
-        self._mark = Mark.of(name, "block")
-        self._mirrored = Mark.of(name)
+        self._mark = Mark.of(covers.name, "block")
+        self._mirrored = Mark.of(covers.name)
         self._description = self._mark.describe(f"pool {source.pool}")
         self._settled: list[str] | None = None
         """The ranges with which the pool had all of its blocks."""
@@ -91,7 +92,10 @@ class Supply:
         self._settled = None
         if pool and (why := blocks.obstacle(self.source, pool)):
             raise ManagerError(why)
-        entries = await self._lacking(await self._held(pools), pools)
+        held = await self._held(pools)
+        lacking = [block["prefix"] for block, _ in self._outside_pools(held, pools)]
+        async with self.covers.opened(self._vrf(pools), lacking):  # `find_hidden` cannot see under a cover
+            entries = await self._lacking(held, pools)
         if not entries and not is_low:
             self._settled = pool["ranges"] if pool else None
             self._settled_until = time.monotonic() + self._config.verify_interval
@@ -123,6 +127,14 @@ class Supply:
                 found.append(Discrepancy("unknown-block", format_range(self._family, both), vrf, why))
         return found
 
+    def is_block(self, prefix: Record) -> bool:
+        """Whether a prefix of the pool's VRF is a block of this source."""
+        return (
+            f"{prefix['description']} ".startswith(f"{self._description} ")  # users may add words
+            and ip_network(prefix["prefix"]).version == self._family
+            and blocks.range_of(self.source.prefix).covers(_range(prefix))
+        )
+
     def _is_low(self, pools: PoolSnapshot) -> bool:
         pool = pools.by_name.get(self.source.pool)
         return pool is None or blocks.is_low(self.source, pool, pools.counts)
@@ -136,37 +148,35 @@ class Supply:
 
     async def _held(self, pools: PoolSnapshot) -> list[Record]:
         """The blocks of this pool in NetBox."""
-        vrf, whole = self._vrf(pools), blocks.range_of(self.source.prefix)
+        vrf = self._vrf(pools)
         records = await self._netbox.records(
             PREFIXES,
             {"within": str(self.source.prefix), **self._mark.filters},
-            # Users may add words to the description.
-            lambda record: (
-                f"{record['description']} ".startswith(f"{self._description} ") and vrf_of(record) == vrf
-            ),
+            lambda record: self.is_block(record) and vrf_of(record) == vrf,
         )
         if self._taken and any(record["id"] == self._taken["id"] for record in records):
             self._taken = None
-        return [
-            record
-            for record in records
-            if ip_network(record["prefix"]).version == self._family and whole.covers(_range(record))
-        ]
+        return records
 
-    async def _lacking(self, held: list[Record], pools: PoolSnapshot) -> list[Record]:
-        """Entries of `ranges` for the parts of these blocks that are in no pool."""
+    def _outside_pools(
+        self, held: list[Record], pools: PoolSnapshot
+    ) -> list[tuple[Record, tuple[Range, ...]]]:
+        """The blocks with parts that are in no pool, and these parts."""
         network = self._network(pools)
         texts = (
             text for pool in pools.by_name.values() if pool["network"] == network for text in pool["ranges"]
         )
         present = blocks.ranges_in(texts, self._family)
+        return [(block, pieces) for block in held if (pieces := subtract((_range(block),), present))]
+
+    async def _lacking(self, held: list[Record], pools: PoolSnapshot) -> list[Record]:
+        """Entries of `ranges` for the parts of these blocks that are in no pool."""
         pool = pools.by_name.get(self.source.pool)
         entries = []
-        for block in held:
-            if pieces := subtract((_range(block),), present):
-                foreign = await self._foreign(block, self._vrf(pools))
-                for piece in pieces:
-                    entries += blocks.entries_for(self.source, piece, foreign, pool)
+        for block, pieces in self._outside_pools(held, pools):
+            foreign = await self._foreign(block, self._vrf(pools))
+            for piece in pieces:
+                entries += blocks.entries_for(self.source, piece, foreign, pool)
         return entries
 
     async def _foreign(self, block: Record, vrf: str) -> tuple[Range, ...]:
@@ -178,8 +188,14 @@ class Supply:
         records = await self._netbox.records(ADDRESSES, {"parent": block["prefix"]}, is_in_vrf)
         # A range may begin outside of the block, and even outside of the prefix.
         records += await self._netbox.records(RANGES, {"family": int(self._family)}, is_in_vrf)
-        hidden = await self._hidden(block, vrf, blocks.ranges_in(map(_addresses, records), self._family))
-        texts = (_addresses(record) for record in records if not self._mirrored.is_on(record))
+        records = [record for record in records if not (self._mark.is_on(record) and is_open(record))]
+        visible = blocks.ranges_in(map(blocks.addresses_of, records), self._family)
+        hidden = await self._hidden(block, vrf, visible)
+        texts = (
+            blocks.addresses_of(record)
+            for record in records
+            if not self._mirrored.is_on(record) and not (self._mark.is_on(record) and "address" not in record)
+        )
         return union([*blocks.ranges_in(texts, self._family), *hidden])
 
     async def _hidden(self, block: Record, vrf: str, visible: tuple[Range, ...]) -> tuple[Range, ...]:
@@ -257,14 +273,3 @@ def _invisible(block: Record) -> ManagerError:
 
 def _range(block: Record) -> Range:
     return blocks.range_of(ip_network(block["prefix"]))
-
-
-def _addresses(record: Record) -> str:
-    """Those of an IP address or an IP range."""
-    if "address" in record:
-        return _host(record["address"])
-    return f"{_host(record['start_address'])}-{_host(record['end_address'])}"
-
-
-def _host(text: str) -> str:
-    return str(ip_interface(text).ip)

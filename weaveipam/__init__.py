@@ -25,6 +25,7 @@ _MODULES = {
     "DaemonError": "errors",
     "Dns": "results",
     "ExhaustedError": "errors",
+    "ForbiddenError": "errors",
     "History": "results",
     "HistoryEntry": "results",
     "InUseError": "errors",
@@ -42,6 +43,7 @@ _MODULES = {
     "RefusedError": "errors",
     "Route": "results",
     "SilentMember": "results",
+    "TlsError": "errors",
     "UnauthorizedError": "errors",
     "UnreachableError": "errors",
 }

@@ -4,6 +4,7 @@ from weaveipam.client.async_client import AsyncClient as AsyncClient
 from weaveipam.client.errors import ConflictError as ConflictError
 from weaveipam.client.errors import DaemonError as DaemonError
 from weaveipam.client.errors import ExhaustedError as ExhaustedError
+from weaveipam.client.errors import ForbiddenError as ForbiddenError
 from weaveipam.client.errors import IncompleteError as IncompleteError
 from weaveipam.client.errors import InUseError as InUseError
 from weaveipam.client.errors import InvalidRequestError as InvalidRequestError
@@ -14,6 +15,7 @@ from weaveipam.client.errors import NotOwnerError as NotOwnerError
 from weaveipam.client.errors import NotReadyError as NotReadyError
 from weaveipam.client.errors import OverloadedError as OverloadedError
 from weaveipam.client.errors import RefusedError as RefusedError
+from weaveipam.client.errors import TlsError as TlsError
 from weaveipam.client.errors import UnauthorizedError as UnauthorizedError
 from weaveipam.client.errors import UnreachableError as UnreachableError
 from weaveipam.client.results import Address as Address

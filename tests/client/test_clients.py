@@ -18,10 +18,11 @@ import pytest
 
 import weaveipam
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
-from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.processes import Daemon, HttpError
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.ports import free_port
 from support.lone_daemon import lone_daemon
+from support.tls_daemon import certify, tls_daemon
 from weaveipam import AsyncClient, Client
 
 pytestmark = pytest.mark.slow
@@ -232,6 +233,38 @@ async def test_a_port_needs_the_token(connect: Connect, tmp_path: Path) -> None:
         assert repr(ipam).endswith(f"Client(host='{host}')")
         with pytest.raises(weaveipam.UnauthorizedError):
             await connect(host=host, token="wrong").pools()  # noqa: S106 - no secret
+        with pytest.raises(weaveipam.TlsError, match=r"has no TLS.*leave out https://"):
+            await connect(host=f"https://{host}", retry_for=3600).pools()
+
+
+async def test_a_certificate_is_verified(connect: Connect, tmp_path: Path) -> None:
+    """Another authority, another name and a client without TLS fail at once, with advice."""
+    with tls_daemon(tmp_path) as port:
+        ipam = connect(host=port.host, token=port.token("ci", "b"), ca_file=port.certificate)
+        assert await ipam.release(await ipam.allocate("vm")) is not None
+        for host, ca_file in (
+            (f"https://{port.host}", None),
+            (port.host, certify(tmp_path / "other")[0]),
+            (port.host.replace("127.0.0.1", "localhost"), port.certificate),
+        ):
+            with pytest.raises(weaveipam.TlsError, match=r"certificate is refused.*`ca_file`"):
+                await connect(host=host, ca_file=ca_file, retry_for=3600).pools()
+        with pytest.raises(weaveipam.InvalidRequestError, match="Write https://"):
+            await connect(host=port.host).allocate("vm")
+        for unusable in ("", tmp_path / "none", tmp_path / "server.key"):
+            with pytest.raises(ValueError, match="`ca_file`"):
+                connect(host=port.host, ca_file=unusable)
+
+
+async def test_a_long_key_is_refused(connect: Connect, daemon: Daemon) -> None:
+    """At any length, the error names the limit, and does not say that no daemon answers."""
+    ipam = connect(daemon.socket)
+    for length in (513, *range(8150, 8195, 4), 100_000, 1_000_000):
+        for request in (ipam.allocate, ipam.release, ipam.lookup, ipam.history):
+            with pytest.raises(weaveipam.InvalidRequestError, match="512"):
+                await request("k" * length)
+    with pytest.raises(HttpError, match="512 bytes"):
+        daemon.ask("GET", f"/v1/lookup/{'k' * 9000}")
 
 
 async def test_a_node_that_is_off_is_named(connect: Connect, tmp_path: Path) -> None:

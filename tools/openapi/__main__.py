@@ -15,6 +15,7 @@ from weaveipam.daemon.http.documents import PROBLEMS
 from weaveipam.daemon.http.fields import Body, Field, Schema
 from weaveipam.daemon.http.operations import GROUPS, OPERATIONS, Operation
 from weaveipam.daemon.http.schema import ALLOCATION, EXCLUDED
+from weaveipam.daemon.http.scopes import ALLOCATING, READING
 
 FILE = Path(__file__).resolve().parents[2] / "weaveipam/daemon/http/openapi.json"
 ABOUT = (
@@ -22,7 +23,10 @@ ABOUT = (
     " is `10.32.0.0/24`, `10.32.0.5-10.32.0.9`, or one address. Counts of IPv6 addresses can exceed 2^53."
     " Unknown fields and parameters are refused. Later releases can add fields to answers."
 )
-TOKEN = "Only the TCP port needs it. It is in the file `http.token`, in the data directory of the daemon."  # noqa: S105 - no token
+TOKEN = (
+    "Only the TCP port needs it. The one in the daemon's file `http.token` may do everything. One of"  # noqa: S105 - no token
+    " `weaveipam token create` may use the operations that have its scope in `x-scopes`."
+)
 REASONS = {
     Reason.EXHAUSTED: "no daemon that can be reached has a matching free address",
     Reason.IN_USE: "another key has the address, or something uses what you want to delete",
@@ -40,13 +44,15 @@ CAUSES = {
     Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
 }
 OTHER_ERRORS = {
-    401: "`unauthorized`: the token is missing or wrong.",
+    401: "`unauthorized`: the token is missing, wrong or revoked.",
+    403: "`forbidden`: the request is outside the scope of the token.",
     413: f"`invalid`: the body is longer than {BODY_BYTES_MAX} bytes.",
     500: "`internal`: an error in the daemon. See its log.",
 }
 ERRORS = {
     400: "Invalid",
     401: "Unauthorized",
+    403: "Forbidden",
     404: "NotFound",
     409: "Conflict",
     413: "TooLarge",
@@ -115,7 +121,7 @@ def described(name: str, tag: str, operation: Operation) -> Schema:
     media, schema = (
         ("text/plain", {"type": "string"}) if answer == "Metrics" else ("application/json", schema)
     )
-    statuses = sorted({400, 401, 500, 503, *operation.refusals, *([413] if operation.body else [])})
+    statuses = sorted({400, 401, 403, 500, 503, *operation.refusals, *([413] if operation.body else [])})
     found: Schema = {
         "operationId": name,
         "tags": [tag],
@@ -129,6 +135,7 @@ def described(name: str, tag: str, operation: Operation) -> Schema:
             "200": {"description": "Success.", "content": {media: {"schema": schema}}},
             **{str(status): {"$ref": f"#/components/responses/{ERRORS[status]}"} for status in statuses},
         },
+        "x-scopes": ["read", "allocate"] if name in READING else ["allocate"] * (name in ALLOCATING),
         "x-internal": operation.is_internal,
     }
     if operation.is_public:

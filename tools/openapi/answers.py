@@ -531,5 +531,15 @@ ANSWERS: dict[str, Schema] = {
         used="Whether this daemon sends with it.",
         members="Names of daemons that still send with it.",
     ),
+    "Token": record(
+        "A named token.",
+        None,
+        "token",
+        name=(str, "Unique at this daemon."),
+        scope=(str, "`read` or `allocate`."),
+        pools=([str], "The pools in which it may allocate and release."),
+        created=(str, "When it was created, as in RFC 3339."),
+        token=(str, "The secret. Only the answer to its creation has it."),
+    ),
     "OpenApi": {"description": "This document.", "type": "object"},
 }

@@ -15,6 +15,7 @@ import click
 
 from weaveipam.cli.flags import (
     BUNDLE,
+    CA_FILE,
     FORMAT,
     FORMATS,
     HOST,
@@ -164,7 +165,7 @@ def client() -> Transport:
     The client for the daemon that the options name.
 
     Raises:
-        Failure: the file with the token cannot be read.
+        Failure: the file with the token or the authorities cannot be read.
     """
     # Imported here because it is slow, and help must be quick.
     from weaveipam.client.blocking import Transport  # noqa: PLC0415 - see above
@@ -179,7 +180,7 @@ def client() -> Transport:
         why = error.strerror if isinstance(error, OSError) else "this is no token"
         raise Failure(f"{file}: {why}") from None
     with failing_on(ValueError):
-        return Transport(Endpoint.at(host, token.strip()))
+        return Transport(Endpoint.at(host, token.strip(), ca_file=_flag(CA_FILE)))
 
 
 def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
@@ -222,7 +223,7 @@ def _failures() -> Iterator[None]:
         yield
     except RefusedError as error:
         if error.reason == "unauthorized":
-            advice = "Use --token-file with a copy of http.token from that daemon's data directory"
+            advice = "Use --token-file with that daemon's http.token, or a token of `weaveipam token create`"
             raise Refused(error.reason, f"the token is missing or wrong. {advice}") from None
         raise Refused(error.reason, error.detail, error.errors) from None
     except UnreachableError as error:

@@ -27,6 +27,7 @@ JSONPATH = "jsonpath="
 SOCKET = "weaveipam.socket"
 HOST = "weaveipam.host"
 TOKEN_FILE = "weaveipam.token-file"  # noqa: S105 - not a token
+CA_FILE = "weaveipam.ca-file"
 FORMAT = "weaveipam.output"
 BUNDLE = "weaveipam.bundle"
 """The keys of the values in the context."""
@@ -128,12 +129,14 @@ def common_options(*, remote: bool) -> list[click.Option]:
 
 
 def _remote_options() -> list[click.Option]:
-    host = "Ask the daemon whose option --http has this address, in place of the one on this host."
-    file = (
-        "Has the token for --host, as http.token in that daemon's data directory. Default: "
-        "$WEAVEIPAM_TOKEN is the token."
-    )
-    return [_stored(HOST, "--host HOST:PORT", host), _stored(TOKEN_FILE, "--token-file FILE", file)]
+    host = "Ask the daemon whose option --http has this address. For TLS, write https:// before it."
+    file = "Has the token for --host. Default: $WEAVEIPAM_TOKEN is the token."
+    authorities = "Use TLS for --host, and trust only these authorities. Default: those of the system."
+    return [
+        _stored(HOST, "--host HOST:PORT", host),
+        _stored(TOKEN_FILE, "--token-file FILE", file),
+        _stored(CA_FILE, "--ca-file FILE", authorities),
+    ]
 
 
 def _no_host() -> click.Option:

@@ -38,7 +38,6 @@ def _group(_context: click.Context, _option: click.Parameter, value: str | None)
 @common(
     "weaveipam grpc --listen /run/weaveipam/grpc.sock",
     "weaveipam grpc --tcp 0.0.0.0:6791 --tls-cert tls.crt --tls-key tls.key --client-ca ca.crt",
-    remote=False,
 )
 @click.command()
 @click.option(
@@ -129,7 +128,7 @@ def _settings(options: Mapping[str, Any]) -> ServerSettings:
             "--nephio-namespace is for the port without TLS. Set --insecure-nephio HOST:PORT"
         )
     return ServerSettings(
-        daemon=client().endpoint.path,
+        daemon=client().endpoint,
         listen=listen,
         group=options["group"],
         tcp=tcp,

@@ -59,6 +59,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
         "support_bundle",
         "Write the state of this daemon and of the cluster to an archive, without keys and tokens.",
     ),
+    "token": ("tokens", "Create, list and revoke tokens for clients on other hosts."),
     "ui": ("ui", "Show the whole cluster in a browser, on this host only."),
     "uninstall": ("uninstall", "Remove everything that weaveipam has put on this host."),
 }

@@ -15,7 +15,7 @@ HOST = "127.0.0.1"
 HINT = "Open the address that `weaveipam ui` has printed. It works once: for another browser, start it again."
 
 
-@common("weaveipam ui", "weaveipam ui --port 8480", remote=False)
+@common("weaveipam ui", "weaveipam ui --port 8480")
 @click.command()
 @click.option(
     "--port", type=click.IntRange(0, 65535), default=0, metavar="N", help="Listen on this port. Default: any."
@@ -43,7 +43,7 @@ async def _serve(listening: socket.socket) -> None:
 
     token = secrets.token_urlsafe(24)
     ended = stop_event()
-    serving = await serve(application(client().endpoint.path, Login(token, HINT, once=True)), [listening])
+    serving = await serve(application(client().endpoint, Login(token, HINT, once=True)), [listening])
     try:
         # Browsers do not send what follows the sign #, so the token is in no log.
         print(f"http://{HOST}:{listening.getsockname()[1]}/#token={token}", flush=True)

@@ -56,11 +56,12 @@ class AsyncClient:
         *,
         host: str | None = None,
         token: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
         timeout: float = TIMEOUT_S,
         retry_for: float = RETRY_S,
     ) -> None:
         check_times(timeout, retry_for)
-        self._transport = AsyncTransport(endpoint_of(socket, host, token), timeout)
+        self._transport = AsyncTransport(endpoint_of(socket, host, token, ca_file), timeout)
         self._retry_s = retry_for
 
     def __repr__(self) -> str:

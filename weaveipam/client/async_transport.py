@@ -11,11 +11,21 @@ from typing import Any
 import aiohttp
 from yarl import URL
 
-from weaveipam.client.blocking import CHUNK_BYTES, CLOSED, TIMEOUT_S, ListParser, refusal_of
+from weaveipam.client.blocking import CHUNK_BYTES, CLOSED, TIMEOUT_S, ListParser, check_length, refusal_of
 from weaveipam.client.endpoint import Endpoint
 
 CONNECTIONS_MAX = 32
 """Further requests wait for a connection."""
+
+
+def session_for(endpoint: Endpoint) -> aiohttp.ClientSession:
+    """A new session for URLs that begin with `endpoint.url`."""
+    connector = (
+        aiohttp.UnixConnector(endpoint.path, limit=CONNECTIONS_MAX)
+        if endpoint.token is None
+        else aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=endpoint.tls or True)
+    )
+    return aiohttp.ClientSession(connector=connector, headers=endpoint.headers)
 
 
 class AsyncTransport:
@@ -54,8 +64,8 @@ class AsyncTransport:
     async def _response(
         self, method: str, target: str, body: object, limits: aiohttp.ClientTimeout
     ) -> aiohttp.ClientResponse:
-        host = "localhost" if self.endpoint.token is None else self.endpoint.path
-        url = URL(f"http://{host}{target}", encoded=True)
+        check_length(target)
+        url = URL(f"{self.endpoint.url}{target}", encoded=True)
         options: dict[str, Any] = {"json": body, "timeout": limits, "allow_redirects": False}
         try:
             response = await self._open().request(method, url, **options)
@@ -71,12 +81,7 @@ class AsyncTransport:
         """The session. It is created with the first request, because it needs a running event loop."""
         self._require_open()
         if self._session is None:
-            connector = (
-                aiohttp.UnixConnector(self.endpoint.path, limit=CONNECTIONS_MAX)
-                if self.endpoint.token is None
-                else aiohttp.TCPConnector(limit=CONNECTIONS_MAX)
-            )
-            self._session = aiohttp.ClientSession(connector=connector, headers=self.endpoint.headers)
+            self._session = session_for(self.endpoint)
         return self._session
 
     def _require_open(self) -> None:
@@ -90,7 +95,9 @@ class AsyncTransport:
         except (aiohttp.ClientError, TimeoutError, ValueError) as error:
             self._require_open()
             cause: Exception = error
-            if isinstance(error, aiohttp.ClientConnectorError):
+            if isinstance(error, aiohttp.ClientConnectorCertificateError):
+                cause = error.certificate_error
+            elif isinstance(error, aiohttp.ClientConnectorError):
                 cause = error.os_error
             elif isinstance(error, aiohttp.ServerDisconnectedError | aiohttp.ClientOSError):
                 cause = ConnectionResetError(str(error))

@@ -24,15 +24,16 @@ class Listed(NamedTuple):
 
 class Daemon(AsyncClient):
     """
-    `AsyncClient` for the daemon on this host, with the requests that are not public.
+    `AsyncClient` for a socket or an endpoint, with the requests that are not public.
 
     It does not wait for a daemon that is away, because the work queues and callers of our processes do.
     `wait_s` is how long the daemon may wait for other members; None leaves this to the daemon.
     """
 
-    def __init__(self, socket: str) -> None:
-        super().__init__(socket, retry_for=0)
-        self._transport = AsyncTransport(Endpoint(socket))  # its messages name flags
+    def __init__(self, endpoint: Endpoint | str) -> None:
+        super().__init__(retry_for=0)
+        # Its messages name flags.
+        self._transport = AsyncTransport(Endpoint(endpoint) if isinstance(endpoint, str) else endpoint)
 
     # State
 

@@ -17,13 +17,17 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.errors import RefusedError
+from weaveipam.client.errors import InvalidRequestError, RefusedError
+from weaveipam.core.protocol.refusals import Reason
 
 TIMEOUT_S = 20.0
 """Seconds for an answer. An allocation waits up to 8 s for addresses, and a host may be busy."""
 CHUNK_BYTES = 1 << 16
 """Bytes that are read at a time of a long answer."""
 CLOSED = "the client is closed. Create a new one"
+LINE_BYTES_MAX = 8190
+"""The daemon reads no longer URL or header."""
+TOO_LONG = f"the URL or a header has over {LINE_BYTES_MAX} bytes. A key can have at most 512 bytes of UTF-8"
 
 _DECODER = json.JSONDecoder()
 _OUTSIDE = re.compile(r"[\s{,]*")
@@ -45,7 +49,7 @@ class Transport:
         self.is_closed = True
         for connected in self._sockets.copy():
             with suppress(OSError):  # its request has just ended
-                connected.shutdown(socket.SHUT_RDWR)
+                socket.socket.shutdown(connected, socket.SHUT_RDWR)  # that of TLS would first end encryption
 
     def ask(self, method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
         """
@@ -85,6 +89,7 @@ class Transport:
         self, method: str, target: str, body: object, waits_s: float
     ) -> Iterator[http.client.HTTPResponse]:
         """Sends a request. Errors while the answer is being read are converted as well."""
+        check_length(target)
         payload = None if body is None else json.dumps(body).encode()
         headers = self.endpoint.headers | ({} if body is None else {"Content-Type": "application/json"})
         timeout_s = self._timeout_s + waits_s
@@ -102,9 +107,13 @@ class Transport:
 
     @contextmanager
     def _connection(self, timeout_s: float) -> Iterator[http.client.HTTPConnection]:
-        path, token, _ = self.endpoint
-        is_unix = token is None
-        connection = (_UnixConnection if is_unix else http.client.HTTPConnection)(path, timeout=timeout_s)
+        path, token, _, tls = self.endpoint
+        plain = _UnixConnection if token is None else http.client.HTTPConnection
+        connection = (
+            http.client.HTTPSConnection(path, timeout=timeout_s, context=tls)
+            if tls
+            else plain(path, timeout=timeout_s)
+        )
         connected = None
         try:
             connection.connect()
@@ -172,6 +181,12 @@ def target_of(*path: str, wait_s: float | None = None, **query: object) -> str:
     query["wait"] = None if wait_s is None else f"{wait_s:g}"
     texts = {name: str(value) for name, value in query.items() if value is not None}
     return path_of("v1", *path) + query_of(**texts)
+
+
+def check_length(target: str) -> None:
+    """Raises the daemon's refusal of a long URL. The daemon may hang up before such a request is sent."""
+    if len(target) > LINE_BYTES_MAX:
+        raise InvalidRequestError(Reason.INVALID.value, TOO_LONG)
 
 
 def refusal_of(status: int, body: bytes) -> RefusedError:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+import ssl
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from weaveipam.client.errors import NoAnswerError, UnreachableError
+from weaveipam.client.errors import NoAnswerError, TlsError, UnreachableError
 from weaveipam.config.options import DEFAULT_SOCKET
 
 PORT_MAX = 65535
@@ -21,6 +22,7 @@ class Endpoint(NamedTuple):
     """The path of the unix socket. With a token, HOST:PORT."""
     token: str | None = None
     setting: str = FLAG
+    tls: ssl.SSLContext | None = None
 
     @classmethod
     def of(cls, path: str | None, environ: Mapping[str, str], setting: str = FLAG) -> Endpoint:
@@ -28,13 +30,18 @@ class Endpoint(NamedTuple):
         return cls(path or environ.get("WEAVEIPAM_SOCKET") or DEFAULT_SOCKET, None, setting)
 
     @classmethod
-    def at(cls, host: str, token: str, setting: str = FLAG) -> Endpoint:
+    def at(cls, host: str, token: str, setting: str = FLAG, ca_file: str | None = None) -> Endpoint:
         """
         `HOST:PORT`, where a daemon has its option `--http`.
 
+        With `ca_file`, it has TLS and a certificate of these authorities. With only `https://` before the
+        host, the authorities are those of the system.
+
         Raises:
-            ValueError: this is no endpoint, or a token cannot have these characters.
+            ValueError: this is no endpoint, a token cannot have these characters, or `ca_file` is unusable.
         """
+        has_tls = ca_file is not None or host.startswith("https://")
+        host = host.removeprefix("https://").removesuffix("/")
         found = re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/@\[\]]+):([0-9]{1,5})", host)
         # The system would take a higher port modulo 2^16.
         if found is None or not 0 < int(found[1]) <= PORT_MAX:
@@ -42,10 +49,23 @@ class Endpoint(NamedTuple):
             raise ValueError(f"{name} takes HOST:PORT, such as node-2:8080 or [fd00::2]:8080, not {host}")
         if not token.isascii() or not token.isprintable():
             raise ValueError("the token is damaged: it has other characters than letters, digits and signs")
-        return cls(host, token, setting)
+        if ca_file == "":  # it would mean the authorities of the system
+            raise ValueError(f"{_ca_file(setting)} is empty. Name a file, or leave it out")
+        try:
+            return cls(host, token, setting, ssl.create_default_context(cafile=ca_file) if has_tls else None)
+        except OSError as error:
+            why = f"cannot read certificates in {ca_file}: {error.strerror}"
+            raise ValueError(f"{why}. Name a PEM file with {_ca_file(setting)}") from None
 
     def __repr__(self) -> str:
-        return f"socket={self.path!r}" if self.token is None else f"host={self.path!r}"
+        return (
+            f"socket={self.path!r}" if self.token is None else f"host={self.url if self.tls else self.path!r}"
+        )
+
+    @property
+    def url(self) -> str:
+        """The beginning of each URL."""
+        return f"{'https' if self.tls else 'http'}://{'localhost' if self.token is None else self.path}"
 
     @property
     def headers(self) -> dict[str, str]:
@@ -57,6 +77,12 @@ class Endpoint(NamedTuple):
         match error:
             case TimeoutError():
                 return NoAnswerError(self.path, f"no answer within {timeout_s:g} s. See the daemon's log")
+            case ssl.SSLCertVerificationError():
+                why = f"its certificate is refused ({error.verify_message}). Use a host that it names"
+                return TlsError(self.path, f"{why}, and give its authority with {_ca_file(self.setting)}")
+            case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):
+                why = "the port has no TLS. Start the daemon with --http-cert and --http-key"
+                return TlsError(self.path, f"{why}, or leave out https:// and {_ca_file(self.setting)}")
             case ConnectionRefusedError() if self.token is not None:
                 host = self.setting.format("host")
                 why = f"connection refused. Start the daemon there with --http, or correct {host}"
@@ -70,3 +96,7 @@ class Endpoint(NamedTuple):
             case _:
                 why = f"{type(error).__name__}: {error}"
         return UnreachableError(self.path, why)
+
+
+def _ca_file(setting: str) -> str:
+    return setting.format("ca-file" if setting == FLAG else "ca_file")

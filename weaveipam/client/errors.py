@@ -85,7 +85,11 @@ class InvalidRequestError(RefusedError):
 
 
 class UnauthorizedError(RefusedError):
-    """The token is missing or wrong."""
+    """The token is missing, wrong or revoked."""
+
+
+class ForbiddenError(RefusedError):
+    """The request is outside the scope of the token."""
 
 
 class OverloadedError(RefusedError):
@@ -131,6 +135,10 @@ class NoAnswerError(UnreachableError):
     """The timeout has ended. Repeat the request to find out what the daemon has done."""
 
 
+class TlsError(UnreachableError):
+    """The port has no TLS, or its certificate is refused. Nothing was sent."""
+
+
 _KINDS: Mapping[str, type[RefusedError]] = {
     Reason.EXHAUSTED: ExhaustedError,
     Reason.IN_USE: InUseError,
@@ -141,5 +149,6 @@ _KINDS: Mapping[str, type[RefusedError]] = {
     Reason.INVALID: InvalidRequestError,
     Reason.OVERLOADED: OverloadedError,
     Reason.NOT_READY: NotReadyError,
+    "forbidden": ForbiddenError,
     "unauthorized": UnauthorizedError,
 }

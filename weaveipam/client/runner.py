@@ -14,6 +14,7 @@ from weaveipam.client.errors import (
     NoAnswerError,
     NotReadyError,
     OverloadedError,
+    TlsError,
     UnreachableError,
 )
 
@@ -24,16 +25,23 @@ RETRY_S = 5.0
 PAUSE_FIRST_S, PAUSE_MAX_S = 0.05, 1.0
 
 
-def endpoint_of(socket: str | os.PathLike[str] | None, host: str | None, token: str | None) -> Endpoint:
+def endpoint_of(
+    socket: str | os.PathLike[str] | None,
+    host: str | None,
+    token: str | None,
+    ca_file: str | os.PathLike[str] | None = None,
+) -> Endpoint:
     """The endpoint for the arguments of a client. Raises ValueError if they do not fit together."""
     if host is None:
         if token is not None:
             raise ValueError("a token is for a port. Also pass host='HOST:PORT', or leave the token out")
+        if ca_file is not None:
+            raise ValueError("ca_file is for a port. Also pass host='HOST:PORT', or leave it out")
         return Endpoint.of(None if socket is None else os.fspath(socket), os.environ, ARGUMENT)
     if socket is not None:
         raise ValueError("pass either a socket or a host")
     token = (os.environ.get("WEAVEIPAM_TOKEN", "") if token is None else token).strip()
-    return Endpoint.at(host, token, ARGUMENT)
+    return Endpoint.at(host, token, ARGUMENT, None if ca_file is None else os.fspath(ca_file))
 
 
 def check_times(timeout: float, retry_for: float) -> None:
@@ -57,7 +65,7 @@ class Retries:
     def pause_s(self, error: DaemonError) -> float:
         """How long to wait before the next attempt. Raises the error if there is none."""
         now = time.monotonic()
-        if isinstance(error, UnreachableError) and not isinstance(error, NoAnswerError):
+        if isinstance(error, UnreachableError) and not isinstance(error, NoAnswerError | TlsError):
             until = self._away_until = self._away_until or now + self._retry_s
         elif isinstance(error, NotReadyError | OverloadedError):
             until = self._busy_until

@@ -43,8 +43,9 @@ class Client:
 
     Args:
         socket: The path of the unix socket. Default: `$WEAVEIPAM_SOCKET`, or `/run/weaveipam/api.sock`.
-        host: `HOST:PORT` of a daemon's option `--http`, in place of a socket.
-        token: For `host`: the content of `http.token` in its data directory. Default: `$WEAVEIPAM_TOKEN`.
+        host: `HOST:PORT` of a daemon's option `--http`, in place of a socket. For TLS: `https://HOST:PORT`.
+        token: For `host`: one of `weaveipam token create`, or its `http.token`. Default: `$WEAVEIPAM_TOKEN`.
+        ca_file: Use TLS, and trust only the authorities in this PEM file. Default: those of the system.
         timeout: Seconds for an answer. The `wait` of a request is added.
         retry_for: For how many seconds a request is repeated while the daemon is away or not ready.
     """
@@ -55,11 +56,12 @@ class Client:
         *,
         host: str | None = None,
         token: str | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
         timeout: float = TIMEOUT_S,
         retry_for: float = RETRY_S,
     ) -> None:
         check_times(timeout, retry_for)
-        self._transport = Transport(endpoint_of(socket, host, token), timeout)
+        self._transport = Transport(endpoint_of(socket, host, token, ca_file), timeout)
         self._retry_s = retry_for
 
     def __repr__(self) -> str:

@@ -91,6 +91,9 @@ class Config:
     """The file with the keys, as `weaveipam.core.protocol.keyring` describes it. None: no file."""
     http: Endpoint | None
     http_public: bool
+    http_cert: Path | None = None
+    http_key: Path | None = None
+    """Both are set if `http` has TLS."""
     log_format: str
     """`json` or `console`."""
     log_level: str
@@ -268,6 +271,8 @@ class _Reader:
             wait_for_api_server=self._value("wait_for_api_server", bool, default=False),
             http=http,
             http_public=self._value("http_public", bool, default=False),
+            http_cert=self._value("http_cert", _path, None),
+            http_key=self._value("http_key", _path, None),
             history_days=self._value("history_days", _history_limit, HISTORY_DAYS),
             history_mb=self._value("history_mb", _history_limit, HISTORY_MB),
             log_allocations=self._value("log_allocations", bool, default=False),
@@ -341,6 +346,9 @@ class _Reader:
                 self._problems.append(f"{where}: {endpoints[0]} is not IPv{family}, but --bind {bind} is")
 
     def _check_http(self, bind: Endpoint, http: Endpoint | None) -> None:
+        for key, needs in (("http_cert", "http_key"), ("http_key", "http_cert"), ("http_cert", "http")):
+            if self._options[key].value is not None and self._options[needs].value is None:
+                self._problems.append(f"{self._options[key].where}: needs {self._options[needs].where}")
         if http is None:
             if self._value("http_public", bool, default=False):
                 where = self._options["http_public"].where

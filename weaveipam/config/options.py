@@ -77,6 +77,8 @@ OPTIONS = (
     Option("wait_for_api_server", "switch", "", "New pods wait until it describes them. Default: no."),
     Option("http", "text", "HOST:PORT", "Serve the HTTP API here too. Default: off."),
     Option("http_public", "switch", "", "Serve health and metrics on --http without a token."),
+    Option("http_cert", "text", "FILE", "Serve --http with TLS and this certificate. Default: no TLS."),
+    Option("http_key", "text", "FILE", "Its private key. Both are PEM, and are read again when they change."),
     Option("history_days", "number", "DAYS", "How long ended allocations are kept; 0: not. Default: 30."),
     Option("history_mb", "number", "MB", "The most disk space for them. Default: 64."),
     Option("log_allocations", "switch", "", "Log the beginning and end of each allocation. Default: no."),

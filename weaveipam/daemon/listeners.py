@@ -23,6 +23,8 @@ from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import FIND
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.routes import TURNED, Turned
+from weaveipam.daemon.http.tls import Certificate
+from weaveipam.daemon.http.tokens import Tokens
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.log import Reporter
@@ -37,6 +39,7 @@ SPOOL_NAME = "spool"
 Name of the directory where the CNI program records deletions while no daemon runs, and of the link to it.
 """
 TOKEN_NAME = "http.token"  # noqa: S105 - of the file
+TOKENS_NAME = "http-tokens.json"
 
 
 class LongPolls(NamedTuple):
@@ -63,6 +66,9 @@ async def open_listeners(
     `pods` describes the pods of this node; None if this is not Kubernetes.
     """
     config = reloader.running
+    tokens, certificate = Tokens(config.data_dir / TOKENS_NAME), None
+    if config.http_cert and config.http_key:
+        certificate = Certificate(config.http_cert, config.http_key, reporter)
     spool = Spool(config.socket.with_name(SPOOL_NAME), config.data_dir / SPOOL_NAME, reporter)
     quick = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
     waits = config.wait_for_api_server
@@ -75,7 +81,7 @@ async def open_listeners(
     stack.push_async_callback(cni.close)
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
-    local = application(metrics.ask, metrics.exposition, editor, reloader)
+    local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
     local[TURNED], local[ANNOUNCEMENTS], local[CHANGES], local[FIND] = polls
     local[EVENTS], local[POOL_CHANGES] = reporter.recent, reporter.pools
     api = await serve(local, [listening.socket], reporter)
@@ -87,13 +93,14 @@ async def open_listeners(
             metrics.exposition,
             reloader=reloader,
             token=token,
+            tokens=tokens,
             public=lambda: reloader.running.http_public,
         )
         remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES], remote[FIND] = polls
         remote[EVENTS], remote[POOL_CHANGES] = reporter.recent, reporter.pools
         tcp = listen_tcp(config.http, missing=True)
         _warn_of_missing(tcp.getsockname()[0], config.http, reporter)
-        public = await serve(remote, [tcp], reporter)
+        public = await serve(remote, [tcp], reporter, certificate=certificate)
         stack.push_async_callback(public.cleanup)
     return cni
 

@@ -13,6 +13,7 @@ import pytest
 from aiohttp import web
 
 from support.broken_server import BrokenServer, broken_server
+from weaveipam.client.endpoint import Endpoint
 from weaveipam.daemon.http.application import serve
 from weaveipam.daemon.http.page import Login
 from weaveipam.daemon.http.proxy import application
@@ -46,7 +47,7 @@ async def browser(daemon: web.AppRunner, tmp_path: Path) -> AsyncIterator[aiohtt
     """A browser that has signed in."""
     listening = socket.create_server(("127.0.0.1", 0))
     login = Login(TOKEN, "it is printed", once=True)
-    serving = await serve(application(str(tmp_path / "api.sock"), login), [listening])
+    serving = await serve(application(Endpoint(str(tmp_path / "api.sock")), login), [listening])
     url = f"http://127.0.0.1:{listening.getsockname()[1]}"
     async with aiohttp.ClientSession(url, cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
         await session.post("/sign-in", data={"token": TOKEN})

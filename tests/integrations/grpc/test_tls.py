@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -14,9 +13,11 @@ import pytest
 from click.testing import CliRunner
 
 from simulations.testbeds.ports import free_port
-from support.grpc_calls import Caller, refusal
+from support.grpc_calls import Caller, refusal, serving
 from support.patience import PATIENCE_S
+from support.tls_daemon import certify, tls_daemon
 from weaveipam.cli.grpc import grpc as command
+from weaveipam.client.endpoint import Endpoint as DaemonEndpoint
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.grpc import schemas
@@ -26,17 +27,6 @@ from weaveipam.integrations.grpc.tls import TlsPort
 pytestmark = pytest.mark.slow
 
 HEALTH = schemas.load("health.proto", "grpc.health.v1.Health")
-
-
-def certify(path: Path) -> tuple[Path, Path]:
-    """Writes a certificate that is its own authority, and its key."""
-    certificate, key = path.with_suffix(".crt"), path.with_suffix(".key")
-    options = (
-        "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -addext subjectAltName=IP:127.0.0.1"
-    )
-    files = ["-subj", f"/CN={path.name}", "-out", str(certificate), "-keyout", str(key)]
-    subprocess.run(["openssl", *options.split(), *files], check=True, capture_output=True)
-    return certificate, key
 
 
 @pytest.fixture
@@ -124,3 +114,17 @@ def test_options_that_do_not_fit_are_refused(options: str, words: str) -> None:
     result = CliRunner().invoke(command, options.split())
 
     assert (result.exit_code, words in result.output) == (2, True), result.output
+
+
+async def test_the_daemon_can_be_on_another_host(tmp_path: Path) -> None:
+    """The server verifies its certificate, and passes the limits of its token on."""
+    with tls_daemon(tmp_path) as port:
+        token = port.token("gateway", "a")
+        async with serving(port.daemon, daemon=port.endpoint(token)) as call:
+            await call("Allocate", key="k")
+            assert (await refusal(call("Allocate", key="l", pool="b")))[:2] == (
+                "PERMISSION_DENIED",
+                "forbidden",
+            )
+        async with serving(port.daemon, daemon=DaemonEndpoint.at(f"https://{port.host}", token)) as call:
+            assert "--ca-file" in (await refusal(call("Allocate", key="k")))[2]

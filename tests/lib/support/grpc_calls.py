@@ -40,7 +40,7 @@ class Caller:
 
 
 @asynccontextmanager
-async def serving(daemon: Daemon, **options: Any) -> AsyncIterator[Caller]:
+async def serving(daemon: Daemon, /, **options: Any) -> AsyncIterator[Caller]:
     """A new server on a unix socket, and a client of our own service."""
     path = daemon.plan.directory / "grpc.sock"
     settings = replace(ServerSettings(daemon=str(daemon.socket), listen=path), **options)

@@ -10,6 +10,7 @@ from aiohttp import web
 
 from support.browser import Page, browsing
 from support.made_cluster import MadeCluster, application
+from weaveipam.client.endpoint import Endpoint as DaemonEndpoint
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.http.application import serve
 from weaveipam.daemon.http.page import Login
@@ -28,7 +29,7 @@ async def showing(made: MadeCluster, directory: Path) -> AsyncIterator[Page]:
         stack.push_async_callback(runner.cleanup)
         await web.UnixSite(runner, str(directory / "api.sock")).start()
         listening = listen_tcp(Endpoint("127.0.0.1", 0))
-        api = page_application(str(directory / "api.sock"), Login(TOKEN, ""))
+        api = page_application(DaemonEndpoint(str(directory / "api.sock")), Login(TOKEN, ""))
         serving = await serve(api, [listening])
         stack.push_async_callback(serving.cleanup)
         page = await stack.enter_async_context(browsing(directory / "browser"))

@@ -43,10 +43,15 @@ from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
 from weaveipam.daemon.http.page import Login
 from weaveipam.daemon.http.page import routes as page_routes
+from weaveipam.daemon.http.pool_guard import guarded
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
 from weaveipam.daemon.http.replies import NodeRefusalError, as_json, problem_reply, reply
 from weaveipam.daemon.http.routes import routes as routing_routes
+from weaveipam.daemon.http.scopes import SCOPE, ForbiddenError, Scope
+from weaveipam.daemon.http.tls import Certificate, TlsServer
+from weaveipam.daemon.http.tokens import Tokens
+from weaveipam.daemon.http.tokens import routes as token_routes
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.metrics import CONTENT_TYPE
 from weaveipam.daemon.reload import Reloader
@@ -64,7 +69,7 @@ BACKLOG = 128
 SHUTDOWN_S = 2.0
 """Seconds for running requests to finish when the daemon stops."""
 
-TOKEN_HINT = "The token of this port is in the file http.token, in the data directory of the daemon."  # noqa: S105 - no token
+TOKEN_HINT = "Use a token of `weaveipam token create`, or the file http.token in the daemon's data directory."  # noqa: S105 - no token
 """The sign-in form shows this sentence."""
 
 _PUBLIC = tuple(operation.path for operation in OPERATIONS.values() if operation.is_public)
@@ -91,6 +96,7 @@ def application(
     reloader: Reloader | None = None,
     *,
     token: str | None = None,
+    tokens: Tokens | None = None,
     public: Callable[[], bool] = lambda: False,
 ) -> web.Application:
     """
@@ -104,54 +110,61 @@ def application(
         reloader: Has the configuration. None: there are no routes for it.
         token: Required in each request, as `Authorization: Bearer TOKEN`, or once in the form of the page.
             None: no token is needed, and there is no page.
+        tokens: With `token`, these work too, within their scopes. Without, there are routes to change them.
         public: Whether health and metrics need no token.
     """
-    handlers = _Handlers(ask, metrics)
-    login = None if token is None else Login(token, TOKEN_HINT)
+    ask = ask if token is None else guarded(ask)
+    login = None if token is None else Login(token, TOKEN_HINT, tokens=tokens)
     api = web.Application(
-        middlewares=[attended, problems, _authorization(token, public, login)], client_max_size=BODY_BYTES_MAX
+        middlewares=[attended, problems, _authorization(token, tokens, public, login)],
+        client_max_size=BODY_BYTES_MAX,
     )
-    questions = {name: _answering(partial(ask, question)) for name, question in _QUESTIONS.items()}
-    api.add_routes(
-        [
-            *routes_of(
-                **questions,
-                list_runs=handlers.ring,
-                list_allocations=handlers.allocations,
-                allocate=handlers.allocate,
-                release_address=handlers.release,
-                release=handlers.release,
-                look_up=handlers.lookup,
-                create_network=handlers.create_network,
-                delete_network=handlers.delete_network,
-                remove_member=handlers.remove_peer,
-                replace_electors=_taking(schema.electors_request, ask),
-                resolve_conflict=_taking(schema.resolve_request, ask),
-                leave=_answering(partial(ask, Leave())),
-                cancel_leave=_answering(partial(ask, Stay())),
-                join=_answering(partial(ask, Join())),
-                get_health=handlers.healthz,
-                get_readiness=handlers.readyz,
-                get_metrics=handlers.metrics,
-                get_openapi=_openapi,
-            ),
-            *pool_routes(ask),
-            *check_routes(ask),
-            *cluster_routes(ask),
-            *release_routes(ask),
-            *routing_routes(ask),
-            *event_routes(),
-            *change_routes(ask),
-            *announcement_routes(),
-        ]
-    )
+    api.add_routes(_common_routes(ask, metrics))
     if login is not None:
         api.add_routes(page_routes(login))
+    elif tokens is not None:
+        api.add_routes(token_routes(ask, tokens))
     if reloader is not None:
         api.add_routes(config_routes(reloader))
     if editor is not None:
         api.add_routes(_keyring_routes(editor))
     return api
+
+
+def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
+    handlers = _Handlers(ask, metrics)
+    questions = {name: _answering(partial(ask, question)) for name, question in _QUESTIONS.items()}
+    return [
+        *routes_of(
+            **questions,
+            list_runs=handlers.ring,
+            list_allocations=handlers.allocations,
+            allocate=handlers.allocate,
+            release_address=handlers.release,
+            release=handlers.release,
+            look_up=handlers.lookup,
+            create_network=handlers.create_network,
+            delete_network=handlers.delete_network,
+            remove_member=handlers.remove_peer,
+            replace_electors=_taking(schema.electors_request, ask),
+            resolve_conflict=_taking(schema.resolve_request, ask),
+            leave=_answering(partial(ask, Leave())),
+            cancel_leave=_answering(partial(ask, Stay())),
+            join=_answering(partial(ask, Join())),
+            get_health=handlers.healthz,
+            get_readiness=handlers.readyz,
+            get_metrics=handlers.metrics,
+            get_openapi=_openapi,
+        ),
+        *pool_routes(ask),
+        *check_routes(ask),
+        *cluster_routes(ask),
+        *release_routes(ask),
+        *routing_routes(ask),
+        *event_routes(),
+        *change_routes(ask),
+        *announcement_routes(),
+    ]
 
 
 async def _openapi(_request: web.Request, _query: Fields) -> web.Response:
@@ -177,9 +190,10 @@ async def serve(
     sockets: Iterable[socket.socket],
     report: Tell = lambda _: None,
     limits: Limits = LIMITS,
+    certificate: Certificate | None = None,
 ) -> Serving:
     """
-    Serves the API on bound sockets.
+    Serves the API on bound sockets, with TLS if there is a certificate.
 
     Raises:
         OSError: a socket cannot listen.
@@ -190,9 +204,14 @@ async def serve(
     assert runner.server is not None, "it is set up"
     connection = partial(Connection, runner.server, ConnectionLimit(limits, report), _logger())
     loop = asyncio.get_running_loop()
-    return Serving(
-        runner, [await loop.create_server(connection, sock=sock, backlog=BACKLOG) for sock in sockets]
-    )
+    servers: list[asyncio.Server | TlsServer] = []
+    for sock in sockets:
+        if certificate is None:
+            servers.append(await loop.create_server(connection, sock=sock, backlog=BACKLOG))
+        else:
+            sock.listen(BACKLOG)
+            servers.append(TlsServer(sock, connection, certificate, limits))
+    return Serving(runner, servers)
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +219,7 @@ class Serving:
     """A running API."""
 
     runner: web.AppRunner
-    servers: Sequence[asyncio.Server]
+    servers: Sequence[asyncio.Server | TlsServer]
 
     async def cleanup(self) -> None:
         """Closes the sockets, waits a while for running requests, and closes all connections."""
@@ -346,6 +365,8 @@ async def _answer_or_problem(
         return await handler(request)
     except RequestError as error:
         return problem_reply(problem(Refusal(Reason.INVALID, str(error))))
+    except ForbiddenError as error:
+        return problem_reply({"type": "forbidden", "title": "Forbidden", "status": 403, "detail": str(error)})
     except NodeRefusalError as error:
         return await reply(error.refusal)
     except web.RequestPayloadError as error:
@@ -378,7 +399,7 @@ def _allowed(error: web.HTTPException) -> dict[str, str]:
 
 
 def _authorization(
-    token: str | None, public: Callable[[], bool], login: Login | None
+    token: str | None, tokens: Tokens | None, public: Callable[[], bool], login: Login | None
 ) -> Callable[..., Awaitable[web.StreamResponse]]:
     expected = f"Bearer {token}".encode()
 
@@ -386,14 +407,23 @@ def _authorization(
     async def check(
         request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
-        given = request.headers.get("Authorization", "").encode(errors="surrogateescape")
-        if token is None or (public() and request.path in _PUBLIC) or hmac.compare_digest(given, expected):
+        header = request.headers.get("Authorization", "")
+        if login is None or hmac.compare_digest(header.encode(errors="surrogateescape"), expected):
+            SCOPE.set(None)
             return await handler(request)
-        if login is not None and login.admits(request):
+        scheme, _, secret = header.partition(" ")
+        bearer = tokens.find(secret) if tokens and scheme == "Bearer" else None
+        SCOPE.set(Scope(bearer.pools if bearer else ()))
+        if tokens and (named := bearer or login.token_of(request)):
+            assert isinstance(request.protocol, Connection), "`serve` makes no other connections"
+            with tokens.using(named, request.protocol.end):
+                return await handler(request)
+        if (public() and request.path in _PUBLIC) or login.admits(request):
             return await handler(request)
-        if login is not None and login.greets(request):
+        if login.greets(request):
             return login.form()
         detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
+        detail = f"the token is wrong or revoked; {detail}" if header else detail
         document = {"type": "unauthorized", "title": "Unauthorized", "status": 401, "detail": detail}
         return problem_reply(document, {"WWW-Authenticate": "Bearer"})
 

@@ -16,8 +16,13 @@ from dataclasses import dataclass, field
 from typing import TypeAlias, cast
 
 from aiohttp import web
+from aiohttp.http_exceptions import LineTooLong
 
+from weaveipam.client.blocking import TOO_LONG
 from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.daemon.http.documents import problem
+from weaveipam.daemon.http.replies import problem_reply
 
 Tell: TypeAlias = Callable[[Report], None]
 
@@ -95,6 +100,20 @@ class Connection(web.RequestHandler):
         self._connections.present.discard(self)
         self._heard()
         super().connection_lost(exc)
+
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        """Refuses a line that is too long with a problem document. No middleware sees such a request."""
+        response = super().handle_error(request, status, exc, message)
+        if isinstance(exc, LineTooLong):
+            response = problem_reply(problem(Refusal(Reason.INVALID, TOO_LONG)))
+            response.force_close()
+        return response
 
     def end(self) -> None:
         """Closes the connection at once, even if the client has not read everything."""

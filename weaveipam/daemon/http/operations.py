@@ -2,7 +2,7 @@
 The table of all routes of the HTTP API.
 
 The router, the checks of requests and `openapi.json` follow from it. A new route needs a row here, and
-a handler for `routes_of`. Then run `make generate`.
+a handler for `routes_of`. Then run `make generate`. `scopes` opens it to named tokens.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from aiohttp import web
 
 from weaveipam.daemon.http import parameters, schema
 from weaveipam.daemon.http.fields import NO_FIELDS, Body, Fields, Form, flag, line, query_of, text
+from weaveipam.daemon.http.scopes import SCOPE
 
 Handler: TypeAlias = Callable[[web.Request, Fields], Awaitable[web.StreamResponse]]
 """Takes a request and the parameters of its URL."""
@@ -397,6 +398,25 @@ _CONFIGURATION = {
     "reload_keys": Operation(
         "POST /v1/keyring/reload", "[Key]", "Read the key file again.", refusals=(404, 409), is_local=True
     ),
+    "list_tokens": Operation(
+        "GET /v1/tokens", "[Token]", "List the named tokens.", refusals=(404,), is_local=True
+    ),
+    "create_token": Operation(
+        "POST /v1/tokens",
+        "Token",
+        "Create a token for the port of this daemon.",
+        body=schema.NEW_TOKEN,
+        refusals=(404, 409),
+        is_local=True,
+    ),
+    "revoke_token": Operation(
+        "DELETE /v1/tokens/{name}",
+        "[Token]",
+        "Revoke a token. Its running requests end.",
+        variables={"name": text("The name of the token.")},
+        refusals=(404,),
+        is_local=True,
+    ),
 }
 _INTERNAL = {
     "report_node": Operation(
@@ -425,7 +445,7 @@ GROUPS: Mapping[str, tuple[str, Mapping[str, Operation]]] = {
     "state": ("The state of this daemon.", _STATE),
     "routing": ("Where packets for the addresses must go.", _ROUTING),
     "members": ("The members of the cluster.", _MEMBERSHIP),
-    "configuration": ("Options and keys.", _CONFIGURATION),
+    "configuration": ("Options, keys and tokens.", _CONFIGURATION),
     "internal": ("Only for the processes of weaveipam. Other clients must not send these.", _INTERNAL),
 }
 """The description and the operations of each tag. Generated clients use the names of both."""
@@ -436,11 +456,13 @@ OPERATIONS: Mapping[str, Operation] = {
 
 def routes_of(**handlers: Handler) -> list[web.RouteDef]:
     """The routes of the operations with these names. They refuse parameters that the table does not have."""
-    return [_route(OPERATIONS[name], handler) for name, handler in handlers.items()]
+    return [_route(name, OPERATIONS[name], handler) for name, handler in handlers.items()]
 
 
-def _route(operation: Operation, handler: Handler) -> web.RouteDef:
+def _route(name: str, operation: Operation, handler: Handler) -> web.RouteDef:
     async def handle(request: web.Request) -> web.StreamResponse:
+        if not operation.is_public and (scope := SCOPE.get(None)) is not None:
+            scope.require(name, request.query)
         given = () if operation.is_public else request.query.items()
         return await handler(request, query_of(given, operation.query))
 

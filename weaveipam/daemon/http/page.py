@@ -17,6 +17,7 @@ from importlib.resources import files
 from aiohttp import web
 
 from weaveipam.daemon.http.replies import problem_reply
+from weaveipam.daemon.http.tokens import Token, Tokens
 
 TOKEN_CHARACTERS_MAX = 1024
 """Longer tokens are refused without a comparison."""
@@ -48,9 +49,11 @@ class Login:
         token: The secret with which a person signs in.
         hint: Tells a person where the token is, in plain text.
         once: Whether the token works only once. If not, the cookie stays valid until the token changes.
+        tokens: These work too. Their cookies stay valid until they are revoked.
     """
 
-    def __init__(self, token: str, hint: str, *, once: bool = False) -> None:
+    def __init__(self, token: str, hint: str, *, once: bool = False, tokens: Tokens | None = None) -> None:
+        self._tokens = tokens
         self._token = token.encode()
         self._hint = hint
         self._once = once
@@ -67,8 +70,20 @@ class Login:
         """Whether the request comes from a browser that has signed in, or needs no sign-in."""
         if request.path in _FOR_ALL:
             return True
+        return self._has(request, self._session)
+
+    def token_of(self, request: web.Request) -> Token | None:
+        """The named token with which the browser has signed in, if the request only reads."""
+        if self._tokens is None or self._cookie not in request.cookies:
+            return None
+        return next((token for token in self._tokens if self._has(request, self._session_of(token))), None)
+
+    def _session_of(self, token: Token) -> str:
+        return hmac.new(self._token, token.sha256.encode(), hashlib.sha256).hexdigest()
+
+    def _has(self, request: web.Request, session: str) -> bool:
         given = request.cookies.get(self._cookie, "").encode(errors="replace")
-        return request.method in {"GET", "HEAD"} and hmac.compare_digest(given, self._session.encode())
+        return request.method in {"GET", "HEAD"} and hmac.compare_digest(given, session.encode())
 
     def greets(self, request: web.Request) -> bool:
         """Whether a person has opened the page, and should see the form."""
@@ -84,7 +99,10 @@ class Login:
         """Sets the cookie, and shows the page, if the token is right."""
         given = (await request.post()).get("token")
         text = given.strip() if isinstance(given, str) else ""
-        if len(text) > TOKEN_CHARACTERS_MAX or not hmac.compare_digest(
+        session = self._session
+        if self._tokens and (named := self._tokens.find(text)):
+            session = self._session_of(named)
+        elif len(text) > TOKEN_CHARACTERS_MAX or not hmac.compare_digest(
             text.encode(errors="replace"), self._token
         ):
             return self.form("This token is wrong.")
@@ -93,7 +111,9 @@ class Login:
         self._used = self._once
         # Relative, because the port on the user's side may differ.
         response = web.Response(status=303, headers={**HEADERS, "Location": "./"})
-        response.set_cookie(self._cookie, self._session, httponly=True, samesite="Lax", path="/")
+        response.set_cookie(
+            self._cookie, session, secure=request.secure or None, httponly=True, samesite="Lax", path="/"
+        )
         return response
 
 

@@ -201,6 +201,13 @@ NEW_NETWORK = Body(
         ).required()
     },
 )
+NEW_TOKEN = Body(
+    "NewToken",
+    {
+        "name": NEW_NETWORK.form["name"].about("The name of the token."),
+        "pools": names("It may allocate and release in these pools. Default: it only reads.", most=POOLS_MAX),
+    },
+)
 NEW_KEY = Body(
     "NewKey",
     {

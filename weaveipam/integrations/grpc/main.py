@@ -11,6 +11,7 @@ from pathlib import Path
 import grpc
 
 from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.endpoint import Endpoint as DaemonEndpoint
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import ipam, nephio, purelb
@@ -45,8 +46,8 @@ OPTIONS = (
 class ServerSettings:
     """The options of the process."""
 
-    daemon: str
-    """The socket of the daemon's HTTP API."""
+    daemon: DaemonEndpoint | str
+    """The port or the socket of the daemon's HTTP API."""
     listen: Path | None = None
     group: int | None = None
     """The group whose members may connect to `listen`."""

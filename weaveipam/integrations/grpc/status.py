@@ -24,6 +24,7 @@ CODES: Mapping[str, StatusCode] = {
     Reason.NOT_FOUND: StatusCode.NOT_FOUND,
     Reason.INVALID: StatusCode.INVALID_ARGUMENT,
     UNAUTHORIZED: StatusCode.UNAUTHENTICATED,
+    "forbidden": StatusCode.PERMISSION_DENIED,
 }
 
 TYPES: Mapping[PlanReason, Reason] = {

@@ -1,0 +1,56 @@
+"""The port with TLS of a real daemon, with both event loops."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from support.tls_daemon import Port, certify, tls_daemon
+from weaveipam.client.blocking import Transport
+from weaveipam.daemon.http.connections import LIMITS
+from weaveipam.daemon.http.tls import Certificate
+from weaveipam.errors import ConfigError
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(params=["uvloop = true", "uvloop = false"])
+def port(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Port]:
+    """The daemon."""
+    with tls_daemon(tmp_path, request.param) as running:
+        yield running
+
+
+def test_a_half_renewed_certificate_keeps_the_old_one(port: Port, tmp_path: Path) -> None:
+    """The new one applies as soon as its key is there too."""
+    token = port.token("reader")
+    old, (certificate, key) = Transport(port.endpoint(token)), certify(tmp_path / "new")
+    port.certificate.unlink()
+    assert old.ask("GET", "/healthz")
+    for length in (0, 100, None):
+        port.certificate.write_bytes(certificate.read_bytes()[:length])
+        assert old.ask("GET", "/healthz")
+    with pytest.raises(ConfigError, match="are not a certificate and its key"):
+        Certificate(port.certificate, tmp_path / "server.key", print)
+
+    key.replace(tmp_path / "server.key")
+
+    assert Transport(port.endpoint(token)).ask("GET", "/healthz")
+    port.daemon.wait(lambda: "http-certificate-unusable" in port.daemon.log.read_text(), "warning")
+
+
+def test_unfinished_handshakes_are_limited(port: Port) -> None:
+    """They take a bounded number of open files, and keep no client out."""
+    client, files = Transport(port.endpoint(port.token("reader"))), Path(f"/proc/{port.daemon.pid}/fd")
+    before, (host, number) = len([*files.iterdir()]), port.host.split(":")
+    with ExitStack() as stack:
+        for index in range(3 * LIMITS.connections_max):
+            stack.enter_context(socket.create_connection((host, int(number)))).send(
+                (b"", b"\x16", b"G")[index % 3]
+            )
+        assert client.ask("GET", "/healthz")
+        assert len([*files.iterdir()]) < before + LIMITS.connections_max + 10

@@ -1,0 +1,64 @@
+"""Named tokens at a real daemon: the page, and their end."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from simulations.testbeds.hosts import forks
+from support.patience import PATIENCE_S
+from support.tls_daemon import tls_daemon
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("pools", [(), ("a",)])
+async def test_a_cookie_reads_until_its_token_is_revoked(tmp_path: Path, pools: tuple[str, ...]) -> None:
+    """A request that waits ends too, and a new token of the same name does not bring the cookie back."""
+    with tls_daemon(tmp_path) as port:
+        endpoint = port.endpoint(port.token("page", *pools))
+        connector, jar = aiohttp.TCPConnector(ssl=endpoint.tls or True), aiohttp.CookieJar(unsafe=True)
+        async with aiohttp.ClientSession(endpoint.url, connector=connector, cookie_jar=jar) as browser:
+
+            async def status(method: str, target: str, **form: object) -> int:
+                async with browser.request(method, target, data=form or None) as response:
+                    await response.read()
+                    return response.status
+
+            assert await status("POST", "/sign-in", token=endpoint.token) == 200
+            assert [cookie["secure"] for cookie in jar] == [True]
+            last = port.daemon.ask("GET", "/v1/changes")["last"]
+            waiting = asyncio.ensure_future(status("GET", f"/v1/changes?after={last}&wait=3600"))
+            assert await status("GET", "/v1/cluster/check") == 200
+            assert await status("DELETE", "/v1/allocations/vm") == 401
+
+            port.daemon.ask("DELETE", "/v1/tokens/page")
+            port.token("page")
+
+            (end,) = await asyncio.wait_for(asyncio.gather(waiting, return_exceptions=True), PATIENCE_S)
+            assert end == 401 or isinstance(end, aiohttp.ClientConnectionError)
+            assert await status("GET", "/v1/status") == 401
+            assert await status("POST", "/sign-in", token=endpoint.token) == 401
+
+
+async def test_ui_shows_a_daemon_on_another_host(tmp_path: Path) -> None:
+    """It needs only a token that reads."""
+    with tls_daemon(tmp_path) as port:
+        log, file = tmp_path / "ui.log", tmp_path / "ui.token"
+        file.write_text(port.token("ui"))
+        ui = forks.start(
+            ["ui", "--host", port.host, "--ca-file", port.certificate, "--token-file", file], log
+        )
+        try:
+            port.daemon.wait(lambda: "#token=" in log.read_text(), "shown")
+            ((base, token),) = re.findall(r"(\S+)#token=(\S+)", log.read_text())
+            async with aiohttp.ClientSession(base, cookie_jar=aiohttp.CookieJar(unsafe=True)) as browser:
+                await (await browser.post("/sign-in", data={"token": token})).read()
+                assert (await (await browser.get("/v1/status")).json())["name"] == "n1"
+        finally:
+            ui.terminate()
+            ui.wait()

@@ -1,0 +1,66 @@
+"""The commands for the tokens of the HTTP API."""
+
+from __future__ import annotations
+
+import click
+
+from weaveipam.cli.common import ask, common, format_flag
+from weaveipam.cli.completion import complete_pool
+from weaveipam.cli.output import Table, emit
+from weaveipam.client.blocking import path_of
+
+COLUMNS = "name scope pools created"
+
+
+@common(remote=False)
+@click.group()
+def token() -> None:
+    """
+    Create, list and revoke tokens for clients on other hosts.
+
+    A token works at the port --http of this daemon only.
+    """
+
+
+@common(
+    "weaveipam token create grafana --read-only",
+    "weaveipam token create ci --pool vms > ci.token",
+    remote=False,
+)
+@token.command()
+@click.argument("name", metavar="NAME")
+@click.option("--read-only", is_flag=True, help="It may read everything, and change nothing.")
+@click.option(
+    "--pool",
+    "pools",
+    metavar="NAME",
+    multiple=True,
+    shell_complete=complete_pool,
+    help="It may also allocate and release in this pool; repeatable.",
+)
+def create(*, name: str, read_only: bool, pools: tuple[str, ...]) -> None:
+    """Print a new token. You cannot see it again, because the daemon stores only its hash."""
+    if read_only == bool(pools):
+        raise click.UsageError("use either --read-only or --pool NAME")
+    document = ask("POST", "/v1/tokens", {"name": name, "pools": pools})
+    if format_flag() is None:
+        print(document["token"])
+    else:
+        emit(document, Table(f"{COLUMNS} token", [document]))
+
+
+@common("weaveipam token list", remote=False)
+@token.command("list")
+def tokens() -> None:
+    """List the names and scopes of the tokens."""
+    document = ask("GET", "/v1/tokens")
+    emit(document, Table(COLUMNS, document))
+
+
+@common("weaveipam token revoke ci", remote=False)
+@token.command()
+@click.argument("name", metavar="NAME")
+def revoke(*, name: str) -> None:
+    """End a token at once, and list the others. Its allocations stay."""
+    document = ask("DELETE", path_of("v1", "tokens", name))
+    emit(document, Table(COLUMNS, document))

@@ -1,0 +1,162 @@
+"""
+Keeps the requests of a token in its pools.
+
+Each request is narrowed before the node gets it: an allocation names only the token's pools, and a release
+names the key together with its address. So the node refuses it if the key is in another pool meanwhile.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from ring.address import Family
+from weaveipam.client.documents import MEMBERS_WAIT_S
+from weaveipam.core.protocol.keys import CLAIM, GATEWAY, KEPT, SHARED
+from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
+from weaveipam.core.protocol.requests.allocation import (
+    Allocate,
+    Allocations,
+    GetAllocations,
+    Release,
+    Released,
+    Want,
+)
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswer, MemberAnswers
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.selectors import parse_selector
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.state.sticky_names import name_address, sticky_name_of
+from weaveipam.daemon.http.replies import answer_of
+from weaveipam.daemon.http.scopes import SCOPE, Scope
+from weaveipam.errors import RequestError
+
+OWN_PREFIXES = (
+    GATEWAY,
+    SHARED,
+    CLAIM,
+    KEPT + CLAIM,
+    "routes/",
+    "cni/",
+    "docker/",
+    "service/",
+    "claim/",
+    "imported/",
+    "plan/",
+    "until/",
+)
+"""Of the keys and names that the processes of weaveipam use."""
+_NO_ADDRESS = (Family.V6, 0)
+
+
+def guarded(ask: Ask) -> Ask:
+    """As `ask`, within the scope of the running request. It can raise ForbiddenError."""
+
+    async def ask_in_scope(request: Request) -> Answer:
+        if (scope := SCOPE.get()) is not None:
+            match request:
+                case Allocate():
+                    return await _Guard(ask, scope).allocate(request)
+                case Release():
+                    return await _Guard(ask, scope).release(request)
+                case AskMembers(request=Release() as release):
+                    return await _Guard(ask, scope).release_at(request, release)
+        return await ask(request)
+
+    return ask_in_scope
+
+
+@dataclass(frozen=True, slots=True)
+class _Guard:
+    ask: Ask
+    scope: Scope
+
+    async def allocate(self, request: Allocate) -> Answer:
+        name = sticky_name_of(request)
+        self._check_key(request.key)
+        self._check_key(name)
+        wants = [await self._narrowed(want, request.network) for want in request.wants or (Want(),)]
+        # The node refuses these too, but may first move them here or make them durable.
+        here = await self.ask(GetAllocations(key=request.key, network=request.network))
+        existing = [held for held in _listed(here) if held.key == request.key]
+        if name and not existing:
+            query = GetAllocations(address=(Family.V6, name_address(name).start), network=request.network)
+            found = await self.ask(AskMembers(query, wait_s=MEMBERS_WAIT_S))
+            if isinstance(found, MemberAnswers):
+                existing = [held for member in found.answers for held in _listed(member.answer)]
+        for held in existing:
+            self._check(held)
+        return await self.ask(replace(request, wants=tuple(wants)))
+
+    async def _narrowed(self, want: Want, network: str) -> Want:
+        """The want with named pools, all of the token, and no way to others."""
+        for name in want.pools:
+            if name not in self.scope.pools:
+                raise self.scope.refusal(f"pool {name} is not allowed")
+        if want.pools and not want.fallback:
+            return want
+        status = await answer_of(self.ask, GetStatus(only_pools=self.scope.pools), Status)
+        labels = {use.pool.name: use.pool.labels for use in status.pools if use.pool.network == network}
+        own = [name for name in self.scope.pools if name in labels]
+        if want.selector:
+            try:
+                selector = parse_selector(want.selector)
+            except ValueError as error:
+                raise RequestError(f"selector: {error}") from None
+            own = [name for name in own if selector.matches(dict(labels[name]))]
+            if not own:
+                raise self.scope.refusal(f"no allowed pool of network {network} has the labels {selector}")
+        # If none of them exists, the node waits for its cluster, or says so.
+        pools = tuple(dict.fromkeys((*want.pools, *own))) or self.scope.pools
+        return replace(want, pools=pools, selector="", fallback=False)
+
+    async def release(self, request: Release) -> Answer:
+        found = await answer_of(self.ask, self._query(request), Allocations)
+        exactly = self._exactly(request, found)
+        if exactly is None and request.key is None:
+            if not found.elsewhere:
+                return Released(())
+            names = " or ".join(peer.name for peer in found.elsewhere)
+            return Refusal(Reason.NOT_OWNER, f"{names} has this address. Release it there.")
+        # Also if the key has nothing, since a daemon that leaves says where the key is now.
+        answer = await self.ask(exactly or replace(request, address=_NO_ADDRESS))
+        return Released(()) if isinstance(answer, Refusal) and answer.reason is Reason.NOT_FOUND else answer
+
+    async def release_at(self, members: AskMembers, request: Release) -> Answer:
+        found = await answer_of(self.ask, replace(members, request=self._query(request)), MemberAnswers)
+        answers: list[MemberAnswer] = []
+        silent = found.silent
+        for member in found.answers:
+            if not isinstance(member.answer, Allocations):
+                answers.append(member)
+            elif exactly := self._exactly(request, member.answer):
+                at_member = AskMembers(exactly, (member.peer.name,), members.wait_s)
+                done = await answer_of(self.ask, at_member, MemberAnswers)
+                answers += done.answers
+                silent += done.silent
+        return MemberAnswers(tuple(answers), silent)
+
+    def _query(self, request: Release) -> GetAllocations:
+        self._check_key(request.key or "")
+        key = None if request.address else request.key
+        return GetAllocations(key=key, address=request.address, network=request.network)
+
+    def _exactly(self, request: Release, found: Allocations) -> Release | None:
+        for held in found.allocations:
+            if request.key in {None, held.key}:
+                self._check(held)
+                return Release(held.key, (held.given[0].family, held.given[0].range.start), held.network)
+        return None
+
+    def _check(self, held: Allocation) -> None:
+        self._check_key(held.key)
+        for assigned in held.given:
+            if assigned.pool not in self.scope.pools:
+                raise self.scope.refusal(f"key {held.key} has an address of pool {assigned.pool}")
+
+    def _check_key(self, key: str) -> None:
+        if key.startswith(OWN_PREFIXES):
+            raise self.scope.refusal(f"keys and names such as {key} belong to weaveipam itself")
+
+
+def _listed(answer: object) -> tuple[Allocation, ...]:
+    return answer.allocations if isinstance(answer, Allocations) else ()

@@ -1,0 +1,143 @@
+"""
+TLS for the HTTP API.
+
+The port accepts its connections itself. So each gets the latest certificate, unfinished handshakes cannot
+use up the daemon's open files, and a client without TLS gets an answer that it can read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.daemon.http.connections import Limits, Tell
+from weaveipam.daemon.http.documents import problem
+from weaveipam.daemon.tasks import start_task
+from weaveipam.errors import ConfigError
+
+ACCEPT_PAUSE_S = 0.1
+"""After an error, such as too many open files."""
+_HANDSHAKE = b"\x16"
+"""The first byte from a client with TLS."""
+
+
+class Certificate:
+    """The latest usable certificate and key in two files. Raises ConfigError if the first are unusable."""
+
+    def __init__(self, certificate: Path, key: Path, report: Tell) -> None:
+        self._paths = certificate, key
+        self._report = report
+        self._complaint = ""
+        self._contents = self._read()
+        self._context = self._load()
+
+    def context(self) -> ssl.SSLContext:
+        """For a new connection. Unusable files are reported once, and ignored."""
+        try:
+            if (contents := self._read()) != self._contents:
+                self._context, self._contents = self._load(), contents
+                self._report(Report.info("http-certificate-renewed"))
+            self._complaint = ""
+        except ConfigError as error:
+            if str(error) != self._complaint:
+                self._complaint = str(error)
+                self._report(Report.warning("http-certificate-unusable", detail=self._complaint))
+        return self._context
+
+    def _read(self) -> list[bytes]:
+        try:
+            return [path.read_bytes() for path in self._paths]
+        except OSError as error:
+            raise ConfigError(
+                f"cannot read {error.filename}: {error.strerror}. Check --http-cert and --http-key"
+            ) from None
+
+    def _load(self) -> ssl.SSLContext:
+        (certificate, key), context = self._paths, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        try:
+            context.load_cert_chain(certificate, key, password="")
+        except OSError as error:
+            raise ConfigError(
+                f"{certificate} and {key} are not a certificate and its key ({error.strerror})."
+                " Give both as PEM, without a password"
+            ) from None
+        return context
+
+
+class TlsServer:
+    """Accepts the connections of a listening socket, and gives each a `protocol` after its handshake."""
+
+    def __init__(
+        self,
+        listening: socket.socket,
+        protocol: Callable[[], asyncio.Protocol],
+        certificate: Certificate,
+        limits: Limits,
+    ) -> None:
+        self._protocol = protocol
+        self._certificate = certificate
+        self._limits = limits
+        self._handshakes: dict[asyncio.Task[None], socket.socket] = {}
+        """The oldest first."""
+        listening.settimeout(0)
+        self._accepting = start_task(self._accept(listening), "https")
+        self._accepting.add_done_callback(lambda _: listening.close())
+
+    def close(self) -> None:
+        """Closes the socket, and ends all handshakes."""
+        for task in (self._accepting, *self._handshakes):
+            task.cancel()
+
+    async def _accept(self, listening: socket.socket) -> None:
+        while True:
+            await _readable(listening)
+            if len(self._handshakes) >= self._limits.connections_max:
+                oldest = next(iter(self._handshakes))
+                oldest.cancel()
+                await asyncio.wait([oldest])
+            try:
+                accepted, _ = listening.accept()
+            except OSError:
+                await asyncio.sleep(ACCEPT_PAUSE_S)
+                continue
+            task = start_task(self._greet(accepted), "handshake")
+            self._handshakes[task] = accepted
+            task.add_done_callback(lambda done: self._handshakes.pop(done).close())
+
+    async def _greet(self, accepted: socket.socket) -> None:
+        with suppress(OSError):  # the client reports it
+            accepted.settimeout(0)
+            async with asyncio.timeout(self._limits.first_request_s):
+                await _readable(accepted)
+                if accepted.recv(1, socket.MSG_PEEK) != _HANDSHAKE:
+                    await _refuse_plain(accepted)
+                    return
+                owned = socket.socket(fileno=accepted.detach())  # the loop closes it from now on
+                loop = asyncio.get_running_loop()
+                await loop.connect_accepted_socket(self._protocol, owned, ssl=self._certificate.context())
+
+
+async def _readable(sock: socket.socket) -> None:
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(sock.fileno(), ready.set)
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_reader(sock.fileno())
+
+
+async def _refuse_plain(accepted: socket.socket) -> None:
+    detail = "this port needs TLS. Write https:// before the host. If you sent a token, it was not encrypted"
+    body = json.dumps(problem(Refusal(Reason.INVALID, detail)))
+    headers = f"Content-Type: application/problem+json\r\nContent-Length: {len(body)}\r\nConnection: close"
+    accepted.sendall(f"HTTP/1.1 400 Bad Request\r\n{headers}\r\n\r\n{body}".encode())
+    accepted.shutdown(socket.SHUT_WR)
+    while accepted.recv(1 << 16):  # unread bytes would reset the connection before the client has the answer
+        await _readable(accepted)

@@ -8,7 +8,7 @@ from functools import partial
 from random import Random
 from typing import TypeAlias
 
-from simulations.scale import bulk, live, members, removing, spreading
+from simulations.scale import bulk, live, members, pools, removing, spreading
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.spreading import Readings
 
@@ -86,6 +86,7 @@ def _all() -> tuple[Measurement, ...]:
         Measurement(name="mass-restart", run=members.mass_restart, seeds=once),
         Measurement(name="reclaim", run=removing.reclaim, seeds={0: 5, 1000: 2}, nodes_max=1000),
         Measurement(name="reclaim-900", run=removing.reclaim_most, seeds={0: 3, 1000: 1}, nodes_max=1000),
+        Measurement(name="new-pool", run=pools.new_pool, seeds={0: 3, 1000: 1}, nodes_max=1000),
         Measurement(name="split", run=bulk.split, seeds={0: 1}, seconds={0: 600.0, 5000: 30.0}),
         Measurement(name="missed", run=spreading.missed, policy="selective", seeds={0: 20, 1000: 5, 5000: 3}),
     ]

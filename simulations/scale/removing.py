@@ -49,7 +49,7 @@ def reclaim(fleet: Fleet, rng: Random) -> Readings:
     """Crash a node; measure its removal until all others know it and own its addresses."""
     (victim,) = _victims(fleet, rng, 1)
     others = len(fleet.hosts) - 1
-    dead = _once_all(fleet.running(), lambda host: host.gossip.members.alive_count == others - 1)
+    dead = once_all(fleet.running(), lambda host: host.gossip.members.alive_count == others - 1)
     assert fleet.run_until(dead, DEATH_WITHIN_S, 0.1)
     return _removed(fleet, rng, [victim])
 
@@ -79,7 +79,7 @@ def _removed(fleet: Fleet, rng: Random, names: Sequence[str]) -> Readings:
     done_s = fleet.now - began
     decisions = _view(asked).number
     known = fleet.run_until(
-        _once_all(left, lambda host: _view(host).number == decisions), REMOVED_WITHIN_S, 0.05
+        once_all(left, lambda host: _view(host).number == decisions), REMOVED_WITHIN_S, 0.05
     )
     owners = {run.owner.name for run in fleet.runs(asked)}
     same = fleet.run_until(lambda: len({host.fingerprint for host in left}) == 1, REMOVED_WITHIN_S, 0.05)
@@ -98,7 +98,7 @@ def _removed(fleet: Fleet, rng: Random, names: Sequence[str]) -> Readings:
     }
 
 
-def _once_all(hosts: Sequence[Host], holds: Callable[[Host], bool]) -> Callable[[], bool]:
+def once_all(hosts: Sequence[Host], holds: Callable[[Host], bool]) -> Callable[[], bool]:
     """Whether each host has satisfied a condition, at any time; checks only those that have not yet."""
     open_ends = list(hosts)
 

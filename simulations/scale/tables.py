@@ -161,7 +161,15 @@ TABLES: Mapping[str, tuple[str, Sequence[Row]]] = {
             "One `weaveipam peer remove --survivors` for all of them, ten seconds after they died together."
             " Nearly all of the time passes until the few survivors count each of them as dead."
         ),
-        _removal_rows("reclaim-900", None),
+        _removal_rows("reclaim-900", 20.0),
+    ),
+    "A new pool": (
+        "One node creates a /12.",
+        _rows(
+            "new-pool",
+            ("until each node can serve it alone (max)", "serves_s", max, "s", 10.0),
+            ("transfers of addresses", "grants", max, "", 0.0),
+        ),
     ),
     "False deaths at 10 % loss": (
         "No node dies, and a tenth of the packets is lost.",

@@ -13,7 +13,7 @@ POOLS = 3
 PODS_PER_NODE = 30
 """On average: three quarters of the pool. They start on half of the nodes, which must ask for addresses."""
 CALM_TIMES_IDLE = 4.5
-"""Times the work of an idle cluster: half of what the daemons can do. They still take turns for the pools."""
+"""Times the work of an idle cluster: half of what the daemons can do."""
 
 
 def play(stage: Stage) -> None:

@@ -16,11 +16,11 @@ from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Any, Self
 
-from ring.address import subtract
 from ring.merge import merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.core.decisions.acceptor import AcceptorState, Known, RunsDigest, statements_about
 from weaveipam.core.decisions.electors import next_electors
+from weaveipam.core.decisions.first_owners import first_owners
 from weaveipam.core.decisions.names import given_to, keepers, orphaned, unused_names
 from weaveipam.core.decisions.obstacles import ask_for_survivors, wrong_survivors
 from weaveipam.core.decisions.takeover import Takeover, owned_by, with_lost_owners
@@ -30,11 +30,6 @@ from weaveipam.core.protocol.values import NAMES, Pool, RingId, RingRuns
 from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.extent import merge_spans, subtract_spans, without_owner
 from weaveipam.core.state.name_store import NameList, names_in_use
-
-FIRST_OWNERS_MAX = 5
-"""Among how many members the addresses of a new manual pool are divided."""
-DIVIDED_RANGES_MAX = 64
-"""How many of its ranges are each divided among them. The others are divided as a whole."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -480,22 +475,6 @@ class Proposal:
             yield RingRuns(ring, tuple(taken))
 
     def _new_space(self, takeover: Takeover) -> Iterable[RingRuns]:
-        owners = self._first_owners()
-        for span in self.request.new_space:
-            # A controller's pool has a range for each of its objects, and none may depend on one member.
-            apart = [part for part in span.ranges if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
-            groups = [*((part,) for part in apart), subtract(span.ranges, apart)]
-            shares = (takeover.new_space(RingRanges(span.ring, parts), owners) for parts in groups if parts)
-            yield RingRuns(span.ring, tuple(Ring.of(sorted(chain(*shares), key=lambda run: run.start))))
-
-    def _first_owners(self) -> list[Peer]:
-        """
-        The members that get addresses which were in no pool before.
-
-        Those of manual pools are mostly allocated by a controller, which moves to another node if this one is
-        lost. So several members get a share, and at most `FIRST_OWNERS_MAX`, to keep the ring small.
-        """
-        me, put = self.state.me, self.request.put
-        if not put or not all(pool.manual for pool in put):
-            return [me]
-        return [me, *sorted(self.asked_to_accept - {me})][:FIRST_OWNERS_MAX]
+        leaving = {member for member, candidacy in self.candidacies.items() if candidacy.leaving}
+        members = [self.state.me, *sorted(self.asked_to_accept - leaving - {self.state.me})]
+        return (first_owners(takeover, span, self.request.put, members) for span in self.request.new_space)

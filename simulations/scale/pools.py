@@ -1,0 +1,38 @@
+"""Measure how soon all nodes can serve a new pool."""
+
+from __future__ import annotations
+
+from random import Random
+
+from simulations.scale.fleet import Fleet, Host
+from simulations.scale.removing import once_all
+from simulations.scale.spreading import Readings
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.requests.pools import ChangePool
+from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
+
+WITHIN_S = 60.0
+AFTER_S = 5.0
+"""Grants are counted for this much longer."""
+
+
+def new_pool(fleet: Fleet, rng: Random) -> Readings:
+    """Create a /12; measure until each node has free addresses of it."""
+    hosts, began = fleet.running(), fleet.now
+    pool = parse_pool({"name": "new", "ranges": ["172.16.0.0/12"]})
+    grants = _grants(fleet)
+    rng.choice(hosts).ask(1, ChangePool(pool.name, None, pool), lambda _answered: None)
+    serves_s = fleet.now - began if fleet.run_until(once_all(hosts, _serves), WITHIN_S, 0.05) else None
+    fleet.run(AFTER_S)
+    return {"serves_s": serves_s, "grants": float(_grants(fleet) - grants)}
+
+
+def _serves(host: Host) -> bool:
+    report = host.show(GetReport()) if host.idle else None
+    return isinstance(report, MemberReport) and any(
+        count.free for count in report.counts if count.pool == "new"
+    )
+
+
+def _grants(fleet: Fleet) -> int:
+    return sum(host.reports["space-granted"] for host in fleet.hosts.values())

@@ -143,7 +143,7 @@ def preferred_ranges(
 
 
 def _needs_routes(network: Network) -> bool:
-    """The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `shim.c`."""
+    """The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `request.c`."""
     return bool(network.document.get("type") == "ptp")
 
 

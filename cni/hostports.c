@@ -23,6 +23,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "errors.h"
 #include "portmap.h"
 
 enum { NAME_BYTES = NAME_MAX + 1, DIRECTORY_BYTES = 256, PATH_BYTES = DIRECTORY_BYTES + NAME_BYTES };

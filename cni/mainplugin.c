@@ -19,6 +19,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "daemon.h"
+#include "errors.h"
 #include "hostports.h"
 #include "portmap.h"
 #include "veth.h"

@@ -4,7 +4,7 @@
 #define WEAVEIPAM_MAINPLUGIN_H
 
 #include "json.h"
-#include "shim.h"
+#include "request.h"
 
 /* Carries out ADD, DEL, CHECK, GC or STATUS, and prints the result of an ADD; the exit status. */
 int main_plugin(enum verb verb, struct json network, const char *version, const char *socket_path);

@@ -15,6 +15,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "errors.h"
+
 /* Whether a directory of $CNI_PATH has the program. */
 static int find_program(char path[PATH_MAX])
 {

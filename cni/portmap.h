@@ -4,7 +4,7 @@
 #define WEAVEIPAM_PORTMAP_H
 
 #include "json.h"
-#include "shim.h"
+#include "request.h"
 
 /*
  * Passes ADD, CHECK or DEL to `portmap` if the runtime asks for host ports; the exit status.

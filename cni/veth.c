@@ -18,10 +18,10 @@
 #include <sys/random.h>
 #include <unistd.h>
 
+#include "errors.h"
 #include "netlink.h"
 #include "netns.h"
 #include "settle.h"
-#include "shim.h"
 #include "sysctl.h"
 
 enum { HOST_NAME_BYTES = sizeof "veth01234567" - 1 };

@@ -38,7 +38,7 @@ def chosen(
 ) -> tuple[str, ...] | Refusal:
     """The pools that a node with these labels chooses."""
     request = Allocate("k", subject=subject or Subject())
-    return candidates(request, want or Want(), POOLS, node or {})
+    return candidates(request.choice, want or Want(), POOLS, node or {})
 
 
 def test_a_request_without_labels_gets_pools_without_selectors() -> None:
@@ -54,7 +54,9 @@ def test_a_request_for_ranges_inside_a_manual_pool_gets_it() -> None:
         assert ("a-all",) == chosen(Want(Family.V4, within=ranges))
     halves = tuple(PoolRange(Family.V4, Range(start, start + 8), 32) for start in (64, 72))
     divided = Pools((pool("by-hand", 4, manual=True, ranges=halves),), 0)
-    assert ("by-hand",) == candidates(Allocate("k"), Want(Family.V4, within=(Range(64, 80),)), divided, {})
+    assert ("by-hand",) == candidates(
+        Allocate("k").choice, Want(Family.V4, within=(Range(64, 80),)), divided, {}
+    )
 
 
 @pytest.mark.parametrize(
@@ -82,7 +84,7 @@ def test_an_unknown_label_is_not_absent(of: str, selector: str) -> None:
     pools = Pools((pool("apart", 1, **{f"{of}_selector": selector}),), 0)
     key = "gpu" if "gpu" in selector else "env"
 
-    refusal = candidates(Allocate("k", subject=Subject("ns", "web-0")), Want(), pools, {})
+    refusal = candidates(Allocate("k", subject=Subject("ns", "web-0")).choice, Want(), pools, {})
 
     assert isinstance(refusal, Refusal)
     assert (
@@ -96,7 +98,7 @@ def test_known_labels_are_complete() -> None:
     pools = Pools((pool("apart", 1, namespace_selector="env notin (prod)", pod_selector="!gpu"),), 0)
     told = Allocate("k", subject=Subject("ns", labels=(), namespace_labels=(("env", "test"),)))
 
-    assert ("apart",) == candidates(told, Want(), pools, {})
+    assert ("apart",) == candidates(told.choice, Want(), pools, {})
 
 
 def test_named_pools_are_used_whatever_they_select() -> None:
@@ -144,7 +146,7 @@ def test_a_refusal_has_the_selectors_of_the_pools() -> None:
     """It also has the labels of the request."""
     pools = Pools((pool("edge", 1, node_selector="zone=edge"), pool("by-hand", 4, manual=True)), 0)
 
-    refusal = candidates(Allocate("k"), Want(), pools, {"zone": "core"})
+    refusal = candidates(Allocate("k").choice, Want(), pools, {"zone": "core"})
 
     assert isinstance(refusal, Refusal)
     assert "edge serves only nodes with zone=edge (this one has zone=core)" in refusal.detail
@@ -156,7 +158,7 @@ def test_a_refusal_does_not_list_all_pools() -> None:
     many = [pool(f"m{number}", 8 * number, manual=True) for number in range(9)]
     pools = Pools((*many, pool("z", 100, node_selector="zone=edge")), 0)
 
-    refusal = candidates(Allocate("k"), Want(), pools, {"zone": "core"})
+    refusal = candidates(Allocate("k").choice, Want(), pools, {"zone": "core"})
 
     assert isinstance(refusal, Refusal)
     assert "request: z serves only nodes with zone=edge" in refusal.detail
@@ -171,5 +173,5 @@ def test_a_pool_for_services_serves_no_pod() -> None:
     pod = Allocate("k", subject=Subject("shop", "web"))
     wants = (Want(), Want(pools=("lan",)), Want(selector="tier=gold"), Want(Family.V4, within=(Range(1, 2),)))
 
-    assert all(isinstance(candidates(pod, want, pools, {}), Refusal) for want in wants)
-    assert candidates(Allocate("k"), wants[-1], pools, {}) == ("lan",)
+    assert all(isinstance(candidates(pod.choice, want, pools, {}), Refusal) for want in wants)
+    assert candidates(Allocate("k").choice, wants[-1], pools, {}) == ("lan",)

@@ -46,6 +46,14 @@ def test_the_cache_changes_no_answer(pools: tuple[Pool, ...]) -> None:
             assert resolve(request, Pools(pools, 0), node) == resolve(request, there, node)
 
 
+def test_all_pods_share_an_entry() -> None:
+    """Their keys, names and times choose no pool."""
+    pools = Pools((ALL,), 0)
+    pods = [Allocate(pod, name=pod, sticky_name=pod, subject=Subject("ns", pod), at=ord(pod)) for pod in "ab"]
+
+    assert resolve(pods[0], pools, {}) is resolve(pods[1], pools, {})
+
+
 def test_invalid_requests_are_not_cached() -> None:
     """Keys and labels are checked each time."""
     there = Pools((ALL,), 0)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ring.address import meeting, union
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
+from weaveipam.core.protocol.requests.allocation import PoolChoice, Subject, Want
 from weaveipam.core.protocol.selectors import Requirement, parse_selector
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import did_you_mean
@@ -44,7 +44,7 @@ class Labels(NamedTuple):
 
 
 def candidates(
-    request: Allocate, want: Want, pools: Pools, node_labels: Mapping[str, str] | None
+    request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str] | None
 ) -> tuple[str, ...] | Refusal:
     """
     The names of the pools that may serve a want, in the order in which they are tried; or why none may.
@@ -80,7 +80,7 @@ def candidates(
 
 
 def why_unserved(
-    request: Allocate, want: Want, pools: Pools, node_labels: Mapping[str, str] | None, name: str
+    request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str] | None, name: str
 ) -> str:
     """Why a pool does not serve a request that names no pool, as the end of a sentence. Empty: it does."""
     if want.pools or want.selector or node_labels is None:
@@ -123,7 +123,7 @@ def _labelled(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[
 
 
 def _selecting(
-    request: Allocate, want: Want, pools: Pools, node_labels: Mapping[str, str]
+    request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str]
 ) -> tuple[str, ...] | Refusal:
     """The pools whose selectors match the request. Pools without selectors come last."""
     known = _labels(request.subject, node_labels)
@@ -150,7 +150,7 @@ def _selecting(
     return Refusal(Reason.NO_SUCH_POOL, detail)
 
 
-def _is_routed(pool: Pool, request: Allocate, want: Want) -> bool:
+def _is_routed(pool: Pool, request: PoolChoice, want: Want) -> bool:
     """Whether a pool has addresses with routes for a want. Ranges in the want choose their pools alone."""
     if not request.routed or want.within:
         return True

@@ -8,21 +8,15 @@ pool.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
-from dataclasses import fields
-from operator import attrgetter
 from typing import TypeVar
 
-from weaveipam.core.protocol.requests.allocation import Allocate, Subject
+from weaveipam.core.protocol.requests.allocation import NOBODY, PoolChoice, Subject
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL, POD_NAME_LABEL, POD_NAMESPACE_LABEL
 from weaveipam.core.state.pools import Pools
 
 CACHED_MAX = 1024
 """Entries for one set of pools. One more clears the cache."""
-
-_IGNORED = {"key", "name", "subject", "labels", "durable", "ttl_s", "wait_s"}
-_relevant = attrgetter(*(field.name for field in fields(Allocate) if field.name not in _IGNORED))
-"""The other fields of a request, also those that a later release adds."""
 
 _T = TypeVar("_T")
 
@@ -38,14 +32,14 @@ def cached(pools: Pools, key: Hashable, compute: Callable[[], _T]) -> _T:
     return known
 
 
-def cache_key(request: Allocate, pools: Pools, node_labels: Mapping[str, str] | None) -> Hashable:
-    """Equal for requests that have the same queries. Their keys, for example, do not matter."""
+def cache_key(request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None) -> Hashable:
+    """Equal for requests that have the same queries. Most names and labels do not matter."""
     network = request.network
     has_names = cached(pools, ("preallocations", network), lambda: _has_preallocations(pools, network))
     labels = cached(pools, ("labels", network), lambda: _labels(pools, network))
     node = None if node_labels is None else frozenset(node_labels.items())
     subject = bool(request.subject.name), _label_values(request.subject, labels)
-    return _relevant(request), request.name if has_names else "", subject, node
+    return request._replace(name=request.name if has_names else "", subject=NOBODY), subject, node
 
 
 def _selective(pools: Pools, network: str) -> list[str]:

@@ -15,7 +15,7 @@ from weaveipam.core.protocol.keys import CLUSTER, KEPT
 from weaveipam.core.protocol.name_pools import automatic_name
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.requests.allocation import Allocate, PoolChoice, Want
 from weaveipam.core.protocol.values import (
     ADDRESSES_MAX,
     KEY_BYTES_MAX,
@@ -95,6 +95,12 @@ def resolve(
     wrong = why_malformed(request)
     if wrong:
         return Refusal(Reason.INVALID, wrong)
+    return _cached(request.choice, pools, node_labels)
+
+
+def _cached(
+    request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None
+) -> tuple[AddressQuery, ...] | Refusal:
     if not pools.names(request.network):
         return Refusal(Reason.NO_SUCH_POOL, _no_pools(request.network))
     compute = partial(_resolved, request, pools, node_labels)
@@ -104,7 +110,7 @@ def resolve(
 
 
 def _resolved(
-    request: Allocate, pools: Pools, node_labels: Mapping[str, str] | None
+    request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None
 ) -> tuple[AddressQuery, ...] | Refusal:
     """As `resolve`, without the cache. Takes time linear in the number of pools of the network."""
     queries: list[AddressQuery] = []
@@ -131,7 +137,7 @@ def _resolved(
 
 
 def _others(
-    request: Allocate, named: Collection[Family], pools: Pools, node_labels: Mapping[str, str] | None
+    request: PoolChoice, named: Collection[Family], pools: Pools, node_labels: Mapping[str, str] | None
 ) -> list[AddressQuery]:
     """
     Queries for the families that the request does not name, as far as a pool has them.
@@ -144,7 +150,7 @@ def _others(
     wants = tuple(Want(family, where) for family in _families_of(where, pools) if family not in named)
     if where and not wants:
         return []
-    queries = resolve(replace(request, wants=wants, other_families=False), pools, node_labels)
+    queries = _cached(request._replace(wants=wants, other_families=False), pools, node_labels)
     if isinstance(queries, Refusal):
         return []
     return [query for query in queries if query.ring.family not in named and not _is_futile(query, pools)]
@@ -247,7 +253,7 @@ def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
 class _Choice:
     """One address or block that a request asks for, and the pools that may serve it."""
 
-    request: Allocate
+    request: PoolChoice
     want: Want
     names: tuple[str, ...]
     """The pools, in the order in which they are tried."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from operator import attrgetter
+from typing import NamedTuple
 
 from ring.address import Family, Range
 from ring.ring import Peer
@@ -96,6 +98,21 @@ NOBODY = Subject()
 """An unknown client. Pools with a selector for namespaces or pods do not serve it."""
 
 
+class PoolChoice(NamedTuple):
+    """The fields of `Allocate` that choose pools and addresses. Equal choices have the same candidates."""
+
+    network: str
+    wants: tuple[Want, ...]
+    name: str
+    subject: Subject
+    other_families: bool
+    other_pools: tuple[str, ...] | None
+    routed: tuple[tuple[Family, Range], ...]
+
+
+_choice_of = attrgetter(*PoolChoice._fields)
+
+
 @dataclass(frozen=True, slots=True)
 class Allocate:
     """Allocates all `wants` to a key, or none. A key that has an allocation gets the same answer again."""
@@ -160,6 +177,11 @@ class Allocate:
 
     Of the pools that select the client, those without such addresses are passed over, unless none remains.
     """
+
+    @property
+    def choice(self) -> PoolChoice:
+        """Its fields that choose pools and addresses."""
+        return PoolChoice._make(_choice_of(self))
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,6 +34,7 @@ enum {
 
 static char reply[REPLY_BYTES_MAX];
 static char socket_path[SOCKET_BYTES];
+static int connection = -1; /* on which a reply is due */
 
 int64_t timeout_ms(enum verb verb)
 {
@@ -119,30 +120,43 @@ static uint32_t get_u32(const char *at)
     return value;
 }
 
+static void hang_up(void)
+{
+    int error = errno;
+    close(connection);
+    connection = -1;
+    errno = error;
+}
+
+int begin_asking(void)
+{
+    if (connection >= 0 || (connection = connect_to_daemon()) < 0)
+        return connection >= 0;
+    /* A daemon that is too busy answers without reading: its reply is there though sending failed. */
+    if (!send_request(connection) && errno != EPIPE && errno != ECONNRESET)
+        hang_up();
+    return connection >= 0;
+}
+
 /* One attempt: the reply's status and its text in `reply`; or -1 and errno. */
 static int exchange(size_t *reply_bytes)
 {
     char head[HEAD_BYTES];
-    int status = -1, fd = connect_to_daemon();
-    if (fd < 0)
+    int status = -1;
+    if (!begin_asking())
         return -1;
-    /* A daemon that is too busy answers without reading: its reply is there though sending failed. */
-    int sent = send_request(fd);
-    int error = errno;
-    if ((sent || error == EPIPE || error == ECONNRESET) && receive(fd, head, sizeof head)) {
+    if (receive(connection, head, sizeof head)) {
         uint32_t told = get_u32(head + 4), size = get_u32(head + 8);
         errno = EPROTO;
         if (memcmp(head, "wip1", 4) == 0 && told <= AGAIN && size <= sizeof reply &&
-            receive(fd, reply, size)) {
+            receive(connection, reply, size)) {
             *reply_bytes = size;
             status = (int)told;
         }
-    } else if (!sent) {
-        errno = error;
     }
-    error = errno;
-    close(fd);
-    errno = status == AGAIN ? EBUSY : error;
+    hang_up();
+    if (status == AGAIN)
+        errno = EBUSY;
     return status == AGAIN ? -1 : status;
 }
 

@@ -17,6 +17,13 @@ int64_t timeout_ms(enum verb verb);
 /* Chooses the socket, and returns its path; NULL after an error. */
 const char *choose_socket(struct json ipam_socket);
 
+/*
+ * Sends the request, so that the daemon works while this program does; whether there is a daemon.
+ *
+ * Call `ask_daemon` afterwards in any case.
+ */
+int begin_asking(void);
+
 /* Passes the call to the daemon, and returns the exit status.  `answer` is valid until the next call. */
 int ask_daemon(enum verb verb, struct json *answer);
 

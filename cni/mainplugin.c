@@ -103,24 +103,35 @@ static int read_settings(struct veth *veth, struct json network, const char *ver
     return EXIT_SUCCESS;
 }
 
-static int add(struct veth *veth, struct json network, const char *version)
+/* Gives the daemon's result to the pair, opens the host ports, and prints the result; the exit status. */
+static int connect_pod(struct veth *veth, struct json network, const char *version, struct json result)
 {
-    struct json result, dns = json_member(network, "dns");
-    /* A repeated ADD ends here. If it failed later, it would release addresses that are in use. */
-    if (read_settings(veth, network, version) || veth_check_absent(veth) || ask_daemon(ADD, &result))
-        return EXIT_FAILURE;
+    struct json dns = json_member(network, "dns");
     veth->ips = json_member(result, "ips");
     veth->routes = json_member(result, "routes");
     if (dns.size <= strlen("{}"))
         dns = json_member(result, "dns");
-    if (hostports_collect(veth->ips, ABSENT) == EXIT_SUCCESS && veth_create(veth) == EXIT_SUCCESS) {
-        if (hostports_open(network, veth) == EXIT_SUCCESS && print_result(veth, version, dns) == EXIT_SUCCESS)
-            return EXIT_SUCCESS;
-        hostports_close(network, veth, 0); /* `portmap` may refuse this configuration for ever */
-        if (veth_delete(veth) != EXIT_SUCCESS)
-            return EXIT_FAILURE;
-    }
-    release_addresses();
+    if (hostports_collect(veth->ips, ABSENT) || veth_configure(veth))
+        return EXIT_FAILURE;
+    if (hostports_open(network, veth) == EXIT_SUCCESS && print_result(veth, version, dns) == EXIT_SUCCESS)
+        return EXIT_SUCCESS;
+    hostports_close(network, veth, 0); /* `portmap` may refuse this configuration for ever */
+    return EXIT_FAILURE;
+}
+
+static int add(struct veth *veth, struct json network, const char *version)
+{
+    struct json result;
+    /* A repeated ADD ends here. If it failed later, it would release addresses that are in use. */
+    if (read_settings(veth, network, version) || veth_check_absent(veth))
+        return EXIT_FAILURE;
+    begin_asking();
+    int has_pair = veth_create(veth) == EXIT_SUCCESS;
+    int has_addresses = ask_daemon(ADD, &result) == EXIT_SUCCESS;
+    if (has_pair && has_addresses && connect_pod(veth, network, version, result) == EXIT_SUCCESS)
+        return EXIT_SUCCESS;
+    if ((!has_pair || veth_delete(veth) == EXIT_SUCCESS) && has_addresses)
+        release_addresses();
     return EXIT_FAILURE;
 }
 

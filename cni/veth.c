@@ -238,13 +238,17 @@ static int create_pair(struct veth *veth, int host)
     return send_batch("of the pod");
 }
 
+static void prepare_end(const struct veth_end *end)
+{
+    sysctl_set("ipv6", end->name, "accept_dad", '0'); /* no other host is on this link */
+    answer_arp(end->name);
+}
+
 /* The settings of IPv6 may fail, since a kernel can lack IPv6. It then refuses such addresses. */
 static int configure_pod(const struct veth *veth)
 {
     unsigned interface = if_nametoindex(veth->pod.name);
     struct ip ip;
-    sysctl_set("ipv6", veth->pod.name, "accept_dad", '0'); /* no other host is on this link */
-    answer_arp(veth->pod.name);
     if (gateway_of(veth, AF_INET6).family != 0) {
         sysctl_set("ipv6", "lo", "disable_ipv6", '0');
         sysctl_set("ipv6", veth->pod.name, "disable_ipv6", '0');
@@ -268,10 +272,6 @@ static int configure_host(const struct veth *veth)
 {
     unsigned interface = if_nametoindex(veth->host.name);
     struct ip ip;
-    sysctl_set("ipv6", veth->host.name, "accept_dad", '0');
-    sysctl_set("ipv6", veth->host.name, "accept_ra", '0'); /* a pod must not become the host's router */
-    answer_arp(veth->host.name);
-    forward_from(veth->host.name);
     /* The defaults for new interfaces do not count, unless the whole host is without IPv6. */
     if (gateway_of(veth, AF_INET6).family != 0 && sysctl_has("ipv6", "all", "disable_ipv6", '0')) {
         sysctl_set("ipv6", veth->host.name, "disable_ipv6", '0');
@@ -305,13 +305,27 @@ int veth_create(struct veth *veth)
     int host = netns_enter(veth->netns);
     if (host < 0)
         return cannot_enter(veth);
-    int is_created = create_pair(veth, host) == EXIT_SUCCESS;
-    int status = is_created ? configure_pod(veth) : EXIT_FAILURE;
+    int status = create_pair(veth, host);
+    if (status == EXIT_SUCCESS)
+        prepare_end(&veth->pod);
+    netns_leave(host);
+    if (status == EXIT_SUCCESS) {
+        prepare_end(&veth->host);
+        sysctl_set("ipv6", veth->host.name, "accept_ra", '0'); /* a pod must not become the host's router */
+        forward_from(veth->host.name);
+    }
+    return status;
+}
+
+int veth_configure(const struct veth *veth)
+{
+    int host = netns_enter(veth->netns);
+    if (host < 0)
+        return cannot_enter(veth);
+    int status = configure_pod(veth);
     netns_leave(host);
     if (status == EXIT_SUCCESS)
         status = enable_forwarding(veth) || configure_host(veth);
-    if (status != EXIT_SUCCESS && is_created)
-        delete_end(&veth->host);
     if (status == EXIT_SUCCESS && gateway_of(veth, AF_INET6).family != 0)
         await_ipv6(veth->netns, veth->pod.name, veth->host.name);
     return status;

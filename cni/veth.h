@@ -32,6 +32,9 @@ int veth_check_absent(const struct veth *veth);
 /* Creates the pair, and fills in the host's name and both MAC addresses.  A failure leaves no interface. */
 int veth_create(struct veth *veth);
 
+/* Gives the new pair its addresses and routes, and sets it up. */
+int veth_configure(const struct veth *veth);
+
 /* Checks the pod's interface, addresses and routes, and the host's routes to the pod. */
 int veth_check(const struct veth *veth);
 

@@ -87,7 +87,7 @@ def build(source: Path, program: Path) -> Path:
         subprocess.CalledProcessError: neither is installed, or the compilation failed.
     """
     if shutil.which("cc") is not None:
-        subprocess.run(["cc", "-Os", "-s", "-o", str(program), str(source)], check=True)
+        subprocess.run(["cc", "-Os", "-s", "-static", "-o", str(program), str(source)], check=True)
         return program
     target = f"{platform.machine()}-linux-musl"
     compiler = [sys.executable, "-m", "ziglang", "cc", "-Os", "-s", "-static", "-target", target]

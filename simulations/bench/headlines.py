@@ -27,7 +27,7 @@ HEADLINES: Mapping[str, Sequence[Cell]] = {
     "A pod gets its whole network in {}: interface, address and routes. The standard plugins take {} as long"
     " on an empty node, and {} with 250 pods.": (
         Cell(*_CHAIN, "ADD, weaveipam", 0),
-        *(Cell(*_CHAIN, "they take as long as", pods) for pods in (0, 250)),
+        *(Cell(*_CHAIN, "ADD, standard plugins beside ours", pods) for pods in (0, 250)),
     ),
     "The address alone takes {} (CNI ADD). host-local takes {} as long with no address in use,"
     " {} with 1,000, and {} with 10,000.": (

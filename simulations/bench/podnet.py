@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -19,6 +21,7 @@ from simulations.testbeds.hosts.conflist import PluginError, find_plugin
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
+from weaveipam.core.decisions.pool_change import POOLS_MAX
 
 BRIDGE = "bridge"
 ROUNDS = 10
@@ -31,7 +34,11 @@ VERBS = ("ADD", "DEL")
 STANDARD = "standard plugins"
 PRESENT = (0, 250)
 """Numbers of pods on the node during the measurement."""
-CHAIN_ROUNDS = 100
+CHAIN_ROUNDS = 50
+PAUSE_S = 1.0
+"""Between two pods of a node. In a tight loop, all caches would be warm."""
+FLOOR, CROWDED = "only the kernel's work", f"weaveipam with {POOLS_MAX:,} pools"
+ABOVE_FLOOR_MAX = 1.6
 TIMES_MIN = 3.0
 """How many times as long as ours the ADD of the standard plugins must take."""
 MTU = 1450
@@ -83,10 +90,21 @@ def measure(bench: Bench) -> list[Table]:
     for name in (BRIDGE, HOST_LOCAL, "ptp", "portmap"):
         (programs / name).symlink_to(find_plugin(name, PLUGIN_DIRECTORIES))
     callers = build(SOURCE, bench.directory / "callers")
-    with alone(bench.directory) as daemon:
+    build(SOURCE.with_name("floor.c"), programs / "floor")
+    with alone(bench.directory) as daemon, _crowded(bench) as crowded:
         start(daemon)
+        start(crowded)
         bridge = _bridge(bench, daemon, programs, callers)
-        return [_chains(bench, daemon, programs, callers), bridge]
+        return [_chains(bench, {OURS: daemon, CROWDED: crowded}, programs, callers), bridge]
+
+
+def _crowded(bench: Bench) -> Daemon:
+    """A daemon with the most pools, each of which may serve a pod."""
+    config = bench.directory / "pools.json"
+    numbers = range(min(POOLS_MAX, bench.rounds(POOLS_MAX)))
+    pools = [{"name": f"p{n}", "ranges": [f"10.{n >> 6}.{n % 64 * 4}.0/23"]} for n in numbers]
+    config.write_text(json.dumps({"pool": pools}))
+    return Daemon(replace(alone(bench.directory, "crowded").plan, pools=(), config=config))
 
 
 def _standard(directory: Path) -> dict[str, Any]:
@@ -97,11 +115,13 @@ def _standard(directory: Path) -> dict[str, Any]:
     return {"cniVersion": "0.4.0", "name": "standard", "plugins": plugins}
 
 
-def _chains(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Table:
+def _chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers: Path) -> Table:
     documents = {
-        OURS: Example(daemon.cni_socket, network=NetworkKind.VETH, mtu=MTU).document(),
-        STANDARD: _standard(bench.directory / "files"),
+        name: Example(daemon.cni_socket, network=NetworkKind.VETH, mtu=MTU).document()
+        for name, daemon in daemons.items()
     }
+    documents[STANDARD] = _standard(bench.directory / "files")
+    documents[FLOOR] = {**documents[STANDARD], "plugins": [{"type": "floor"}]}
     taken: dict[tuple[str, str, int], list[float]] = {}
     with Lab() as lab:
         nodes = {name: Node(lab, programs, callers, document) for name, document in documents.items()}
@@ -113,19 +133,25 @@ def _chains(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Tabl
             # Namespaces stay until the end: the kernel removes them in the background, and delays others.
             for _ in range(bench.rounds(CHAIN_ROUNDS)):
                 for name, node in nodes.items():
+                    time.sleep(PAUSE_S / len(nodes))
                     for verb, took_s in node.try_pod(lab.add_pod()).items():
                         taken.setdefault((verb, name, present), []).append(took_s)
     rows = [
         Row(text=f"{verb}, {name}", unit="s", values=[median(taken[verb, name, pods]) for pods in PRESENT])
         for verb in VERBS
-        for name in documents
+        for name in (documents if verb == "ADD" else (OURS, STANDARD))
     ]
-    times = [median(taken["ADD", STANDARD, pods]) / median(taken["ADD", OURS, pods]) for pods in PRESENT]
-    rows.insert(
-        2, Row(text="they take as long as", unit="x", values=times, bar=TIMES_MIN, more_is_better=True)
-    )
+
+    def times(name: str, other: str) -> list[float]:
+        return [median(taken["ADD", name, pods]) / median(taken["ADD", other, pods]) for pods in PRESENT]
+
+    rows += [
+        Row(text="ADD, standard plugins beside ours", unit="x", values=times(STANDARD, OURS), bar=TIMES_MIN, more_is_better=True),
+        Row(text="ADD, ours beside the kernel's work", unit="x", values=times(OURS, FLOOR), bar=ABOVE_FLOOR_MAX),
+        Row(text="ADD, many pools beside one", unit="x", values=times(CROWDED, OURS), bar=1.1),
+    ]
     text = (
-        "A new pod gets an interface, an IPv4 address and routes, and has no host ports; medians."
+        "Once a second, a new pod without host ports gets an interface, an IPv4 address and routes; medians."
         " weaveipam has the configuration of the default install on Kubernetes."
         " The standard plugins are `ptp`, host-local and `portmap`; their times are added up."
     )

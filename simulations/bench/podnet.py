@@ -146,8 +146,19 @@ def _chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers
         return [median(taken["ADD", name, pods]) / median(taken["ADD", other, pods]) for pods in PRESENT]
 
     rows += [
-        Row(text="ADD, standard plugins beside ours", unit="x", values=times(STANDARD, OURS), bar=TIMES_MIN, more_is_better=True),
-        Row(text="ADD, ours beside the kernel's work", unit="x", values=times(OURS, FLOOR), bar=ABOVE_FLOOR_MAX),
+        Row(
+            text="ADD, standard plugins beside ours",
+            unit="x",
+            values=times(STANDARD, OURS),
+            bar=TIMES_MIN,
+            more_is_better=True,
+        ),
+        Row(
+            text="ADD, ours beside the kernel's work",
+            unit="x",
+            values=times(OURS, FLOOR),
+            bar=ABOVE_FLOOR_MAX,
+        ),
         Row(text="ADD, many pools beside one", unit="x", values=times(CROWDED, OURS), bar=1.1),
     ]
     text = (

@@ -73,6 +73,6 @@ class Streams:
         """Forget closed connections, and close the longest idle one if there are too many."""
         for target in [target for target, connection in self._outgoing.items() if connection.over]:
             del self._outgoing[target]
-        if len(self._outgoing) >= self._limits.outgoing_max:
-            idle = (target for target, connection in self._outgoing.items() if connection.idle)
-            self._outgoing.pop(next(idle, next(iter(self._outgoing)))).abandon()
+        idle = (target for target, connection in self._outgoing.items() if connection.idle)
+        for target in self._limits.to_close(self._outgoing, idle):
+            self._outgoing.pop(target).abandon()

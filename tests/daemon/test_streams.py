@@ -490,6 +490,20 @@ async def test_the_outgoing_connection_longest_unused_makes_room(
     assert mine.counters["dropped.stream-broken"] == 0
 
 
+async def test_a_packet_to_many_peers_reaches_more_than_are_kept(
+    cluster: _Cluster, cleanup: ExitStack
+) -> None:
+    """Only above `busy_max` does the oldest connection lose its packet."""
+    mine = await cluster.node(StreamLimits(outgoing_max=2, busy_max=5))
+    listeners = [cleanup.enter_context(_listener()) for _ in range(6)]
+    for listener in listeners:
+        mine.streams.send(b"x", listener.getsockname())
+
+    for listener in listeners[1:]:
+        assert await _received(cleanup.enter_context(await _accepted(listener)), 5) == _frame(b"x")
+    assert mine.counters["connections.out"] == 5
+
+
 async def test_the_caller_longest_idle_makes_room(cluster: _Cluster, cleanup: ExitStack) -> None:
     """Above `incoming_max`, the connection that was idle longest is closed, and the new one is served."""
     theirs = await cluster.node(StreamLimits(incoming_max=2))

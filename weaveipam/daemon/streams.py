@@ -13,14 +13,18 @@ import asyncio
 import contextlib
 import socket
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from functools import partial
 from io import BytesIO
+from itertools import islice
+from typing import TypeVar
 
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.flood_filter import FloodFilter, shut_out
+
+T = TypeVar("T")
 
 COUNTERS = (
     "packets.in.stream",
@@ -73,7 +77,9 @@ class StreamLimits:
     The other side waits twice as long, so it only closes connections whose peer has disappeared.
     """
     outgoing_max: int = 64
-    """Connections opened. If there are more, the one unused for the longest time is closed."""
+    """Connections opened. If there are more, those that are idle for the longest time are closed."""
+    busy_max: int = 256
+    """The same if all have packets, as for a proposal to all members. The oldest then loses its packets."""
     incoming_max: int = 128
     """
     Connections accepted.
@@ -102,6 +108,11 @@ class StreamLimits:
     """Bytes of `incoming_bytes_max` for one host."""
     close_s: float = 1.0
     """Seconds to send what is queued when closing."""
+
+    def to_close(self, outgoing: Collection[T], idle: Iterable[T]) -> list[T]:
+        """The connections that make room for a new one. Both arguments begin with the one unused longest."""
+        closed = list(islice(idle, max(0, len(outgoing) + 1 - self.outgoing_max)))
+        return closed or list(islice(outgoing, len(outgoing) >= self.busy_max))
 
 
 class _Outgoing:
@@ -374,9 +385,8 @@ class Streams:
         """Removes ended connections, and the one unused for the longest time if there are too many."""
         for address in [address for address, connection in self._outgoing.items() if connection.ended]:
             del self._outgoing[address]
-        if len(self._outgoing) >= self._limits.outgoing_max:
-            idle = (address for address, connection in self._outgoing.items() if not connection.busy)
-            address = next(idle, next(iter(self._outgoing)))
+        idle = (address for address, connection in self._outgoing.items() if not connection.busy)
+        for address in self._limits.to_close(self._outgoing, idle):
             self._outgoing.pop(address).task.cancel()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

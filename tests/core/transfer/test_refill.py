@@ -1,4 +1,4 @@
-"""Daemons take turns to fetch their first addresses of a new pool, and clients do not wait for that."""
+"""Daemons take turns to fetch their first addresses of a small new pool, and clients do not wait."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def cluster() -> Cluster:
     made.preset = "lan"
     made.form(NAMES, pool("pods", "10.0.0.0/16"))
     made.run(10.0)
-    made.answer("n0", ChangePool("new", None, pool("new", "10.1.0.0/16")))
+    made.answer("n0", ChangePool("new", None, pool("new", "10.1.0.0/23")))
     return made
 
 

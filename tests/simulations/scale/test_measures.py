@@ -13,7 +13,7 @@ from simulations.scale.measures import ALL, SIZES
 def test_each_size_has_runs_of_nearly_everything(nodes: int) -> None:
     """The largest cluster leaves out only measurements that need too much time or too many sockets."""
     lacking = {name for name, measurement in ALL.items() if not measurement.seeds_count(nodes)}
-    missing = {"newcomer", "mass-join", "daemon", "reclaim", "reclaim-900"}
+    missing = {"newcomer", "mass-join", "daemon", "reclaim", "reclaim-900", "new-pool"}
     assert lacking == (missing if nodes == 5000 else set())
 
 

@@ -14,6 +14,8 @@ from ring.address import Range, subtract
 
 POSITIONS_MAX = 256
 """Lists of ranges whose position is stored. The one that was used longest ago is dropped first."""
+RECENT_MAX = 256
+"""Free addresses of which it is known that they were used."""
 
 
 class Space:
@@ -65,6 +67,8 @@ class Space:
         """Where the search for any address begins."""
         self._positions: dict[tuple[Range, ...], int] = {}
         """The address that was taken last of each list of ranges."""
+        self._recent: dict[int, None] = {}
+        """Free addresses that are taken last, in this order."""
         self.free_count = 0
         """The number of free addresses."""
         self.cooling_count = 0
@@ -163,6 +167,8 @@ class Space:
         """
         Take the next free address after the last one, wrapping around at the end; None if there is none.
 
+        Those of `put_last` come after all others, except in a list of several ranges, which keeps its order.
+
         Args:
             within: Only from these ranges, in their order; empty for any. Each list has its own position.
         """
@@ -176,7 +182,9 @@ class Space:
         elif self._packed:
             block = _first_block(size, self._pieces(within))
         else:
-            block = _first_block(size, self._from_position(within) if within else self._from_cursor())
+            pieces = self._from_position(within) if within else self._from_cursor()
+            by_age = self._recent and size == 1 and len(within) <= 1
+            block = self._least_recent(pieces, within) if by_age else _first_block(size, pieces)
         if block is None:
             return None
         self._cut(block)
@@ -185,6 +193,24 @@ class Space:
         elif len(within) > 1 or within[0].size > size:  # otherwise there is no choice
             self.set_position(within, block.stop - 1)
         return block
+
+    def put_last(self, address: int) -> bool:
+        """Let `allocate` take a free address last. False: it is not free, or the lowest is always taken."""
+        if self.lowest_first or self._packed or not self.free_within(Range(address, address + 1)):
+            return False
+        self._recent.pop(address, None)
+        self._recent[address] = None
+        if len(self._recent) > RECENT_MAX:
+            del self._recent[next(iter(self._recent))]
+        return True
+
+    def _least_recent(self, pieces: Iterable[Range], within: Sequence[Range]) -> Range | None:
+        """The first address of the pieces that is not recent, or else the oldest recent one in the range."""
+        for piece in pieces if self.free_count > len(self._recent) else ():
+            for address in range(piece.start, piece.stop):
+                if address not in self._recent:
+                    return Range(address, address + 1)
+        return next((Range(at, at + 1) for at in self._recent if not within or at in within[0]), None)
 
     def has_position(self, within: Sequence[Range]) -> bool:
         """Whether it is known which address of a list of ranges was taken last."""
@@ -328,6 +354,10 @@ class Space:
         self._starts[index : index + 1] = [start for start, _ in (*left, *right)]
         self._stops[index : index + 1] = [stop for _, stop in (*left, *right)]
         self.free_count -= span.size
+        if span.size == 1:
+            self._recent.pop(span.start, None)
+        elif self._recent:
+            self._recent = {at: None for at in self._recent if not span.start <= at < span.stop}
         if self._on_free is not None:
             self._on_free()
 

@@ -360,6 +360,9 @@ RECORDS: dict[type, st.SearchStrategy[Record]] = {
     records.KnownPeer: st.builds(records.KnownPeer, PEER, ENDPOINT),
     records.Owned: FAMILY.flatmap(lambda f: st.builds(records.Owned, ring(f), run(f))),
     records.Leased: st.builds(records.Leased, ALLOCATION),
+    records.Cooled: FAMILY.flatmap(
+        lambda f: st.builds(records.Cooled, ring(f), span(f), st.integers(0, 2**40))
+    ),
     records.Cooling: FAMILY.flatmap(lambda f: st.builds(records.Cooling, ring(f), span(f))),
     records.RollbackMark: st.builds(records.RollbackMark, PEER, U64, U64, U64),
     records.Frozen: FAMILY.flatmap(

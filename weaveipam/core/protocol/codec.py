@@ -212,10 +212,11 @@ _RECORDS: Mapping[int, type] = {
     40: records.Leaving,
     41: records.Left,
     42: records.Departing,
+    90: records.Cooled,
 }
 """Tags of records. A tag is never used again for another record."""
 
-OPTIONAL_KINDS = frozenset(("StoredName", "EndedName", "NamesListed"))
+OPTIONAL_KINDS = frozenset(("StoredName", "EndedName", "NamesListed", "Cooled"))
 """
 Kinds of records, as in `RecordKey`, that a release may not know. A released kind never changes sides.
 

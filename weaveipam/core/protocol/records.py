@@ -142,6 +142,20 @@ class Cooling:
 
 
 @dataclass(frozen=True, slots=True)
+class Cooled:
+    """An address whose cooldown has ended. If it is free, it is allocated after those with lower numbers."""
+
+    ring: RingId
+    range: Range
+    number: int
+
+    @property
+    def record_key(self) -> RecordKey:
+        """The address."""
+        return RecordKey("Cooled", f"{self.ring}/{self.range.start:032x}")
+
+
+@dataclass(frozen=True, slots=True)
 class Frozen:
     """
     A range that two daemons claimed with the same token. Only earlier releases write this record.
@@ -434,6 +448,7 @@ Record: TypeAlias = (
     | Owned
     | Leased
     | Cooling
+    | Cooled
     | PendingGrant
     | Frozen
     | Lent

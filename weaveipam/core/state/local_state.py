@@ -22,6 +22,7 @@ from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.records import (
+    Cooled,
     Cooling,
     Departing,
     Frozen,
@@ -47,6 +48,7 @@ from weaveipam.core.state.name_store import NameStore
 from weaveipam.core.state.neighbours import Advise, no_advice
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.readiness import Readiness
+from weaveipam.core.state.reuse_order import ReuseOrder
 from weaveipam.core.state.rings import RingChange, Rings, combine
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.trust import TrustFilter
@@ -84,6 +86,7 @@ class LocalState:
         self.pod_cidrs = dict(settings.pod_cidrs)
         """The `podCIDRs` of this node, by family. Empty: not known yet."""
         self.cooldowns = CooldownRecords()
+        self._reuse_order = ReuseOrder()
         self.trust = TrustFilter()
         self.advise: Advise = no_advice
         """For messages about members that do not answer. The node sets it."""
@@ -132,6 +135,7 @@ class LocalState:
         frozen = [record for record in records if isinstance(record, Frozen)]  # of an earlier release
         for cooling in (record for record in records if isinstance(record, Cooling | Frozen)):
             self.start_cooldown(cooling.ring, cooling.range, now)
+        self._reuse_order.restore(self.pools, (record for record in records if isinstance(record, Cooled)))
         ended = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
         return [*split, ended] if frozen else split
 
@@ -201,12 +205,13 @@ class LocalState:
 
     def end_cooldowns(self, now: float) -> list[Step]:
         """Free the addresses whose cooldown is over."""
-        spaces = [self.pools.spaces[pool_slice].space for pool_slice in self.pools.cooling]
-        due = [space for space in spaces if space.cooldown_ends_at <= now]
-        for space in due:
-            space.end_cooldowns(now)
-        stored = self.record_cooldowns() if due else None
-        return [] if stored is None else [stored]
+        ended = [
+            (pool_slice, addresses)
+            for pool_slice in list(self.pools.cooling)
+            for addresses in self.pools.spaces[pool_slice].space.end_cooldowns(now)
+        ]
+        stored = self.record_cooldowns() if ended else None
+        return [] if stored is None else [combine(stored, self._reuse_order.note(self.pools, ended))]
 
     def record_cooldowns(self) -> Persist | None:
         """The write that makes the disk agree with the addresses that are cooling now; None if it does."""
@@ -297,6 +302,8 @@ class LocalState:
         region = merge_spans((*changed_ranges(changes), *self.cooldowns.all_withheld()))
         writes = [Persist((), (), Durability.PROCESS), self.record_cooldowns()]
         cooling = self.cooldowns.end(self.pools, region)
+        near = self.pools.overlapping(region)
+        cooled = self._reuse_order.withdraw(part for pool in near for part in self.pools.slices_of(pool.name))
         deleted = {name for name, _, after in changes if after is None}
         for span in region:
             self._empty_spaces(span, deleted)
@@ -306,6 +313,7 @@ class LocalState:
             self._refill_spaces(span)
         for record in cooling:
             self.start_cooldown(record.ring, record.range, now)
+        self._reuse_order.restore(self.pools, cooled)
         self.withhold(vacated)
         return combine(*writes, self.record_cooldowns())
 

@@ -1,0 +1,51 @@
+"""The order in which released addresses are allocated again."""
+
+from __future__ import annotations
+
+from ring.address import Family, Range
+from ring.space import RECENT_MAX
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.records import Cooled
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.state.pools import Pools, PoolSlice
+from weaveipam.core.state.reuse_order import ReuseOrder
+
+POOL = parse_pool({"name": "lan", "ranges": ["10.0.0.0/23"]})
+SLICE = PoolSlice("lan", RingId(POOL.network, Family(4)))
+OWNED = range(POOL.ranges[0].range.start + 10, POOL.ranges[0].range.start + 310)
+
+
+def started() -> Pools:
+    """The pools after a start, with all owned addresses free."""
+    pools = Pools([POOL], 30)
+    pools.gain(SLICE.ring, Range(OWNED.start, OWNED.stop))
+    return pools
+
+
+def released(pools: Pools) -> list[Cooled]:
+    """The records after the cooldowns of all addresses have ended, from the highest down."""
+    write = ReuseOrder().note(pools, [(SLICE, Range(at, at + 1)) for at in reversed(OWNED)])
+    return [record for record in write.put if isinstance(record, Cooled)]
+
+
+def test_a_restart_keeps_the_order_of_the_latest_addresses() -> None:
+    """They come after all others, the oldest first, and their number is bounded."""
+    running, restarted = started(), started()
+    records = released(running)
+    ReuseOrder().restore(restarted, reversed(records))
+
+    assert len(records) == RECENT_MAX
+    for space in (running.spaces[SLICE].space, restarted.spaces[SLICE].space):
+        assert [space.allocate() for _ in OWNED] == [*OWNED[RECENT_MAX:], *reversed(OWNED[:RECENT_MAX])]
+        assert space.allocate() is None
+
+
+def test_addresses_that_are_no_longer_free_leave_the_order() -> None:
+    """They are not allocated, and the first write after a restart deletes their records."""
+    pools, order = started(), ReuseOrder()
+    records = released(pools)
+    pools.lose(SLICE.ring, Range(OWNED[1], OWNED.stop))
+    order.restore(pools, records)
+
+    assert [pools.spaces[SLICE].space.allocate() for _ in range(2)] == [OWNED[0], None]
+    assert order.note(pools, ()).delete == tuple(record.record_key for record in records[:-1])

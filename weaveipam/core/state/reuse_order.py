@@ -1,0 +1,61 @@
+"""
+The order in which released addresses are allocated again, on disk.
+
+It is written only with the end of a cooldown, for which no client waits. So a record can be out of date,
+and counts only if its address is free.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import attrgetter
+
+from ring.address import Range
+from ring.space import RECENT_MAX
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Cooled, RecordKey
+from weaveipam.core.state.pools import Pools, PoolSlice
+
+
+class ReuseOrder:
+    """The last `RECENT_MAX` addresses of each pool slice whose cooldown has ended."""
+
+    def __init__(self) -> None:
+        self._stored: dict[PoolSlice, dict[int, Cooled]] = {}
+        """By address, the oldest first."""
+        self._unwritten: dict[RecordKey, Cooled | None] = {}
+        self._number = 0
+
+    def restore(self, pools: Pools, records: Iterable[Cooled]) -> None:
+        """Give stored addresses their order. Call it when the pools know their free addresses."""
+        for record in sorted(records, key=attrgetter("number")):
+            self._number = max(self._number, record.number)
+            area = next(pools.areas_in(record.ring, record.range), None)
+            if area is None or not self._put_last(pools, area[0], record):
+                self._unwritten[record.record_key] = None
+
+    def withdraw(self, slices: Iterable[PoolSlice]) -> list[Cooled]:
+        """Take out the records of slices that are about to change. Pass them to `restore` afterwards."""
+        return [record for pool_slice in slices for record in self._stored.pop(pool_slice, {}).values()]
+
+    def note(self, pools: Pools, ended: Iterable[tuple[PoolSlice, Range]]) -> Persist:
+        """Put single addresses last, whose cooldown has just ended. Returns the write, which can be empty."""
+        for pool_slice, addresses in ended:
+            self._number += 1
+            record = Cooled(pool_slice.ring, addresses, self._number)
+            if addresses.size == 1 and self._put_last(pools, pool_slice, record):
+                self._unwritten[record.record_key] = record
+        changes, self._unwritten = self._unwritten, {}
+        deleted = tuple(key for key, record in changes.items() if record is None)
+        return Persist(tuple(filter(None, changes.values())), deleted, Durability.PROCESS)
+
+    def _put_last(self, pools: Pools, pool_slice: PoolSlice, record: Cooled) -> bool:
+        address = record.range.start
+        if pool_slice.reserved or not pools.spaces[pool_slice].space.put_last(address):
+            return False
+        stored = self._stored.setdefault(pool_slice, {})
+        stored.pop(address, None)
+        stored[address] = record
+        if len(stored) > RECENT_MAX:
+            self._unwritten[stored.pop(next(iter(stored))).record_key] = None
+        return True

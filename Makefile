@@ -65,7 +65,8 @@ test-all: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## all
 	$(BIN)/python hatch_build.py
 	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
 
-kubernetes: $(KUBERNETES)/bin/containerd $(TOOLS) ## install Kubernetes, containerd 2 and Helm into .cache
+kubernetes: $(KUBERNETES)/bin/containerd $(TOOLS) ## install Kubernetes, containerd, dockerd and Helm
+kubernetes: $(KUBERNETES)/bin/dockerd-testing
 
 image: $(VENV)/installed ## build deploy/Dockerfile into .cache, for the tests that need it; takes minutes
 	@exec $(BIN)/python -m simulations.testbeds.kubernetes.dockerfile $(ARGS)
@@ -262,3 +263,7 @@ $(TOOLS): $(KUBERNETES)/installed
 $(KUBERNETES)/bin/containerd: | $(KUBERNETES)/installed $(VENV)/installed
 	@echo "Installing containerd 2 and the standard CNI plugins from Debian's testing into $(@D): 160 MB on disk"
 	$(BIN)/python -m simulations.testbeds.kubernetes.runtime $(@D) || true
+
+$(KUBERNETES)/bin/dockerd-testing: | $(KUBERNETES)/installed $(VENV)/installed
+	@echo "Installing dockerd from Debian's testing into $(@D)"
+	$(BIN)/python -m simulations.testbeds.docker $(@D) || true

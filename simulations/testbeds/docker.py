@@ -14,12 +14,15 @@ import shlex
 import shutil
 import signal
 import subprocess
+import sys
 import tarfile
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from simulations.testbeds import debian
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.processes import READY_TIMEOUT_S, WEAVEIPAM, Daemon, Process
 from simulations.testbeds.kubernetes import controlgroups
@@ -35,6 +38,8 @@ from simulations.testbeds.kubernetes.programs import find, program
 IMAGE = "busybox"
 PROGRAMS = {"dockerd": "docker.io", "busybox": "busybox-static", "containerd": "containerd", "runc": "runc"}
 """What a host needs, with Debian's packages."""
+NEW_DOCKERD = "dockerd-testing"
+"""The name under which `install` stores the dockerd of Debian's testing."""
 
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 """The programs of the distribution come first, because a newer client may refuse its dockerd."""
@@ -68,6 +73,17 @@ def why_no_docker() -> str | None:
     """Which program is missing, as a sentence; None if all are there."""
     missing = [package for name, package in PROGRAMS.items() if find(name) is None]
     return f"needs apt-get install {' '.join(missing)}" if missing else None
+
+
+def install(directory: Path) -> None:
+    """Downloads 30 MB, and puts `NEW_DOCKERD` into a directory. Raises OSError if it cannot be had or run."""
+    with tempfile.TemporaryDirectory() as folder:
+        debian.unpack("testing", ["docker.io"], Path(folder))
+        path = Path(folder, "usr", "sbin", DOCKERD)
+        done = subprocess.run([path, "--version"], check=False, capture_output=True, text=True)
+        if done.returncode != 0:
+            raise OSError(f"it does not run on this machine: {done.stderr.strip()}")
+        shutil.copy(path, directory / NEW_DOCKERD)
 
 
 class DriverProcess(Closable):
@@ -115,6 +131,8 @@ class Engine(Closable):
         self.directory = directory
         self.environ: dict[str, str] = {}
         """Further variables of its commands."""
+        self.dockerd = DOCKERD
+        """The program that `start_dockerd` starts."""
         self._namespace = namespace
         self._url = f"unix://{self.directory}/run/docker.sock"
         self._records = Records(self.directory / "processes")
@@ -137,10 +155,16 @@ class Engine(Closable):
         config, runtime = self.directory / "containerd.toml", self.directory / "run" / "containerd.sock"
         config.write_text(_CONTAINERD_CONFIG)
         self._launch(CONTAINERD, [program(CONTAINERD), f"--config={config}", f"--address={runtime}"])
-        command = [program("dockerd"), f"--host={self._url}", f"--cgroup-parent=/{self._namespace}", *options]
+        command = [
+            program(self.dockerd),
+            f"--host={self._url}",
+            f"--cgroup-parent=/{self._namespace}",
+            *options,
+        ]
         command += [f"--storage-driver={storage}", "--bridge=none", "--iptables=false", "--ip-forward=false"]
         command += ["--exec-opt=native.cgroupdriver=cgroupfs", f"--containerd={runtime}"]
-        self._launch(DOCKERD, command)
+        # Docker 29 refuses older clients by default.
+        self._launch(DOCKERD, [program("env"), "DOCKER_MIN_API_VERSION=1.24", *command, "--ip6tables=false"])
         _wait(lambda: self._run(["docker", "version"]).returncode == 0, "no answer of dockerd", self._log)
 
     def end(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
@@ -247,3 +271,10 @@ def _wait(holds: Callable[[], bool], what: str, log: Path) -> None:
                 f"{what} after {READY_TIMEOUT_S:g} s; {log} ends with:\n{log.read_text()[-2000:]}"
             )
         time.sleep(0.1)
+
+
+if __name__ == "__main__":
+    try:
+        install(Path(sys.argv[1]))
+    except OSError as error:
+        sys.exit(f"the dockerd of Debian's testing is not installed, so its tests are skipped: {error}")

@@ -30,6 +30,7 @@ MODULE_LINES_MAX = 600
 """The aim is 300. Central modules would otherwise grow without limit."""
 
 TESTED_THROUGH = {
+    "weaveipam.cli.docker_containers": "tests/e2e/test_docker.py",
     "simulations.bench.allocating": "tests/simulations/bench/test_parts.py",
     "simulations.bench.echo": "tests/simulations/bench/test_cni.py",
     "simulations.bench.flood": "tests/simulations/bench/test_parts.py",

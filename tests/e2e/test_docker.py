@@ -15,11 +15,20 @@ from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.docker import CONTAINERD, DOCKERD, IMAGE, DockerError, DockerHost, why_no_docker
+from simulations.testbeds.docker import (
+    CONTAINERD,
+    DOCKERD,
+    IMAGE,
+    NEW_DOCKERD,
+    DockerError,
+    DockerHost,
+    why_no_docker,
+)
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.namespaces import HOST_BRIDGE, Lab, why_unavailable
 from simulations.testbeds.hosts.processes import WEAVEIPAM, http_request
+from simulations.testbeds.kubernetes.programs import find
 from support.patience import PATIENCE_S
 
 WHY_NOT = why_unavailable() or why_no_docker()
@@ -43,8 +52,16 @@ def lab() -> Iterator[Lab]:
         yield made
 
 
+@pytest.fixture(params=[DOCKERD, NEW_DOCKERD])
+def dockerd(request: pytest.FixtureRequest) -> str:
+    """The machine's dockerd, and that of Debian's testing."""
+    if find(request.param) is None:
+        pytest.skip("needs the dockerd of Debian's testing: make kubernetes")
+    return str(request.param)
+
+
 @pytest.fixture
-def build(lab: Lab, program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Build]:
+def build(lab: Lab, dockerd: str, program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Build]:
     """Starts hosts with these names. Each has a daemon, a driver, dockerd and the image."""
     with ExitStack() as stack:
 
@@ -56,6 +73,7 @@ def build(lab: Lab, program: Path, tmp_path_factory: pytest.TempPathFactory) -> 
             cluster.start()
             hosts = [stack.enter_context(DockerHost(daemon)) for daemon in cluster.daemons.values()]
             for host in hosts:
+                host.dockerd = dockerd
                 host.boot()
                 host.driver.start()
                 host.start_dockerd()
@@ -126,7 +144,7 @@ def test_two_hosts_share_a_pool_through_kills_and_a_partition(build: Build, lab:
     for address in run(b, "b1"):
         a.docker(f"exec a1 ping -c 1 -w 30 {address}")
     shown = forks.run("lookup", "10.7.0.11", "--socket", b.daemon.socket).stdout
-    assert re.search(r"docker/02:00:00:00:07:11/\w+ +a ", shown), shown
+    assert re.search(r"(a1|docker/02:00:00:00:07:11/\w+) +a ", shown), shown
     with pytest.raises(DockerError, match=r"in use by key docker/02:00:00:00:07:11/\w+ at a"):
         run(b, "same", "--ip 10.7.0.11")
     run(a, "a2")
@@ -169,15 +187,18 @@ def test_the_examples_of_the_page_work(build: Build) -> None:
 
     output = host.run(["bash", "-ec", f'weaveipam() {{ {shlex.join(WEAVEIPAM)} "$@"; }}\n{script}'])
 
-    assert re.search(r"192.168.7.200 +docker/(\w\w:){5}\w\w/\w+ +a ", output), output
+    assert re.search(r"192.168.7.200 +(db|docker/(\w\w:){5}\w\w/\w+) +a ", output), output
     assert "gateway/docker/192.168.7.193" in output
     ((address,),) = host.addresses("a_lan").values()
+    assert "default via 192.168.7.1 " in host.docker(f"exec {host.docker('ps -q')} ip route")
     assert allocated(host) == [address]
     assert int(address.rpartition(".")[2]) in {192, *range(194, 255)}
 
 
-@pytest.mark.essential("docker")
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "dockerd", [pytest.param(DOCKERD, marks=pytest.mark.essential("docker")), NEW_DOCKERD], indirect=True
+)
 def test_a_running_container_keeps_its_address(build: Build) -> None:
     """A late release does not free it, and the driver allocates it again if an operator has released it."""
     (host,) = build("a")
@@ -200,6 +221,48 @@ def test_a_running_container_keeps_its_address(build: Build) -> None:
     assert allocated(host) == [address]
     host.docker("rm -f web")
     wait_equal(host)
+
+
+@pytest.mark.slow
+def test_containers_come_back_when_the_daemon_is_late(build: Build) -> None:
+    """One with a restart policy gets its address again while another host is off. Stopped ones stay so."""
+    host, other = build("a", "b")
+    host.docker(f"{CREATE} lan")
+    before = run(host, "web", "--restart always --mac-address 02:00:00:00:07:11")
+    run(host, "stopped", "--restart unless-stopped")
+    host.docker("stop stopped")
+    other.close()
+    host.close()
+    host.boot()
+    host.driver.start(interval_s=3)
+    host.start_dockerd()
+    assert host.addresses("lan") == {}
+
+    host.daemon.start()
+    host.driver.wait_for("docker-started")
+
+    assert host.addresses("lan") == {"web": before}
+    wait_equal(host)
+
+
+@pytest.mark.slow
+def test_uninstall_waits_for_containers(build: Build) -> None:
+    """The store stays while dockerd shows a container, or while dockerd is down and the store has one."""
+    (host,) = build("a")
+    host.docker(f"{CREATE} lan")
+    run(host, "web")
+    host.daemon.kill()
+    data = shutil.copytree(host.directory / "data", host.directory / "var/lib/weaveipam")
+    command = [*WEAVEIPAM, "uninstall", f"--root={host.directory}"]
+
+    with pytest.raises(DockerError, match=r"from weaveipam: web\. Stop them first"):
+        host.run([*command, "--force"])
+    host.end(DOCKERD)
+    with pytest.raises(DockerError, match="Start dockerd"):
+        host.run(command)
+    assert any(data.iterdir())
+    host.run([*command, "--force"])
+    assert not any(data.iterdir())
 
 
 @pytest.mark.nightly

@@ -141,8 +141,10 @@ def allocation_rows(allocations: Iterable[Mapping[str, Any]]) -> Iterator[dict[s
 
 
 def user_of(allocation: Mapping[str, Any]) -> str:
-    """The pod that has an allocation, as `NAMESPACE/POD`, or its key."""
+    """The pod that has an allocation, as `NAMESPACE/POD`, the name of Docker's container, or the key."""
     labels = allocation["labels"]
     if "namespace" in labels and "pod" in labels:
         return f"{labels['namespace']}/{labels['pod']}"
+    if "container" in labels and allocation["key"].startswith("docker/"):
+        return str(labels["container"])
     return str(allocation["key"])

@@ -40,7 +40,11 @@ _PAUSE_S = 2.0
     help="Where the host's files are, if this runs in a container on the host's network.",
 )
 @click.option("--wait", is_flag=True, help="Wait for the daemon and the pods to end.")
-@click.option("--force", is_flag=True, help="Also remove a network configuration that was changed by hand.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also remove a network configuration that was changed by hand, and go on if dockerd is down.",
+)
 @click.option("--bin-dir", metavar="DIR", default="", help="An unusual directory of the CNI programs.")
 @click.option("--conf-dir", metavar="DIR", default="", help="With it, that of the network configuration.")
 def uninstall(*, root: Path, wait: bool, force: bool, bin_dir: str, conf_dir: str) -> None:
@@ -48,14 +52,15 @@ def uninstall(*, root: Path, wait: bool, force: bool, bin_dir: str, conf_dir: st
     Remove everything that weaveipam has put on this host.
 
     This covers the network configuration, the CNI programs, routes, the tunnel, firewall rules, and the
-    daemon's data. Nothing is removed while the daemon runs or pods have addresses from it.
+    daemon's data. Nothing is removed while the daemon runs, or pods or containers have addresses
+    from it.
     """
     if bool(bin_dir) != bool(conf_dir):
         raise click.UsageError("--bin-dir and --conf-dir need each other. Give both")
     places = [(bin_dir.strip("/"), conf_dir.strip("/"))] if bin_dir else PLACES
     last = ""
     with failing_on(OSError):
-        while (obstacle := _obstacle(root)) is not None:
+        while (obstacle := _obstacle(root) or _docker_obstacle(root, force=force)) is not None:
             if not wait:
                 raise Failure(obstacle)
             last = print_progress(f"waiting: {obstacle}", last)
@@ -76,10 +81,26 @@ def _obstacle(root: Path) -> str | None:
     if socket.with_name(NAME).exists() and not StateFile(str(socket)).lock():
         return "weaveipam routes runs on this host. Stop it first"
     pods = attached_pods(root)
-    if not pods:
-        return None
-    more = f" and {len(pods) - PODS_SHOWN} more" if len(pods) > PODS_SHOWN else ""
-    return f"pods have addresses from weaveipam: {', '.join(pods[:PODS_SHOWN])}{more}. Delete them first"
+    return f"pods have addresses from weaveipam: {_some(pods)}. Delete them first" if pods else None
+
+
+def _docker_obstacle(root: Path, *, force: bool) -> str | None:
+    """As `_obstacle`, for Docker's containers. With `--live-restore`, they also run without dockerd."""
+    import asyncio  # noqa: PLC0415 - slow to import
+
+    from weaveipam.cli.docker_containers import running_containers, stored_containers  # noqa: PLC0415 - slow
+    from weaveipam.daemon.main import STORE_NAME  # noqa: PLC0415 - slow to import
+
+    names, advice = asyncio.run(running_containers(root / "run")), "Stop them first"
+    if names is None and not force:
+        names = stored_containers(_below(root, DATA_DIR) / STORE_NAME)
+        advice = "Start dockerd, and stop them. If they are gone, use --force"
+    return f"Docker's containers have addresses from weaveipam: {_some(names)}. {advice}" if names else None
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - PODS_SHOWN} more" if len(names) > PODS_SHOWN else ""
+    return ", ".join(names[:PODS_SHOWN]) + more
 
 
 def _let_runtimes_delete(root: Path, places: Sequence[tuple[str, str]]) -> None:

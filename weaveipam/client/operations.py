@@ -284,6 +284,7 @@ def history(
     *,
     at: datetime | None = None,
     until: datetime | None = None,
+    local: bool = False,
     wait: float | None = None,
 ) -> Call[History]:
     """
@@ -293,10 +294,12 @@ def history(
         subject: It is sought at all daemons, in all networks.
         at: Only those that existed in this second. A time without a zone is local time.
         until: Only those that existed at any time from `at` to this one.
+        local: Ask only this daemon.
         wait: Seconds that the other daemons have to answer. Default: 2.
     """
     first, last = (moment and moment.astimezone(UTC).isoformat() for moment in (at, until))
-    return call(history_of, "GET", "cluster", "history", str(subject), at=first, until=last, wait=wait)
+    query = {"at": first, "until": last, "local": "true" if local else None}
+    return call(history_of, "GET", "cluster", "history", str(subject), wait=wait, **query)
 
 
 class Listing:

@@ -14,6 +14,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import Daemon, http_request
 from support.lone_daemon import lone_daemon
 from support.patience import PATIENCE_S
+from weaveipam import Client
 from weaveipam.integrations.docker.driver import GATEWAY_TYPE, MAC_OPTION, OFFERS_MAX, TYPE_OPTION
 
 pytestmark = pytest.mark.slow
@@ -45,6 +46,11 @@ class Calls:
     def container(self, pool: Any, address: str = "") -> str:
         """As `address`, for a container."""
         return self.address(pool, address, {MAC_OPTION: MAC})
+
+    def named(self, pool: Any, name: str, address: str = "") -> str:
+        """As `container`, but as Docker 29 asks, and without the prefix length."""
+        options = {MAC_OPTION: f"02:{os.urandom(5).hex(':')}", "com.docker.network.endpoint.name": name}
+        return self.address(pool, address, options).partition("/")[0]
 
     def fill(self, pool: Any) -> list[int]:
         """The last numbers of all addresses that containers can get, sorted."""
@@ -84,8 +90,45 @@ def test_a_network_gets_the_subnet_and_gateway_of_its_pool(calls: Calls) -> None
     ):
         pool = calls.pool(name, V6=is_v6)
         assert pool == calls.pool(name, Pool=pool["Pool"])
+        assert pool["Data"] == {"com.docker.network.gateway": gateway}
         assert gateway == calls.address(pool, "", {TYPE_OPTION: GATEWAY_TYPE})
+    assert calls.pool(Pool="10.7.0.8/29")["Data"] == {}
     assert calls.keys() == {}
+
+
+def test_a_container_gets_its_last_address_again(calls: Calls) -> None:
+    """This holds for each subnet and after a reboot, unless another container has had the address since."""
+    pools = [calls.pool(), calls.pool(V6=True), calls.pool("four")]
+    before = [calls.named(pool, "web") for pool in pools]
+    assert " web " in forks.run("lookup", before[0], "--socket", calls.daemon.socket).stdout
+    for pool, address in zip(pools, before, strict=True):
+        calls.release(pool, address)
+    calls.daemon.ask("GET", "/v1/cluster/history/web")  # waits until the history is written
+    calls.driver.close()
+    calls.daemon.kill()
+    calls.daemon.start()
+    calls.daemon.wait_ready()
+    calls.driver.start()
+
+    assert [calls.named(pool, "web") for pool in pools] == before
+    calls.release(pools[0], before[0])
+    calls.release(pools[0], calls.named(pools[0], "db", before[0]))
+    assert calls.named(pools[0], "web") == "10.7.0.3" != before[0]
+
+
+def test_addresses_of_stopped_containers_are_given_out_last(calls: Calls) -> None:
+    """The order of their release survives the cooldown and a restart of the daemon."""
+    calls.daemon.ask("POST", "/v1/pools", {"name": "quick", "ranges": ["10.6.0.0/29"], "cooldown": 1})
+    pool = calls.pool("quick")
+    for number in (4, 2):
+        calls.release(pool, calls.named(pool, f"old{number}", f"10.6.0.{number}"))
+    with Client(str(calls.daemon.socket)) as client:
+        calls.daemon.wait(lambda: not any(usage.cooling for usage in client.usage()), "without cooldowns")
+    calls.daemon.kill()
+    calls.daemon.start()
+    calls.daemon.wait_ready()
+
+    assert [calls.named(pool, name) for name in "abcde"] == [f"10.6.0.{last}" for last in (3, 5, 6, 4, 2)]
 
 
 def test_containers_get_exactly_what_the_options_leave(calls: Calls) -> None:

@@ -13,8 +13,7 @@ header never change, except for new last fields of the header. List new fields o
 
 To change a record, append a field with a default. The default then never changes, as last fields with their
 defaults are not written. List a new kind of record in `OPTIONAL_KINDS`. Anything else that the previous
-release cannot read is written one release after the first one that reads it. So users can always go back by
-one release.
+release cannot read is written one release after the first one that reads it. So users can go back by one.
 
 Use arrays, integers, text, bytes, booleans and None. Maps and extension types are refused.
 """

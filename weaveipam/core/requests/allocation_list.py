@@ -9,7 +9,13 @@ from ring.ring import Peer
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
-from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, GetHistory, HistoryEntry, user_names
+from weaveipam.core.protocol.requests.history import (
+    CONTAINER_LABEL,
+    MAC_LABEL,
+    GetHistory,
+    HistoryEntry,
+    user_names,
+)
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import TO_LIST
@@ -101,7 +107,7 @@ def present_entries(leases: Leases, query: GetHistory) -> tuple[HistoryEntry, ..
     else:
         user = query.user or ""
         found = [leases.get(network, user) for network in leases.networks()]
-        for label in (("pod", user.partition("/")[2]), (CONTAINER_LABEL, user)):
+        for label in (("pod", user.partition("/")[2]), (CONTAINER_LABEL, user), (MAC_LABEL, user)):
             found += [held for held in leases.with_labels([label], None) if user in user_names(held)]
     used = {_place(held): held for held in found if held and not held.waits and held.since <= query.end}
     return tuple(map(HistoryEntry, used.values()))

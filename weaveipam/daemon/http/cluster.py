@@ -31,6 +31,7 @@ from weaveipam.core.protocol.requests.remote import (
     Refused,
     SilentMember,
 )
+from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Find
 from weaveipam.daemon.http import schema
@@ -89,7 +90,8 @@ class _Handlers:
         subject = schema.lookup_request(request.match_info["subject"], None)
         end = next((asked[name] for name in ("until", "at") if name in asked), FOR_EVER)
         query = GetHistory(subject.key, subject.address, *sorted((asked["at"] or 0, end)))
-        answers = await self._members(AskMembers(query, wait_s=asked["wait"]))
+        names = ((await answer_of(self.ask, GetStatus(()), Status)).peer.name,) if asked["local"] else ()
+        answers = await self._members(AskMembers(query, names, asked["wait"]))
         found = {each.peer: each.answer for each in answers.answers if isinstance(each.answer, History)}
         return as_json({**_history(found), "unanswered": _unanswered(answers)})
 

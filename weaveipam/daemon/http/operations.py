@@ -133,6 +133,7 @@ _CLUSTER = {
         {
             "at": parameters.TIME.about("Only those that existed in this second."),
             "until": parameters.TIME.about("Only those that existed at any time from `at` to this one."),
+            "local": parameters.LOCAL,
             **_MEMBERS,
         },
         variables={"subject": schema.KEY.about(f"An address, key, `NAMESPACE/POD` or container. {_SLASHES}")},

@@ -66,6 +66,7 @@ WAIT_FOR_DECISION = seconds(
 )
 WAIT_FOR_MEMBERS = seconds("Seconds that the members have to answer.", MEMBERS_WAIT_S, WAIT_S_MAX)
 WAIT_FOR_NEWS = seconds("With `after`: seconds to wait for a change.", WAIT_S, POLL_S_MAX)
+LOCAL = flag("Ask only this daemon.")
 DRAIN = flag(
     "Whether to wait until the addresses that the pool loses are free. The daemons stop allocating them."
     " Otherwise the change is refused while any is in use."

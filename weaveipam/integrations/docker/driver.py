@@ -9,18 +9,19 @@ from ipaddress import ip_address
 from typing import Any, TypeAlias
 
 from weaveipam.client.async_client import AsyncClient
-from weaveipam.client.errors import InUseError
-from weaveipam.client.results import IPAddress
+from weaveipam.client.errors import InUseError, NotReadyError, RefusedError
+from weaveipam.client.results import Allocation, IPAddress
 from weaveipam.integrations.docker.errors import CallError
-from weaveipam.integrations.docker.gateways import Gateways
-from weaveipam.integrations.docker.keys import MAC_LABEL, PREFIX, new_key
+from weaveipam.integrations.docker.gateways import WAIT_S, Gateways
+from weaveipam.integrations.docker.keys import PREFIX, endpoint_of, labels_of, new_key
 from weaveipam.integrations.docker.releases import Releases
-from weaveipam.integrations.docker.subnets import Subnet, choose, default_gateway
+from weaveipam.integrations.docker.subnets import Subnet, choose, default_gateway, pool_gateway
 
 Document: TypeAlias = Mapping[str, Any]
 Method: TypeAlias = Callable[[Document], Awaitable[Document]]
 
 MAC_OPTION = "com.docker.network.endpoint.macaddress"
+NAME_OPTION = "com.docker.network.endpoint.name"
 TYPE_OPTION, GATEWAY_TYPE = "RequestAddressType", "com.docker.network.gateway"
 ADDRESS_SPACE = "weaveipam"
 """Both the local and the global one. Then Docker 27 accepts a subnet to which its host has a route."""
@@ -70,7 +71,7 @@ class Driver:
     async def _request_pool(self, call: Document) -> Document:
         version, named = 6 if _field(call, "V6", bool) else 4, _field(call, "Pool", str)
         options, ip_range = _options(call), _field(call, "SubPool", str)
-        _, subnet = choose(await self._client.pools(), options, version, named, ip_range)
+        pool, subnet = choose(await self._client.pools(), options, version, named, ip_range)
         if not named:
             self._offers[subnet.pool_id] += 1
             if self._offers[subnet.pool_id] > OFFERS_MAX:
@@ -78,7 +79,10 @@ class Driver:
                     f"this host has a route or a name server in {subnet.cidr}, so Docker takes this subnet "
                     f"only if you name it. Add --subnet {subnet.cidr}"
                 )
-        return {"PoolID": subnet.pool_id, "Pool": str(subnet.cidr), "Data": {}}
+        # Docker 29 does not ask for the gateway of a macvlan network. `--gateway` overrides this one.
+        gateway = pool_gateway(pool, subnet)
+        data = {GATEWAY_TYPE: subnet.with_length(gateway)} if gateway else {}
+        return {"PoolID": subnet.pool_id, "Pool": str(subnet.cidr), "Data": data}
 
     async def _release_pool(self, call: Document) -> Document:
         del self._offers[_subnet(call).pool_id]
@@ -91,7 +95,11 @@ class Driver:
         if mac := options.get(MAC_OPTION):
             # A release that still waits could otherwise meet the new allocation of its address.
             await self._releases.wait(DAEMON_S)
-            address = await (self._claim(subnet, mac, address) if address else self._allocate(subnet, mac))
+            name = options.get(NAME_OPTION, "")
+            if address is None:
+                address = await self._claim_last(subnet, mac, name) or await self._allocate(subnet, mac, name)
+            else:
+                await self._claim(subnet, mac, name, address)
         elif address is not None or options.get(TYPE_OPTION) == GATEWAY_TYPE:
             pool = await self._client.pool(subnet.pool)
             address = address or default_gateway(pool, subnet)
@@ -100,14 +108,38 @@ class Driver:
             raise CallError("dockerd has sent no MAC address. Restart it while `weaveipam docker` runs")
         return {"Address": subnet.with_length(address), "Data": {}}
 
-    async def _allocate(self, subnet: Subnet, mac: str) -> IPAddress:
+    async def _claim_last(self, subnet: Subnet, mac: str, name: str) -> IPAddress | None:
+        """Allocates the address that a container had last on this host. None: it needs a new one."""
+        try:
+            last = await self._newest(subnet, name or mac)
+            if last is None or endpoint_of(last) is None:
+                return None
+            address, pool = last.addresses[0].address, await self._client.pool(subnet.pool)
+            is_reserved = any(address in part for part in pool.reserved)
+            if not is_reserved and last == await self._newest(subnet, address):
+                await self._claim(subnet, mac, name, address, WAIT_S)
+                return address
+        except (RefusedError, CallError) as error:
+            if type(error) is NotReadyError:  # the address may be free when this daemon is ready
+                raise
+        return None
+
+    async def _newest(self, subnet: Subnet, subject: str | IPAddress) -> Allocation | None:
+        """The last allocation of a container or an address in a subnet, by this daemon's history."""
+        for entry in (await self._client.history(subject, local=True)).entries:
+            found = entry.allocation
+            if any(given.pool == subnet.pool and given.address in subnet.usable for given in found.addresses):
+                return found
+        return None
+
+    async def _allocate(self, subnet: Subnet, mac: str, name: str) -> IPAddress:
         while True:
             allocation = await self._client.allocate(
                 new_key(mac),
                 pool=subnet.pool,
                 network=subnet.network,
                 within=subnet.usable,
-                labels={MAC_LABEL: mac},
+                labels=labels_of(mac, name),
             )
             address = allocation.addresses[0].address
             if not self._gateways.has(subnet.network, address):
@@ -117,16 +149,23 @@ class Driver:
             await self._client.release(allocation)
             await self._gateways.keep_out(pool, address)
 
-    async def _claim(self, subnet: Subnet, mac: str, address: IPAddress) -> IPAddress:
+    async def _claim(
+        self, subnet: Subnet, mac: str, name: str, address: IPAddress, wait_s: float | None = None
+    ) -> None:
         pool = await self._client.pool(subnet.pool)
         if address in pool.gateways or self._gateways.has(subnet.network, address):
             raise CallError(f"{address} is a gateway or an auxiliary address. Choose another one")
         try:
             await self._client.claim(
-                new_key(mac), address, pool=subnet.pool, network=subnet.network, labels={MAC_LABEL: mac}
+                new_key(mac),
+                address,
+                pool=subnet.pool,
+                network=subnet.network,
+                labels=labels_of(mac, name),
+                wait=wait_s,
             )
         except InUseError:
-            found = await self._client.lookup(address, network=subnet.network)
+            found = await self._client.lookup(address, network=subnet.network, wait=wait_s)
             for holder in found.allocations:
                 if holder.key.startswith(PREFIX):
                     raise CallError(
@@ -134,7 +173,6 @@ class Driver:
                         "choose another address. If the container is gone, try again in a minute"
                     ) from None
             raise
-        return address
 
     async def _release_address(self, call: Document) -> Document:
         network, address = _subnet(call).network, ip_address(_field(call, "Address", str))

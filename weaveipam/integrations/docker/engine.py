@@ -1,12 +1,15 @@
-"""Asks dockerd's API which networks and containers it has."""
+"""Asks dockerd's API which networks and containers it has, and starts containers."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import json
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
 from http import HTTPStatus
 from ipaddress import ip_interface
 from pathlib import Path
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
 import aiohttp
 
@@ -42,7 +45,8 @@ class Network(NamedTuple):
     ipam_driver: str
     options: Mapping[str, str]
     configs: tuple[IpamConfig, ...]
-    endpoints: tuple[Endpoint, ...]
+    endpoints: Mapping[Endpoint, str]
+    """With the names of their containers."""
 
 
 class Engine:
@@ -98,19 +102,45 @@ class Engine:
         except (KeyError, TypeError, ValueError) as error:  # containers must still get addresses
             raise EngineError(f"cannot read dockerd's networks: {error!r}. Report this") from None
 
+    async def failed_restarts(self, networks: Sequence[str]) -> dict[str, str]:
+        """The last error of each stopped container with a restart policy, by name. Raises EngineError."""
+        filters = quote(json.dumps({"status": ["exited"], "network": networks}))
+        errors = {}
+        try:
+            for listed in await self._get(f"/containers/json?all=1&filters={filters}"):
+                found = await self._get(f"/containers/{listed['Id']}/json", may_be_gone=True)
+                if found is not None and found["HostConfig"]["RestartPolicy"]["Name"] not in {"", "no"}:
+                    errors[found["Name"].lstrip("/")] = found["State"].get("Error", "")
+        except (KeyError, TypeError) as error:
+            raise EngineError(f"cannot read dockerd's containers: {error!r}. Report this") from None
+        return errors
+
+    async def start(self, name: str) -> str:
+        """Starts a container. Returns dockerd's reason if it does not. Raises EngineError."""
+        async with self._request("POST", f"/containers/{name}/start", START_S) as response:
+            text = await response.text()
+            return "" if response.ok else text.strip()
+
     async def _before_connecting(self, *_arguments: object) -> None:
         if not self._may_connect:
             raise aiohttp.ClientError("dockerd has closed the connection")
 
     async def _get(self, path: str, timeout_s: float = TIMEOUT_S, *, may_be_gone: bool = False) -> Any:
+        async with self._request("GET", path, timeout_s) as response:
+            document = await response.json()
+            if may_be_gone and response.status == HTTPStatus.NOT_FOUND:
+                return None
+            response.raise_for_status()
+            return document
+
+    @asynccontextmanager
+    async def _request(
+        self, method: str, path: str, timeout_s: float
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
         timeout = aiohttp.ClientTimeout(total=timeout_s)
         try:
-            async with self._session.get(f"http://localhost{path}", timeout=timeout) as response:
-                document = await response.json()
-                if may_be_gone and response.status == HTTPStatus.NOT_FOUND:
-                    return None
-                response.raise_for_status()
-                return document
+            async with self._session.request(method, f"http://localhost{path}", timeout=timeout) as response:
+                yield response
         except (aiohttp.ClientError, TimeoutError, ValueError) as error:
             self._is_connected = False
             why = str(error) or f"no answer within {timeout_s:g} s"
@@ -128,10 +158,12 @@ def _network(document: Mapping[str, Any]) -> Network:
         for config in ipam.get("Config") or ()
         if config.get("Subnet")
     )
-    endpoints = tuple(
-        Endpoint(ip_interface(container[field]).ip, container.get("MacAddress", ""))
+    endpoints = {
+        Endpoint(ip_interface(container[field]).ip, container.get("MacAddress", "")): container.get(
+            "Name", ""
+        )
         for container in (document.get("Containers") or {}).values()
         for field in ("IPv4Address", "IPv6Address")
         if container.get(field)
-    )
+    }
     return Network(document["Name"], ipam["Driver"], ipam.get("Options") or {}, configs, endpoints)

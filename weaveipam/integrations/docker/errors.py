@@ -4,9 +4,16 @@ from __future__ import annotations
 
 from weaveipam.errors import WeaveipamError
 
+NO_DAEMON = "weaveipam: no address without the daemon"
+"""Begins the refusals that end when the daemon is ready. dockerd stores them with the container."""
+
 
 class CallError(WeaveipamError):
     """The driver refuses a call of dockerd. `docker` prints the message."""
+
+
+class NoDaemonError(CallError):
+    """The driver refuses a call, because earlier releases still wait for the daemon."""
 
 
 class EngineError(WeaveipamError):

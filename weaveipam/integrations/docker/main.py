@@ -14,12 +14,12 @@ from pathlib import Path
 from aiohttp import web
 
 from weaveipam.client.async_client import AsyncClient
-from weaveipam.client.errors import DaemonError
+from weaveipam.client.errors import DaemonError, NotReadyError, UnreachableError
 from weaveipam.core.protocol.reports import Report
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.docker.driver import DAEMON_S, Driver, Method
 from weaveipam.integrations.docker.engine import Engine
-from weaveipam.integrations.docker.errors import CallError
+from weaveipam.integrations.docker.errors import NO_DAEMON, CallError, NoDaemonError
 from weaveipam.integrations.docker.gateways import Gateways
 from weaveipam.integrations.docker.reconciler import Reconciler
 from weaveipam.integrations.docker.releases import Releases
@@ -98,4 +98,6 @@ async def _answer(method: Method, log: PlainLog, request: web.Request) -> web.Re
         return web.json_response(await method(call))
     except (CallError, DaemonError, ValueError) as error:
         log(Report.warning("docker-refused", call=request.path[1:], detail=str(error)))
-        return web.json_response({"Error": f"weaveipam: {error}"})  # libnetwork reads it only with status 200
+        is_early = isinstance(error, NoDaemonError | NotReadyError | UnreachableError)
+        prefix = NO_DAEMON if is_early else "weaveipam"
+        return web.json_response({"Error": f"{prefix}: {error}"})  # libnetwork reads it only with status 200

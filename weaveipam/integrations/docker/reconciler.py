@@ -12,9 +12,9 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.results import Allocation, Pool
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.docker.engine import Endpoint, Engine, Network
-from weaveipam.integrations.docker.errors import CallError, EngineError
+from weaveipam.integrations.docker.errors import NO_DAEMON, CallError, EngineError, NoDaemonError
 from weaveipam.integrations.docker.gateways import WAIT_S, Gateways
-from weaveipam.integrations.docker.keys import MAC_LABEL, endpoint_of, new_key
+from weaveipam.integrations.docker.keys import endpoint_of, labels_of, new_key
 from weaveipam.integrations.docker.releases import Releases
 from weaveipam.integrations.docker.subnets import choose, default_gateway
 from weaveipam.system.log import PlainLog
@@ -63,7 +63,7 @@ class Reconciler:
             self._is_due.clear()
             try:
                 await self._round()
-            except (EngineError, DaemonError) as error:
+            except (EngineError, DaemonError, NoDaemonError) as error:
                 self._log.update("round", Report.warning("docker-unchecked", detail=str(error)))
             else:
                 self._log.update("round", Report.info("docker-checked"))
@@ -94,6 +94,18 @@ class Reconciler:
                     "docker-unprotected", network=network.name, detail=detail
                 )
         self._log.update_all("network", warnings)
+        if own:
+            await self._start_refused(own)
+
+    async def _start_refused(self, networks: Sequence[Network]) -> None:
+        """Starts the containers that dockerd could not restart without the daemon. It tries only once."""
+        errors = await self._engine.failed_restarts([network.name for network in networks])
+        for name in (name for name, error in errors.items() if NO_DAEMON in error):
+            await self._releases.wait(self._interval_s)  # they need the connection that a start occupies
+            if why := await self._engine.start(name):
+                self._log(Report.warning("docker-not-started", container=name, detail=why))
+            else:
+                self._log(Report.info("docker-started", container=name))
 
     async def _collect(self, unused: Sequence[Allocation], now: float) -> None:
         self._unused_since = {found.key: self._unused_since.get(found.key, now) for found in unused}
@@ -115,16 +127,17 @@ class Reconciler:
                     await self._gateways.keep_out(pool, address)
             except CallError as error:
                 problems.append(str(error))
-        for endpoint in network.endpoints:
+        for endpoint, name in network.endpoints.items():
             try:
                 if endpoint not in known:
-                    await self._adopt(endpoint, choose(pools, network.options, 0, str(endpoint.address))[0])
+                    pool, _ = choose(pools, network.options, 0, str(endpoint.address))
+                    await self._adopt(endpoint, name, pool)
             except (CallError, RefusedError) as error:
                 problems.append(f"restart the container with the MAC address {endpoint.mac}: {error}")
         return problems
 
-    async def _adopt(self, endpoint: Endpoint, pool: Pool) -> None:
-        key, labels = new_key(endpoint.mac), {MAC_LABEL: endpoint.mac}
+    async def _adopt(self, endpoint: Endpoint, name: str, pool: Pool) -> None:
+        key, labels = new_key(endpoint.mac), labels_of(endpoint.mac, name)
         await self._client.claim(
             key, endpoint.address, pool=pool.name, network=pool.network, labels=labels, wait=WAIT_S
         )

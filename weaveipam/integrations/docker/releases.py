@@ -12,7 +12,7 @@ from weaveipam.client.errors import DaemonError, NotFoundError
 from weaveipam.client.results import IPAddress
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.docker.engine import Engine
-from weaveipam.integrations.docker.errors import CallError, EngineError
+from weaveipam.integrations.docker.errors import EngineError, NoDaemonError
 from weaveipam.integrations.docker.keys import endpoint_of
 from weaveipam.system.log import PlainLog
 
@@ -49,11 +49,13 @@ class Releases:
         self._has_work.set()
 
     async def wait(self, timeout_s: float) -> None:
-        """Waits until the queue is empty. Raises CallError if the time is over first."""
+        """Waits until the queue is empty. Raises NoDaemonError if the time is over first."""
         try:
             await asyncio.wait_for(self._is_done.wait(), timeout_s)
         except TimeoutError:
-            raise CallError(self._why or "the daemon does not answer. Check it: weaveipam status") from None
+            raise NoDaemonError(
+                self._why or "the daemon does not answer. Check it: weaveipam status"
+            ) from None
 
     async def run(self) -> None:
         """Works on the queue until it is cancelled."""

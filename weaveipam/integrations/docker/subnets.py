@@ -84,10 +84,14 @@ def choose(
     )
 
 
+def pool_gateway(pool: Pool, subnet: Subnet) -> IPAddress | None:
+    """The gateway that a pool has in a subnet."""
+    return next((gateway for gateway in pool.gateways if gateway in subnet.cidr), None)
+
+
 def default_gateway(pool: Pool, subnet: Subnet) -> IPAddress:
     """The gateway of a network without `--gateway`. It is the same on all hosts, whatever their ranges."""
-    first = subnet._replace(ip_range=subnet.cidr).usable.first
-    return next((gateway for gateway in pool.gateways if gateway in subnet.cidr), first)
+    return pool_gateway(pool, subnet) or subnet._replace(ip_range=subnet.cidr).usable.first
 
 
 def _named(pools: Sequence[Pool], options: Mapping[str, str]) -> list[Pool]:

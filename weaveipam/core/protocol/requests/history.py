@@ -14,6 +14,8 @@ ENDED_MAX = 100
 FOR_EVER = 1 << 62
 CONTAINER_LABEL = "container"
 """The label with the name of a container of Docker."""
+MAC_LABEL = "mac"
+"""The label with its MAC address. Before Docker 29, nothing else is known of a container."""
 
 
 class Ending(StrEnum):
@@ -90,9 +92,9 @@ class HistoryRead:
 
 
 def user_names(allocation: Allocation) -> set[str]:
-    """The key of an allocation, its `NAMESPACE/POD`, and the name of its container."""
+    """The key of an allocation, its `NAMESPACE/POD`, and the name and MAC address of its container."""
     labels = dict(allocation.labels)
-    names = {allocation.key, labels.get(CONTAINER_LABEL) or allocation.key}
+    names = {allocation.key, *filter(None, map(labels.get, (CONTAINER_LABEL, MAC_LABEL)))}
     if "namespace" in labels and "pod" in labels:
         names.add(f"{labels['namespace']}/{labels['pod']}")
     return names

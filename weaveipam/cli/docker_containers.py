@@ -1,0 +1,40 @@
+"""Lists the containers on a host that have addresses from weaveipam, while its daemon is down."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing, closing
+from pathlib import Path
+
+from weaveipam.core.protocol.records import Leased
+from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, MAC_LABEL
+from weaveipam.daemon.store import Store
+from weaveipam.errors import StorageError
+from weaveipam.integrations.docker.engine import TIMEOUT_S, Engine
+from weaveipam.integrations.docker.errors import EngineError
+from weaveipam.integrations.docker.keys import PREFIX
+
+
+async def running_containers(run: Path) -> list[str] | None:
+    """Their names, sorted. `run` is the host's /run. None: dockerd does not answer."""
+    try:
+        async with aclosing(Engine(run / "docker.sock", run / "docker.pid")) as engine:
+            await asyncio.wait_for(engine.connect(), TIMEOUT_S)
+            own = [network for network in await engine.networks() if network.ipam_driver == "weaveipam"]
+    except (EngineError, TimeoutError):
+        return None
+    return sorted({name for network in own for name in network.endpoints.values()})
+
+
+def stored_containers(store: Path) -> list[str]:
+    """The names or MAC addresses in a daemon's store, sorted; none if it cannot be read."""
+    try:
+        if not store.exists():
+            return []
+        opened = Store.open(store)
+    except StorageError:
+        return []
+    with closing(opened.store):
+        leases = [record.allocation for record in opened.records if isinstance(record, Leased)]
+    found = [dict(lease.labels) for lease in leases if lease.key.startswith(PREFIX)]
+    return sorted({labels.get(CONTAINER_LABEL, labels[MAC_LABEL]) for labels in found if MAC_LABEL in labels})

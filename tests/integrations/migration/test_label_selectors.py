@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.integrations.migration.entries import FormatError
-from weaveipam.integrations.migration.label_selectors import joined, read_selectors
+from weaveipam.integrations.migration.label_selectors import LabelIndex, joined, read_selectors
 
 CONDITIONS = ("a=1", "a=2", "a!=1", "a!=2", "a", "!a", "b=1", "b in (1,2)")
 
@@ -49,3 +49,15 @@ def test_joining_loses_only_what_it_returns(texts: list[list[str]]) -> None:
         labels = {key: value for key, value in zip("ab", values, strict=True) if value}
         matches = any(each.matches(labels) for each in selectors)
         assert matches is any(each.matches(labels) for each in (found, *left_out))
+
+
+@given(
+    st.lists(st.sampled_from(CONDITIONS), max_size=3),
+    st.lists(st.dictionaries(st.sampled_from("ab"), st.sampled_from("123"))),
+)
+def test_the_index_finds_what_a_scan_finds(conditions: list[str], objects: list[dict[str, str]]) -> None:
+    """Each object that a selector matches is found once."""
+    selector = parse_selector(",".join(conditions))
+    labels = {str(number): own for number, own in enumerate(objects)}
+    expected = [name for name, own in labels.items() if selector.matches(own)]
+    assert sorted(LabelIndex(labels).matching(selector)) == sorted(expected)

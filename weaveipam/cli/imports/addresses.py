@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -15,6 +15,7 @@ from weaveipam.cli.output import StepCounter, Table, emit
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.entries import Address, Attachment, Findings, ImportClaim, claims_of
+from weaveipam.integrations.migration.range_index import Ranges
 
 COLUMNS = "address key reason detail where"
 POOL_COLUMNS = "name ranges outcome detail?"
@@ -99,7 +100,7 @@ class Claimer:
     def __init__(self, options: ImportOptions, planned: Sequence[tuple[Family, Range]] = ()) -> None:
         """Asks the daemon for its state. The arguments and errors are those of `claim_all`."""
         self._options = options
-        self._planned = planned
+        self._planned = Ranges(planned)
         self._network = {} if options.network is None else {"network": options.network}
         status = ask("GET", "/v1/status")
         if not status["ready"]:
@@ -116,7 +117,7 @@ class Claimer:
         }
         pools = ask("GET", "/v1/pools")
         self._disabled = {pool["name"] for pool in pools if pool["disabled"]}
-        self._excluded = {pool["name"]: [parse_range(text) for text in pool["excluded"]] for pool in pools}
+        self._excluded = {pool["name"]: Ranges(map(parse_range, pool["excluded"])) for pool in pools}
         self._gateways = {pool["name"]: set(map(parse_address, pool["gateways"])) for pool in pools}
 
     def take(self, claim: ImportClaim) -> list[dict[str, Any]]:
@@ -149,7 +150,7 @@ class Claimer:
 
     def _obstacle(self, key: str, address: Address) -> Obstacle | None:
         """The reason why an address cannot be claimed, as far as this daemon knows; None if there is none."""
-        if is_in(address, self._planned):
+        if address in self._planned:
             return None
         target = path_of("v1", "lookup", format_address(*address))
         try:
@@ -163,7 +164,7 @@ class Claimer:
             return Obstacle("not-found", "no pool contains it")
         if self._options.pool not in {None, pool}:
             return Obstacle("invalid", f"it is in pool {pool}")
-        if is_in(address, self._excluded.get(pool, ())):
+        if address in self._excluded.get(pool, ()):
             return Obstacle("invalid", f"it is never allocated in pool {pool}")
         if key.startswith(PREFIX) and address in self._gateways.get(pool, ()):
             return Obstacle("invalid", f"it is the gateway of pool {pool}. Restart the pod")
@@ -207,11 +208,6 @@ class Claimer:
         except Refused as refused:
             return Obstacle(refused.reason, refused.detail)
         return None
-
-
-def is_in(address: Address, ranges: Iterable[tuple[Family, Range]]) -> bool:
-    """Whether one of the ranges contains the address."""
-    return any(address[0] is family and address[1] in addresses for family, addresses in ranges)
 
 
 def _addresses(allocation: Mapping[str, Any]) -> tuple[Address, ...]:

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from ring.address import Family, Range, format_address, parse_address
+from ring.address import format_address, parse_address
 from weaveipam.cli.common import Refused, ask, ask_entries, note
-from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, is_in, show
+from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
 from weaveipam.cli.imports.pod_pools import PoolAdopter
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.cluster import SourceCluster
 from weaveipam.integrations.migration.entries import Address, Attachment, Findings, SourceEntry
+from weaveipam.integrations.migration.range_index import Ranges
 
 LOOP = """\
   for pod in $(kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name); do
@@ -37,14 +38,14 @@ def import_cluster(found: SourceCluster, options: ImportOptions, node: str | Non
     """
     name = node or ask("GET", "/v1/status")["name"]
     adopter = PoolAdopter(options)
-    withheld = adopter.withheld()
+    withheld = Ranges(adopter.withheld())
     others = _OtherNodes(
-        (entry for entry in found.entries if entry.node != name and not is_in(entry.address, withheld)),
+        (entry for entry in found.entries if entry.node != name and entry.address not in withheld),
         options.network or DEFAULT_NETWORK,
     )
     is_last = others.are_allocated()
     pools = [adopter.adopt(pool, is_last=is_last) for pool in found.pools]
-    entries = _needed(found.at(name), adopter.excluded())
+    entries = _needed(found.at(name), Ranges(adopter.excluded()))
     rows = claim_all(Findings(entries, found.faults), options, adopter.planned)
     is_last = is_last or others.are_allocated()  # other nodes may have run the import at the same time
     failed = [row for row in (*rows, *pools) if row["outcome"] == Outcome.FAILED]
@@ -60,14 +61,10 @@ def import_cluster(found: SourceCluster, options: ImportOptions, node: str | Non
     show(facts, rows, dry_run=options.dry_run, pools=pools, **more)
 
 
-def _needed(
-    entries: Iterable[SourceEntry], excluded: Collection[tuple[Family, Range]]
-) -> tuple[SourceEntry, ...]:
+def _needed(entries: Iterable[SourceEntry], excluded: Ranges) -> tuple[SourceEntry, ...]:
     """Leaves out tunnels and the like whose address no pod can get anyway."""
     return tuple(
-        entry
-        for entry in entries
-        if isinstance(entry.holder, Attachment) or not is_in(entry.address, excluded)
+        entry for entry in entries if isinstance(entry.holder, Attachment) or entry.address not in excluded
     )
 
 
@@ -90,11 +87,11 @@ class _OtherNodes:
         return not self._addresses or self._addresses <= _allocated(self._network)
 
 
-def _is_unavailable(row: Mapping[str, Any], withheld: Collection[tuple[Family, Range]]) -> bool:
+def _is_unavailable(row: Mapping[str, Any], withheld: Ranges) -> bool:
     """Whether no new pod can get the address in a row, although the import has failed to take it over."""
     if row.get("address") is None:  # a pool, or an object that cannot be read
         return False
-    return row["reason"] == Reason.IN_USE or is_in(parse_address(row["address"]), withheld)
+    return row["reason"] == Reason.IN_USE or parse_address(row["address"]) in withheld
 
 
 def _is_allocated(address: Address, network: str) -> bool:

@@ -11,6 +11,7 @@ from weaveipam.cli.imports.addresses import ImportOptions, Outcome
 from weaveipam.client.blocking import path_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.cluster import SourcePool, texts
+from weaveipam.integrations.migration.range_index import RangeIndex
 
 AGREED_S = 15.0
 """Seconds in which the members must agree to a pool."""
@@ -30,7 +31,11 @@ class PoolAdopter:
         """Asks the daemon for its pools."""
         self._options = options
         network = options.network or DEFAULT_NETWORK
-        self._pools = {pool["name"]: pool for pool in ask("GET", "/v1/pools") if pool["network"] == network}
+        self._pools: dict[str, Mapping[str, Any]] = {}
+        self._names: RangeIndex[str] = RangeIndex()
+        for pool in ask("GET", "/v1/pools"):
+            if pool["network"] == network:
+                self._note(pool)
         self.planned: list[tuple[Family, Range]] = []
         """The addresses of pools that a dry run did not create."""
 
@@ -50,7 +55,7 @@ class PoolAdopter:
         `is_last` says that the addresses of all other nodes are allocated.
         """
         ranges = texts(wanted.family, [wanted.range])
-        for name, pool in self._pools.items():
+        for name, pool in self._overlapping(wanted).items():
             shared = meeting(union(_of_family(pool["ranges"], wanted.family)), wanted.range)
             if shared == (wanted.range,):
                 detail = "" if name == wanted.name else f"it has the addresses of {wanted.name}"
@@ -69,13 +74,22 @@ class PoolAdopter:
 
     def release(self, wanted: SourcePool) -> None:
         """Ends the reservation of addresses that the other address manager has given out."""
-        for pool in self._pools.values():
+        for pool in self._overlapping(wanted).values():
             if meeting(union(_of_family(pool["ranges"], wanted.family)), wanted.range) == (wanted.range,):
                 is_whole = wanted.range in _of_family(pool["ranges"], wanted.family)
                 own = wanted.settings.get("reserve", ()) if is_whole else ()
                 kept = [*wanted.reserved, *_of_family(own, wanted.family)]
                 self._reserve(pool, wanted, kept, free=wanted.busy)
                 return
+
+    def _note(self, pool: Mapping[str, Any]) -> None:
+        if pool["ranges"] != self._pools.get(pool["name"], {}).get("ranges"):
+            for text in pool["ranges"]:
+                self._names.add(*parse_range(text), pool["name"])
+        self._pools[pool["name"]] = pool
+
+    def _overlapping(self, wanted: SourcePool) -> dict[str, Mapping[str, Any]]:
+        return {name: self._pools[name] for name in self._names.overlapping(wanted.family, wanted.range)}
 
     def _create(self, wanted: SourcePool, ranges: list[str]) -> str:
         """Creates a pool. Returns why that is refused, or an empty string."""
@@ -115,7 +129,7 @@ class PoolAdopter:
             pool = ask_members(method, path, AGREED_S, body)["pool"]
         except Refused as refused:
             return refused.message
-        self._pools[pool["name"]] = pool
+        self._note(pool)
         return ""
 
 

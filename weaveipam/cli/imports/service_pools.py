@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -15,6 +16,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.values import Pool
 from weaveipam.integrations.migration.metallb import Conversion
+from weaveipam.integrations.migration.range_index import RangeIndex
 
 GAP_COLUMNS = "object setting detail"
 _SETTINGS = {
@@ -27,6 +29,24 @@ _SETTINGS = {
 """Keys that an import sets, with their attributes in `Pool`."""
 
 
+class _Present:
+    """The pools that exist, and those that a dry run would have created."""
+
+    def __init__(self) -> None:
+        self.by_name: dict[str, Pool] = {}
+        self._by_network: defaultdict[str, RangeIndex[str]] = defaultdict(RangeIndex)
+
+    def add(self, pool: Pool) -> None:
+        self.by_name[pool.name] = pool
+        for part in pool.ranges:
+            self._by_network[pool.network].add(part.family, part.range, pool.name)
+
+    def overlapping(self, pool: Pool) -> list[Pool]:
+        index = self._by_network[pool.network]
+        names = {name for part in pool.ranges for name in index.overlapping(part.family, part.range)}
+        return [self.by_name[name] for name in sorted(names)]
+
+
 def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
     """
     Creates the pools that are missing, and prints the results. It changes no existing pool.
@@ -34,10 +54,10 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
     Raises:
         Failure: a pool could not be created, or the daemon is not ready.
     """
-    present: dict[str, Pool] = {}
+    present = _Present()
     for found in ask("GET", "/v1/pools"):
         with suppress(ValueError):  # the daemon still refuses a pool that overlaps this one
-            present[found["name"]] = parse_pool(found["definition"])
+            present.add(parse_pool(found["definition"]))
     rows = []
     for table in conversion.pools:
         outcome, detail = _create(table, present, dry_run=dry_run)
@@ -59,22 +79,22 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
         raise Failure(f"these pools {'would not be' if dry_run else 'were not'} created: {', '.join(failed)}")
 
 
-def _create(table: Mapping[str, Any], present: dict[str, Pool], *, dry_run: bool) -> tuple[str, str]:
+def _create(table: Mapping[str, Any], present: _Present, *, dry_run: bool) -> tuple[str, str]:
     """Creates one pool, and adds it to `present`. Returns the outcome and a sentence."""
     try:
         wanted = parse_pool(table)
     except ValueError as error:
         return Outcome.FAILED, ". ".join(str(error).splitlines())
-    if pool := present.get(wanted.name):
+    if pool := present.by_name.get(wanted.name):
         return _compare(pool, wanted)
-    if problems := clashes([*present.values(), wanted]):
+    if problems := clashes([*present.overlapping(wanted), wanted]):
         return Outcome.FAILED, problems[0]
     if not dry_run:
         try:
             ask_members("POST", "/v1/pools", AGREED_S, table)
         except Refused as refused:
             return Outcome.FAILED, refused.message
-    present[wanted.name] = wanted
+    present.add(wanted)
     return CREATED, _summary(table)
 
 

@@ -24,14 +24,12 @@ from weaveipam.integrations.migration.cluster import (
     SourceCluster,
     SourcePool,
     SpecKeys,
-    apart,
     items,
     name_of,
     sorted_by_kind,
     subnet,
     table,
     texts,
-    within,
 )
 from weaveipam.integrations.migration.entries import (
     Address,
@@ -42,6 +40,7 @@ from weaveipam.integrations.migration.entries import (
     short,
 )
 from weaveipam.integrations.migration.fields import unknown_keys
+from weaveipam.integrations.migration.range_index import Ranges
 from weaveipam.integrations.migration.selectors import translate
 
 PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
@@ -94,10 +93,10 @@ class _Use(NamedTuple):
 class _Addresses(NamedTuple):
     """Calico's reservations, blocks and used addresses."""
 
-    reserved: list[tuple[Family, Range]]
-    blocks: list[tuple[Family, Range]]
+    reserved: Ranges
+    blocks: Ranges
     """Calico gives out the addresses of these."""
-    used: set[Address]
+    used: Ranges
 
 
 def read_calico(objects: Iterable[Object]) -> SourceCluster:
@@ -114,7 +113,8 @@ def read_calico(objects: Iterable[Object]) -> SourceCluster:
     uses = [use for block in found["IPAMBlock"] for use in _uses(block, faults)]
     kept = [(use.address[0], Range(use.address[1], use.address[1] + 1)) for use in uses if not use.node]
     reserved = [*_reservations(found["IPReservation"], faults), *kept]
-    addresses = _Addresses(reserved, list(_blocks(found["IPAMBlock"])), {use.address for use in uses})
+    used = Ranges((family, Range(at, at + 1)) for family, at in (use.address for use in uses))
+    addresses = _Addresses(Ranges(reserved), Ranges(_blocks(found["IPAMBlock"])), used)
     pools = [pool for item in found["IPPool"] for pool in _pools(item, addresses, faults)]
     pools.sort(key=lambda pool: (pool.family, -pool.range.size, pool.range.start))
     if kept:
@@ -191,8 +191,8 @@ def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[So
     try:
         spec = table(found, "spec")
         family, whole = subnet(spec.get("cidr"))
-        reserved, busy = within(known.reserved, family, whole), apart(known.blocks, family, whole)
-        used = union(Range(at, at + 1) for other, at in known.used if other is family and at in whole)
+        reserved, busy = union(known.reserved.inside(family, whole)), known.blocks.inside(family, whole)
+        used = union(known.used.inside(family, whole))
         settings, notes = _settings(spec, in_use=bool(used))
         length = spec.get("blockSize") or BLOCK_LENGTHS[family]
         if type(length) is int and 0 <= family.bits - length < whole.size.bit_length():

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ring.address import Family, Range, format_range, meeting, union
+from ring.address import Family, Range, format_range
 from weaveipam.core.protocol.wording import nearest
 from weaveipam.integrations.migration.address_list import read_address
 from weaveipam.integrations.migration.entries import Fault, FormatError, SourceEntry, short
@@ -139,17 +139,6 @@ def subnet(text: object) -> tuple[Family, Range]:
         raise FormatError(str(error)) from None
     size = 1 << (family.bits - int(str(text).partition("/")[2] or family.bits))
     return family, Range(address - address % size, address - address % size + size)
-
-
-def apart(addresses: Iterable[tuple[Family, Range]], family: Family, whole: Range) -> tuple[Range, ...]:
-    """The parts of some ranges that are inside `whole`, sorted. Touching parts stay separate."""
-    found = (part.meet(whole) for other, part in addresses if other is family)
-    return tuple(sorted(part for part in found if part is not None))
-
-
-def within(addresses: Iterable[tuple[Family, Range]], family: Family, whole: Range) -> tuple[Range, ...]:
-    """The parts of some ranges that are inside `whole`, sorted. Touching parts are joined."""
-    return meeting(union(found for other, found in addresses if other is family), whole)
 
 
 def texts(family: Family, ranges: Iterable[Range]) -> list[str]:

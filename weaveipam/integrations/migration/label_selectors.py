@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from weaveipam.core.protocol.selectors import Operator, Requirement, Selector, key_problem, value_problem
 from weaveipam.integrations.migration.cluster import Object, items, table
@@ -14,6 +14,31 @@ _OPERATORS = {
     "Exists": Operator.EXISTS,
     "DoesNotExist": Operator.ABSENT,
 }
+
+
+class LabelIndex:
+    """Finds the objects that a selector matches. It tries only those with a label that the selector needs."""
+
+    def __init__(self, labels: Mapping[str, Mapping[str, str]]) -> None:
+        """`labels` has those of each object, by its name."""
+        self._labels = labels
+        self._names: dict[tuple[str, str | None], list[str]] = {}
+        """By key and value. None stands for any value."""
+        for name, own in labels.items():
+            for key, value in own.items():
+                self._names.setdefault((key, value), []).append(name)
+                self._names.setdefault((key, None), []).append(name)
+
+    def matching(self, selector: Selector) -> list[str]:
+        """The names of these objects, in any order."""
+        choices: list[list[Collection[str]]] = [
+            [self._names.get((key, value), ()) for value in values or (None,)]
+            for key, operator, values in selector.requirements
+            if operator in {Operator.IN, Operator.EXISTS}
+        ]
+        choices.append([self._labels])
+        fewest = min(choices, key=lambda groups: sum(map(len, groups)))
+        return [name for names in fewest for name in names if selector.matches(self._labels[name])]
 
 
 def read_selectors(spec: Object, key: str) -> list[Selector]:

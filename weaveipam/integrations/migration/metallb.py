@@ -26,7 +26,13 @@ from weaveipam.integrations.migration.cluster import (
 )
 from weaveipam.integrations.migration.entries import FormatError, short
 from weaveipam.integrations.migration.fields import unknown_keys
-from weaveipam.integrations.migration.label_selectors import joined, label_text, one_of, read_selectors
+from weaveipam.integrations.migration.label_selectors import (
+    LabelIndex,
+    joined,
+    label_text,
+    one_of,
+    read_selectors,
+)
 from weaveipam.kube.service_classes import CLASSES, how_to_serve
 
 VERSIONS = ("metallb.io/v1beta2", "metallb.io/v1beta1")
@@ -90,10 +96,6 @@ class _Advertisement(NamedTuple):
     interfaces: frozenset[str]
     """Empty: all."""
 
-    def covers(self, name: str, labels: Mapping[str, str]) -> bool:
-        is_selected = any(selector.matches(labels) for selector in self.pool_selectors)
-        return is_selected or name in self.pools or not (self.pools or self.pool_selectors)
-
 
 def read_metallb(objects: Sequence[Object]) -> Conversion:
     """
@@ -115,15 +117,31 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
         with errors_of(item):
             advertisements.append(_advertisement(item))
             gaps += _advertisement_gaps(item, pools)
-    tables = []
+    tables, own = [], _by_pool(advertisements, pools)
     for name, item in pools.items():
         with errors_of(item):
-            labels = table(table(item, "metadata"), "labels")
-            labels = {key: label_text(value) for key, value in labels.items()}
-            own = [each for each in advertisements if each.covers(name, labels)]
-            settings = {**_addresses(item), **_allocation(item, gaps), **_announcing(item, own, gaps)}
+            settings = {**_addresses(item), **_allocation(item, gaps), **_announcing(item, own[name], gaps)}
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
     return Conversion(tables, list(dict.fromkeys(gaps)), facts)
+
+
+def _by_pool(
+    advertisements: Iterable[_Advertisement], pools: Mapping[str, Object]
+) -> dict[str, list[_Advertisement]]:
+    """The advertisements of each pool, in their order. One without names and selectors is for all pools."""
+    index = LabelIndex({name: _labels(item) for name, item in pools.items()})
+    found: dict[str, list[_Advertisement]] = {name: [] for name in pools}
+    for each in advertisements:
+        names = set(each.pools).union(*map(index.matching, each.pool_selectors))
+        for name in names if each.pools or each.pool_selectors else pools:
+            if name in found:
+                found[name].append(each)
+    return found
+
+
+def _labels(item: Object) -> dict[str, str]:
+    with errors_of(item):
+        return {key: label_text(value) for key, value in table(table(item, "metadata"), "labels").items()}
 
 
 def _by_name(objects: Iterable[Object]) -> dict[str, Object]:

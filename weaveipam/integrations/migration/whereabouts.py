@@ -15,13 +15,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ring.address import Family, Range, format_address, parse_address
+from ring.address import Range, format_address, parse_address
 from weaveipam.integrations.migration.cluster import (
     Object,
     SourceCluster,
     SourcePool,
     SpecKeys,
-    apart,
     items,
     name_of,
     sorted_by_kind,
@@ -37,6 +36,7 @@ from weaveipam.integrations.migration.entries import (
     short,
 )
 from weaveipam.integrations.migration.fields import unknown_keys
+from weaveipam.integrations.migration.range_index import RangeIndex, Ranges
 
 _VERSION = "whereabouts.cni.cncf.io/v1alpha1"
 KINDS = {
@@ -64,7 +64,7 @@ class _Pods:
     """Network, as `NAMESPACE/NAME` of its definition, and interface, by pod and address."""
     names: dict[str, str] = field(default_factory=dict)
     """The names of CNI networks, by definition."""
-    ranges: list[tuple[Family, Range, str]] = field(default_factory=list)
+    ranges: RangeIndex[str] = field(default_factory=RangeIndex)
     """The range of each definition, with the name of the CNI network."""
 
 
@@ -138,7 +138,8 @@ def _note_network(found: Object, known: _Pods) -> None:
         if ipam.get("type") == "whereabouts":
             parts = [ipam, *(table({"": part}, "") for part in items(ipam, "ipRanges"))]
             cidrs = [str(part["range"]).rpartition("-")[2] for part in parts if part.get("range")]
-            known.ranges += [(*subnet(cidr), name) for cidr in cidrs]
+            for family, addresses in [subnet(cidr) for cidr in cidrs]:
+                known.ranges.add(family, addresses, name)
 
 
 def _decoded(text: object, kind: type[Any]) -> Any:
@@ -203,7 +204,7 @@ def _entry(where: str, address: Address, allocation: Mapping[str, Any], known: _
 
 def _network_of(address: Address, known: _Pods) -> str:
     """The only network with a range that contains the address; empty if there are several, or none."""
-    names = {name for family, whole, name in known.ranges if family is address[0] and address[1] in whole}
+    names = set(known.ranges.at(address))
     return names.pop() if len(names) == 1 else ""
 
 
@@ -224,5 +225,5 @@ def _pools(found: Iterable[Object], used: Iterable[Address]) -> tuple[SourcePool
         last = largest[-1] if largest else None
         if last is None or last.family is not pool.family or last.range.stop <= pool.range.start:
             largest.append(pool)
-    busy = [(family, Range(at, at + 1)) for family, at in used]
-    return tuple(replace(pool, busy=apart(busy, pool.family, pool.range)) for pool in largest)
+    busy = Ranges((family, Range(at, at + 1)) for family, at in used)
+    return tuple(replace(pool, busy=busy.inside(pool.family, pool.range)) for pool in largest)

@@ -39,7 +39,7 @@ BATCH = 20
 ROUNDS = 3
 IDLE_S = 10
 CALM_S = 12
-"""Seconds until the daemons have joined their ranges, and have looked for islands."""
+"""Seconds until the daemons have finished the work of their start."""
 GROWTH_MAX = 2.0
 PREFIXES = (30, 300, 1_500)
 RANGES = (100, 300, 1_000, 10_000)
@@ -157,7 +157,8 @@ def _crowd(daemons: Sequence[Daemon], share: float) -> float:
     config = max((it.config for it in records if isinstance(it, ConfigRecord)), key=lambda it: it.number)
     config = replace(config, pools=with_changes(config.pools, pools, ()))
     put: list[Record] = [ConfigRecord(replace(config, networks=tuple(sorted(f"i{n}" for n in networks))))]
-    for span in added_ranges((), apart):
+    # One by one, or touching pools would be divided as one, and members would fetch their shares for minutes.
+    for span in (span for pool in apart for span in added_ranges((), [pool])):
         put += [Owned(span.ring, run) for addresses in span.ranges for run in divide(addresses, members)]
     for each in opened:
         each.store.write([Persist(tuple(put), (), Durability.HOST)])

@@ -12,10 +12,13 @@ from types import FrameType
 import pytest
 
 from ring.address import Family, Range
+from ring.ring import Ring
 from support.cluster import Cluster, messages
 from weaveipam.core.decisions.member import SHARED_AT_ONCE_MAX
 from weaveipam.core.decisions.pool_change import request_for
+from weaveipam.core.node.anti_entropy import RINGS_IN_TURN
 from weaveipam.core.protocol.effects import Tell
+from weaveipam.core.protocol.messages.anti_entropy import TableDigest
 from weaveipam.core.protocol.messages.membership import ProbeMessage
 from weaveipam.core.protocol.messages.voting import ConfigShare, Decided
 from weaveipam.core.protocol.records import Cooling
@@ -23,7 +26,7 @@ from weaveipam.core.protocol.requests import Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, PoolChanged
 from weaveipam.core.protocol.requests.status import GetStatus
-from weaveipam.core.protocol.values import Endpoint, Pool, PoolRange, Preallocation
+from weaveipam.core.protocol.values import Endpoint, Pool, PoolRange, Preallocation, RingId
 from weaveipam.core.state.audit import audit
 from weaveipam.core.state.pools import Pools
 
@@ -191,3 +194,39 @@ def test_changes_lead_to_the_state_of_a_start(seed: int) -> None:
         }
         assert cooling <= set(stored) if local.cooldowns.all_withheld() else sorted(cooling) == stored
     assert cluster.running("a")._decisions.number > 20
+
+
+@pytest.mark.slow
+def test_refills_of_many_small_pools_share_their_wake_ups() -> None:
+    """Pools in which no member has addresses to spare do not each wake the daemon."""
+    cluster = Cluster()
+    cluster.form("abc", *(plain(f"p{number:03}", number << 7, 4) for number in range(MANY)))
+    cluster.run(5)
+    paused = cluster.running("a")._allocator._searches._paused.take_due(cluster.now + 3600)
+
+    assert len(paused) == MANY
+    assert len({search.resume_at for search in paused}) < MANY / 4
+
+
+@pytest.mark.slow
+def test_a_change_of_one_ring_does_not_compare_all() -> None:
+    """While one ring changes, the others are compared in turns. After that, all are compared at once."""
+    pools = [replace(plain(f"p{n:03}", 0), network=f"n{n}") for n in range(3 * RINGS_IN_TURN - 1)]
+    cluster = Cluster()
+    cluster.form("abc", plain("busy", 0), *pools)
+    cluster.run(5)
+    node = cluster.running("a")
+    rings, busy = node._local.rings, RingId("default", Family.V4)
+
+    def compared(*, changes: bool) -> set[RingId]:
+        if changes:
+            run = rings[busy].nth(0)
+            rings.merge(busy, Ring.of([run._replace(token=run.token._replace(epoch=run.token.epoch + 1))]))
+        told = (tell.message for tell in node._anti_entropy.begin(Endpoint("b", 1)))
+        return {digest.ring for digest in told if isinstance(digest, TableDigest) and digest.ring}
+
+    compared(changes=False)
+    turns = [compared(changes=True) for _ in range(3)]
+
+    assert all(busy in turn and len(turn) <= RINGS_IN_TURN + 1 for turn in turns)
+    assert set().union(*turns) == compared(changes=False) == set(rings.all())

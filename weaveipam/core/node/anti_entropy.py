@@ -7,6 +7,7 @@ Anti-entropy: two members compare what they know of the rings and of each other,
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from random import Random
 
 from ring.ring import TOTALS
@@ -24,11 +25,13 @@ from weaveipam.core.protocol.messages.anti_entropy import (
     TableDigest,
 )
 from weaveipam.core.protocol.messages.voting import Decided
-from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.requests.allocator import Allocator
 
 SPARE = 4096
 """Statements and fingerprints that may answer one packet, besides two for each statement in the tables."""
+RINGS_IN_TURN = 32
+"""Unchanged rings that a comparison includes while other rings change."""
 DECISION_WEIGHT = 0x9E3779B97F4A7C15
 """Weight of each decision in the fingerprint. Odd, so that different numbers of decisions always differ."""
 
@@ -43,6 +46,9 @@ class AntiEntropy:
         self._rng = rng
         self._answered = 0
         """Statements and fingerprints that have answered the current packet."""
+        self._merge_counts: dict[RingId, int] = {}
+        """Those of the rings when this node last began a comparison."""
+        self._turn = 0
 
     @property
     def fingerprint(self) -> int:
@@ -67,7 +73,23 @@ class AntiEntropy:
     def begin(self, partner: Endpoint) -> list[Tell]:
         """The first messages of a comparison with a member whose fingerprint differs."""
         number = Tell(partner, Decided(self._decisions.number))
-        return [number, *(Tell(partner, outline) for outline in reconcile.begin(self._tables()))]
+        tables = [(name, self._table(name)) for name in (*self._rings_to_compare(), None)]
+        return [number, *(Tell(partner, outline) for outline in reconcile.begin(tables))]
+
+    def _rings_to_compare(self) -> list[RingId]:
+        """
+        The rings that changed since the last call, and some others in turn. All if none changed.
+
+        While rings change, fingerprints mostly differ because of news that is on its way.
+        """
+        rings = self._allocator.local.rings
+        before, self._merge_counts = self._merge_counts, dict(rings.merge_counts)
+        changed = [ring for ring, count in self._merge_counts.items() if count != before.get(ring)]
+        if not changed:
+            return sorted(rings.all())
+        first = self._turn if self._turn < len(rings.all()) else 0
+        self._turn = first + RINGS_IN_TURN
+        return sorted({*changed, *islice(rings.all(), first, self._turn)})
 
     def ask(self, *partners: Endpoint) -> list[Tell]:
         """Ask each of these members for everything that this node lacks."""

@@ -9,6 +9,9 @@ from itertools import count
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
+APART_MAX = 32
+"""Pool slices whose refills may each wake the daemon. To wake it costs more than an attempt."""
+
 
 class PausedRefills:
     """Searches by their query, their pool slice and their `resume_at`, which must not change meanwhile."""
@@ -28,6 +31,10 @@ class PausedRefills:
                 return at
             heappop(self._heap)
         return math.inf
+
+    def aligned(self, at: float, step_s: float) -> float:
+        """A time to resume at. If many refills wait it is rounded up, so that they share their wake-ups."""
+        return math.ceil(at / step_s) * step_s if len(self._searches) > APART_MAX else at
 
     def get(self, query: SpaceQuery) -> Search | None:
         """The search for a query, or None."""

@@ -300,7 +300,7 @@ class Searches:
             search.attempts += 1
             # Spread the refills of daemons that started at the same time.
             pause_s = self._local.settings.refill_pause_s * 2**doublings * (0.5 + self._rng.random() / 2)
-            search.again(now + pause_s)
+            search.again(self._paused.aligned(now + pause_s, self._local.settings.refill_pause_s / 4))
             self._paused.add(search)
 
     def cancel(self, query: SpaceQuery) -> None:
